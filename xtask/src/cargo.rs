@@ -74,6 +74,13 @@ impl Cargo {
         Self::started_in(workspace.root(), program.as_os_str(), path, args)
     }
 
+    /// A test program, as cargo starts it: in the folder of its package.
+    pub(crate) fn test_program(folder: &Path, program: &Path) -> Self {
+        let name = program.display().to_string();
+        Self::started_in(folder, program.as_os_str(), &name, [""; 0])
+            .env("CARGO_MANIFEST_DIR", folder)
+    }
+
     fn started_in<A: AsRef<OsStr>>(
         folder: &Path,
         program: &OsStr,
@@ -210,12 +217,20 @@ impl Cargo {
         }
     }
 
-    /// Runs a command that builds, and says where each program is, by its name.
-    fn programs(mut self) -> Result<BTreeMap<String, PathBuf>, String> {
+    /// Runs a command that builds, and hands back what cargo says of each thing that it has built.
+    pub(crate) fn messages(mut self) -> Result<Vec<Value>, String> {
         eprintln!("$ {}", self.line);
         self.command.arg("--message-format=json-render-diagnostics");
         let messages = self.output()?;
-        let messages = messages.lines().filter_map(|line| line.parse().ok());
+        Ok(messages
+            .lines()
+            .filter_map(|line| line.parse().ok())
+            .collect())
+    }
+
+    /// Runs a command that builds, and says where each program is, by its name.
+    fn programs(self) -> Result<BTreeMap<String, PathBuf>, String> {
+        let messages = self.messages()?.into_iter();
         let program = |message: Value| {
             let path = message["executable"].as_str()?;
             let name = message["target"]["name"].as_str()?;

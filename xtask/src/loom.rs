@@ -91,6 +91,11 @@ pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(
         .run_tests(report)
 }
 
+/// The command that builds these, and runs none.
+pub(crate) fn build_sample(workspace: &Workspace) -> Cargo {
+    models(workspace, "loom", "dev", &["--no-run"])
+}
+
 pub(crate) fn run_random(
     workspace: &Workspace,
     options: &RandomOptions,

@@ -29,6 +29,7 @@ mod scale;
 mod simulate;
 mod stages;
 mod suite;
+mod test_programs;
 mod workspace;
 
 use std::process::ExitCode;

@@ -14,7 +14,7 @@ use crate::stages::Stages;
 use crate::workspace::Workspace;
 use crate::{
     bench, chaos, dependencies, explore, fuzz, headers, layers, loom, mutants, packages, proto,
-    purity,
+    purity, test_programs,
 };
 
 /// The packages that `test` builds: all but those that bring browsers, databases and telemetry along, and the models, which
@@ -188,7 +188,11 @@ impl Step {
                 let left_out = [&ALL_TARGETS[1..], &["--bins"], &tests_named(&left_out)].concat();
                 clippy(workspace, &PACKAGES, &left_out, report)
             }
-            Self::Tests => test(workspace, &PACKAGES, report),
+            Self::Tests => {
+                let programs = test(workspace, &PACKAGES, report);
+                let documented = tests_of(workspace, &[&PACKAGES[..], &["--doc"]].concat());
+                programs.and(run_all(documented, report))
+            }
             Self::Faults => faults(workspace, report),
             Self::Sample => loom::run_sample(workspace, report),
             Self::Mutants => mutants::check(workspace, &[]),
@@ -198,7 +202,7 @@ impl Step {
                 .run(report),
             Self::Integrations => {
                 clippy(workspace, &OTHERS, &["--all-targets"], report)?;
-                test(workspace, &OTHERS, report)
+                run_all(tests_of(workspace, &OTHERS), report)
             }
             Self::Packages => packages::check(workspace, report),
             Self::Explore => explore::run(workspace, &explore::Options::default(), report),
@@ -266,13 +270,14 @@ fn faults(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     run_all(tests_of(workspace, &tests(busy)), report).and(waited)
 }
 
-/// The tests of these packages. None may be ignored.
+/// The test programs of these packages. None may be ignored.
 pub(crate) fn test(
     workspace: &Workspace,
     packages: &[&str],
     report: &mut Report,
 ) -> Result<(), String> {
-    run_all(tests_of(workspace, packages), report)
+    test_programs::run(workspace, packages, report)?;
+    refuse_ignored(report)
 }
 
 fn tests_of(workspace: &Workspace, packages: &[&str]) -> Cargo {
@@ -281,6 +286,10 @@ fn tests_of(workspace: &Workspace, packages: &[&str]) -> Cargo {
 
 fn run_all(tests: Cargo, report: &mut Report) -> Result<(), String> {
     tests.run_tests(report)?;
+    refuse_ignored(report)
+}
+
+fn refuse_ignored(report: &Report) -> Result<(), String> {
     match report.tally.ignored {
         0 => Ok(()),
         ignored => Err(format!(
@@ -322,13 +331,17 @@ pub(crate) fn run(
         return Err("no step is left to run: --only and --skip exclude each other".into());
     }
     let folder = workspace.target("ahead");
-    let ahead = (suite == Suite::All).then(|| Ahead::start(jobs(workspace, &steps), folder));
+    // In two lanes, since the build of one crate keeps but one processor busy.
+    let is_model = |step: &Step| matches!(step, Step::Sample | Step::Loom | Step::Shuttle);
+    let later = steps.iter().copied().filter(|_| options.only.is_empty());
+    let (models, others): (Vec<_>, Vec<_>) = later.partition(is_model);
+    let lanes = [models, others].map(|steps| Ahead::start(jobs(workspace, &steps), folder.clone()));
     let mut stages = Stages::default();
     for step in steps {
-        let ahead = ahead.as_ref();
+        let lanes = &lanes;
         stages.add(step.name(), move |report| {
             let name = step.name();
-            match ahead.and_then(|ahead| ahead.outcome(&name)) {
+            match lanes.iter().find_map(|lane| lane.outcome(&name)) {
                 Some(outcome) => outcome.tell(report),
                 None => step.run(workspace, report),
             }
@@ -344,6 +357,7 @@ fn jobs(workspace: &Workspace, steps: &[Step]) -> Vec<Job> {
     for step in steps {
         let of_step = |cargo| Job::Tests(step.name(), cargo);
         match step {
+            Step::Sample => builds.push(loom::build_sample(workspace)),
             Step::Explore => {
                 builds.push(explore::build(workspace));
                 let options = explore::Options::default();

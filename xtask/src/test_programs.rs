@@ -1,0 +1,151 @@
+//! A runner of test programs, two side by side.
+//!
+//! Cargo runs one program after the other. Those that start servers wait most of their time, so that leaves the processors idle.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+
+use serde_json::Value;
+
+use crate::cargo::Cargo;
+use crate::report::Report;
+use crate::workspace::Workspace;
+
+/// The number of programs that run at once. Each has as many threads as there are processors, and tests go by the clock.
+const LANES: usize = 2;
+
+/// A test program that cargo has built.
+#[derive(Debug, PartialEq)]
+struct Program {
+    /// The folder of its package.
+    folder: PathBuf,
+    path: PathBuf,
+}
+
+/// Builds and runs the test programs that `cargo test SELECTION` would, all of them even if one fails. Tests in the
+/// documentation are none of them.
+pub(crate) fn run(
+    workspace: &Workspace,
+    selection: &[&str],
+    report: &mut Report,
+) -> Result<(), String> {
+    let built = Cargo::new(workspace, [&["test", "--no-run"], selection].concat()).messages()?;
+    let by_source: BTreeMap<_, _> = built.iter().filter_map(Program::parse).collect();
+    let logs = workspace.target("test-logs");
+    run_all(by_source.into_values().collect(), &logs, report)
+}
+
+fn run_all(programs: Vec<Program>, logs: &Path, report: &mut Report) -> Result<(), String> {
+    fs::create_dir_all(logs).map_err(|error| format!("cannot make {}: {error}", logs.display()))?;
+    let before = report.tally.passed;
+    let waiting = Mutex::new(programs.into_iter());
+    let next = || {
+        waiting
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .next()
+    };
+    let lane = || {
+        let (mut own, mut failures) = (Report::default(), Vec::new());
+        while let Some(program) = next() {
+            failures.extend(program.run(logs, &mut own).err());
+        }
+        (own.tally, failures)
+    };
+    let mut failures = Vec::new();
+    thread::scope(|scope| {
+        for lane in [(); LANES].map(|()| scope.spawn(lane)) {
+            let (tally, more) = lane.join().expect("a lane does not panic");
+            report.tally += tally;
+            failures.extend(more);
+        }
+    });
+    match &failures[..] {
+        [] if report.tally.passed == before => Err("no test ran: is the name right?".into()),
+        [] => Ok(()),
+        _ => Err(failures.join("\n")),
+    }
+}
+
+impl Program {
+    /// The source and the test program of which a message of cargo's tells, if it does.
+    fn parse(message: &Value) -> Option<(&str, Self)> {
+        let program = Self {
+            folder: Path::new(message["manifest_path"].as_str()?)
+                .parent()?
+                .into(),
+            path: message["executable"].as_str()?.into(),
+        };
+        let source = message["target"]["src_path"].as_str()?;
+        (message["profile"]["test"] == true).then_some((source, program))
+    }
+
+    /// Runs it, and then prints what it said in one piece.
+    fn run(&self, logs: &Path, report: &mut Report) -> Result<(), String> {
+        let log = logs.join(self.path.file_name().unwrap_or_default());
+        eprintln!("running, into {}", log.display());
+        let (is_success, tally) = Cargo::test_program(&self.folder, &self.path).logged(&log)?;
+        report.tally += tally;
+        print!(
+            "{}",
+            String::from_utf8_lossy(&fs::read(&log).unwrap_or_default())
+        );
+        let failed = || {
+            format!(
+                "tests of {} failed: {}",
+                self.folder.display(),
+                log.display()
+            )
+        };
+        is_success.then_some(()).ok_or_else(failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn outcome_of(commands: &[&str]) -> Result<(), String> {
+        let logs = tempfile::tempdir().expect("a directory");
+        let program = |name: &&str| Program {
+            folder: logs.path().into(),
+            path: name.into(),
+        };
+        run_all(
+            commands.iter().map(program).collect(),
+            logs.path(),
+            &mut Report::default(),
+        )
+    }
+
+    #[test]
+    fn each_program_that_fails_is_named() {
+        let why = outcome_of(&["false", "true", "test", "expr"]).expect_err("three fail");
+        assert_eq!(why.lines().count(), 3, "{why}");
+    }
+
+    #[test]
+    fn a_run_without_a_test_fails() {
+        let why = outcome_of(&["true"]).expect_err("it has no test");
+        assert!(why.contains("no test ran"), "{why}");
+    }
+
+    #[test]
+    fn a_program_that_tests_start_is_no_test() {
+        let message = |is_test| {
+            json!({
+                "manifest_path": "/a/Cargo.toml",
+                "executable": "/t/rmd",
+                "target": { "src_path": "/a/rmd.rs" },
+                "profile": { "test": is_test },
+            })
+        };
+        assert!(Program::parse(&message(true)).is_some());
+        assert_eq!(Program::parse(&message(false)), None);
+    }
+}
