@@ -216,8 +216,16 @@ pub struct Colour(pub u8);
 pub struct Malformed;
 
 /// The bytes of a credit or a level whose type is not known here.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub struct Opaque(pub smallvec::SmallVec<[u8; 16]>);
+
+// The derived one copies byte by byte.
+impl Clone for Opaque {
+    #[inline]
+    fn clone(&self) -> Self {
+        Self(smallvec::SmallVec::from_slice(&self.0))
+    }
+}
 
 impl Opaque {
     /// The bytes of `credit`.

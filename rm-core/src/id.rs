@@ -148,8 +148,16 @@ pub struct GroupId(pub u64);
 pub struct TypeId(pub u32);
 
 /// The name of a resource within its type: 1 to 255 bytes, any bytes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourceKey(SmallVec<[u8; 23]>);
+
+// The derived one copies byte by byte.
+impl Clone for ResourceKey {
+    #[inline]
+    fn clone(&self) -> Self {
+        Self(SmallVec::from_slice(&self.0))
+    }
+}
 
 impl ResourceKey {
     /// The key with these bytes.

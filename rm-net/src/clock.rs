@@ -56,8 +56,16 @@ fn suspended() -> u64 {
     /// The clocks are read one after the other: so much may pass between.
     const GRAIN: u64 = 1_000_000;
     static KNOWN: AtomicU64 = AtomicU64::new(0);
+    /// The coarse wall clock before `KNOWN` was last found right.
+    static KNOWN_AT: AtomicU64 = AtomicU64::new(0);
 
-    loop {
+    // That clock is read without a look at the hardware, and moves with each tick of the kernel and with each suspension.
+    let tick = nanos(ClockId::RealtimeCoarse);
+    // Acquire pairs with the release below: `KNOWN` is at least what was found then.
+    if KNOWN_AT.load(Ordering::Acquire) == tick {
+        return KNOWN.load(Ordering::Relaxed);
+    }
+    let suspended = loop {
         // Both of these run at the same rate, whatever that is, so their difference is the time in suspend alone.
         let awake = nanos(ClockId::Monotonic);
         let all = nanos(ClockId::Boottime);
@@ -65,14 +73,16 @@ fn suspended() -> u64 {
         // Relaxed: the number is all there is to know.
         let known = KNOWN.load(Ordering::Relaxed);
         if seen <= known + GRAIN {
-            return known;
+            break known;
         }
         // A suspension, unless this thread was held up between both clocks.
         if nanos(ClockId::Monotonic) - awake < GRAIN {
             // Relaxed: as above.
-            return KNOWN.fetch_max(seen, Ordering::Relaxed).max(seen);
+            break KNOWN.fetch_max(seen, Ordering::Relaxed).max(seen);
         }
-    }
+    };
+    KNOWN_AT.store(tick, Ordering::Release);
+    suspended
 }
 
 #[cfg(not(any(target_os = "android", target_os = "linux")))]

@@ -223,7 +223,13 @@ impl NodeContext {
             let mut gathered = gathered.borrow_mut();
             let gathered = gathered.as_mut();
             let gathered = gathered.filter(|gathered| gathered.context == self.party);
-            gathered.map(|gathered| gathered.peers.push(to)).is_some()
+            let Some(Gathered { peers, .. }) = gathered else {
+                return false;
+            };
+            if peers.last() != Some(&to) {
+                peers.push(to);
+            }
+            true
         });
         // A thread that is being torn down gathers nothing: there may be guards among what it still drops.
         noted.unwrap_or(false)
@@ -276,7 +282,10 @@ impl NodeContext {
     }
 
     /// Takes in the head of a packet: another's stamp moves ours, unless it is absurd.
-    pub(crate) fn on_head(&self, domain: &Domain, stamp: Stamp) {
+    pub(crate) fn observe(&self, stamp: Stamp) {
+        let Some(domain) = self.domain() else {
+            return;
+        };
         let stamps = domain.stamps();
         if !stamps.is_poisoned(stamp_now(), stamp, STAMP_AHEAD_MAX) {
             domain.observe_stamp(stamp);

@@ -70,7 +70,6 @@ mod reconnect;
 mod renewal_hold;
 mod self_connections;
 mod server;
-mod session;
 mod store;
 mod supervisor;
 mod suspend;

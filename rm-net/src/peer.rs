@@ -14,7 +14,7 @@
 //!
 //! **Order.** What a session brings is handed over by the one task that runs it. So nothing of a session comes
 //! after its end, nothing of a connection after something of the next, and whoever wants the session to end asks
-//! that task ([`Peer::superseded`]).
+//! that task ([`Peer::supersede`]).
 //!
 //! **Fairness.** A peer that sends without a pause is read for a while, then timers and other tasks have a turn.
 //!
@@ -30,23 +30,20 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
-use rm_core::circle::Look;
-use rm_core::cluster::Report;
 use rm_core::front::{Host, LeaseDeadline, Quota};
 use rm_core::id::{Party, PeerId};
 use rm_core::session::packet::{Body, Item, Packet};
-use rm_core::session::{SessionEffect, SessionEffects, Window, WindowFull};
+use rm_core::session::{Session, SessionEffect, SessionEffects, Window, WindowFull};
 use rm_core::time::Time;
-use rm_core::view::View;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::codec::Decoder as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::{Connection, PendingConnection};
 use crate::context::NodeContext;
-use crate::frame::{FrameError, PacketCodec};
-use crate::session::Session;
+use crate::frame::PacketCodec;
 
+mod alarm;
 mod session_task;
 mod writing;
 
@@ -94,7 +91,7 @@ pub(crate) struct Peer {
     state: Mutex<SessionState>,
     connection: RwLock<Option<Arc<Connection>>>,
     next: Mutex<NextConnection>,
-    /// A connection was handed over, or somebody else ended the session.
+    /// A connection was handed over, or somebody else ended the session or wants it to end.
     changed: Notify,
     /// Said outside the sequence, and by the driver alone.
     aside: Mutex<VecDeque<Body>>,
@@ -103,12 +100,8 @@ pub(crate) struct Peer {
     lease: OnceLock<Arc<LeaseDeadline>>,
     /// The window was full: something could not be said, so the session is of no more use.
     overrun: OnceLock<WindowFull>,
-    is_overrun: CancellationToken,
-    /// The same run of the debtor has a later session, so this one is to end. The session's own task ends it:
-    /// what another task did could come before messages that this one has taken out and not yet handed over.
-    pub(crate) superseded: CancellationToken,
-    /// This node is to end it, as a creditor: its own task says goodbye, and waits for the debtor or its lease.
-    pub(crate) dismissed: CancellationToken,
+    is_superseded: AtomicBool,
+    is_dismissed: AtomicBool,
     /// It has ended, and what was lent over it is back.
     pub(crate) over: CancellationToken,
     /// Its wants that wait, as its creditor counts them.
@@ -143,9 +136,8 @@ impl Peer {
             is_reading: AtomicBool::new(false),
             lease: OnceLock::new(),
             overrun: OnceLock::new(),
-            is_overrun: CancellationToken::new(),
-            superseded: CancellationToken::new(),
-            dismissed: CancellationToken::new(),
+            is_superseded: AtomicBool::new(false),
+            is_dismissed: AtomicBool::new(false),
             over: CancellationToken::new(),
             wants: Mutex::default(),
             commands: Arc::new(Semaphore::new(1)),
@@ -166,8 +158,31 @@ impl Peer {
     pub(crate) fn queue(&self, item: Item) {
         if let Err(full) = self.state().session.push(item) {
             let _ = self.overrun.set(full);
-            self.is_overrun.cancel();
+            self.changed.notify_one();
         }
+    }
+
+    /// The same run of the debtor has a later session, so this one is to end. The session's own task ends it:
+    /// what another task did could come before messages that this one has taken out and not yet handed over.
+    pub(crate) fn supersede(&self) {
+        // Release pairs with the acquire in `is_superseded`.
+        self.is_superseded.store(true, Ordering::Release);
+        self.changed.notify_one();
+    }
+
+    fn is_superseded(&self) -> bool {
+        self.is_superseded.load(Ordering::Acquire)
+    }
+
+    /// This node is to end it, as a creditor: its own task says goodbye, and waits for the debtor or its lease.
+    pub(crate) fn dismiss(&self) {
+        // Release pairs with the acquire in `is_dismissed`.
+        self.is_dismissed.store(true, Ordering::Release);
+        self.changed.notify_one();
+    }
+
+    fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Ordering::Acquire)
     }
 
     /// All claims by that view are queued.
@@ -199,95 +214,70 @@ impl Peer {
         has_room
     }
 
-    /// Works off all packets in `input`; `f` gets what they bring. Then writes the answers.
+    /// Works off all packets in `input`. Then writes the answers.
     ///
     /// A packet of a view that is still to be adopted is left in `held`, and all after it in `input`.
     fn on_input(
         &self,
         context: &NodeContext,
         (codec, input, held): (&mut PacketCodec, &mut BytesMut, &mut Option<Box<Packet>>),
-        mut f: impl FnMut(PeerEvent),
-    ) -> Result<(), FrameError> {
+        handler: &mut dyn Handler,
+    ) -> Conduct {
         // Relaxed: see `flush`.
         self.is_reading.store(true, Ordering::Relaxed);
         let mut fx = SessionEffects::new();
-        let result = loop {
+        let mut conduct = Ok(());
+        loop {
             let next = match held.take() {
                 Some(packet) => Ok(Some(*packet)),
                 None => codec.decode(input),
             };
-            match next {
-                Ok(Some(packet))
-                    if context.has_to_adopt(packet.epoch)
-                        && !is_before_views(&packet, self.is_creditor()) =>
-                {
-                    *held = Some(Box::new(packet));
-                    break Ok(());
+            let packet = match next {
+                Ok(Some(packet)) => packet,
+                Ok(None) => break,
+                Err(error) => {
+                    conduct = Err(error.to_string());
+                    break;
                 }
-                Ok(Some(packet)) => {
-                    let Packet {
-                        epoch,
-                        stamp,
-                        wall_nanos,
-                        body,
-                    } = packet;
-                    f(PeerEvent::Head {
-                        epoch,
-                        stamp,
-                        wall_nanos,
-                    });
-                    match body {
-                        Body::Command { id, command } => f(PeerEvent::Command { id, command }),
-                        Body::Inspect { id, query } => f(PeerEvent::Question { id, query }),
-                        Body::Inspected { id, answer } => f(PeerEvent::Answer { id, answer }),
-                        Body::Look(look) => f(PeerEvent::Look(look)),
-                        Body::Report(report) => f(PeerEvent::Report(report)),
-                        Body::ReportAck {
-                            epoch,
-                            part,
-                            is_active,
-                            borrowers,
-                            ..
-                        } => f(PeerEvent::ReportAck {
-                            epoch,
-                            part,
-                            is_active,
-                            borrowers,
-                        }),
-                        Body::View(view) => f(PeerEvent::View(view)),
-                        body => {
-                            self.input(context, |state| {
-                                state.session.on_packet(context.now(), body, &mut fx);
-                            });
-                        }
-                    }
-                    context.gather(|| {
-                        for effect in fx.drain() {
-                            if matches!(
-                                effect,
-                                SessionEffect::Established(_) | SessionEffect::Resumed
-                            ) {
-                                codec.on_session();
-                            }
-                            f(PeerEvent::Effect(effect));
-                        }
-                    });
-                }
-                Ok(None) => break Ok(()),
-                Err(error) => break Err(error),
+            };
+            if context.has_to_adopt(packet.epoch) && !is_before_views(&packet, self.is_creditor()) {
+                *held = Some(Box::new(packet));
+                break;
             }
-        };
+            let now = context.now();
+            handler.on_head(now, &packet);
+            if is_aside(&packet.body) {
+                conduct = handler.on_aside(packet.body).and(conduct);
+                continue;
+            }
+            self.input(context, |state| {
+                state.session.on_packet(now, packet.body, &mut fx);
+            });
+            let stands = |effect: &_| {
+                matches!(
+                    effect,
+                    SessionEffect::Established(_) | SessionEffect::Resumed
+                )
+            };
+            if fx.as_slice().iter().any(stands) {
+                codec.on_session();
+            }
+            if !fx.is_empty() {
+                conduct = context
+                    .gather(|| handler.on_effects(now, &mut fx))
+                    .and(conduct);
+            }
+        }
         self.is_reading.store(false, Ordering::Relaxed);
         self.write_now(context);
-        result
+        conduct
     }
 
-    fn on_tick(&self, context: &NodeContext, mut f: impl FnMut(PeerEvent)) {
+    fn on_tick(&self, context: &NodeContext, handler: &mut dyn Handler) {
         let mut fx = SessionEffects::new();
-        self.input(context, |state| {
-            state.session.on_tick(context.now(), &mut fx);
-        });
-        fx.drain().for_each(|effect| f(PeerEvent::Effect(effect)));
+        let now = context.now();
+        self.input(context, |state| state.session.on_tick(now, &mut fx));
+        tell(handler)(now, &mut fx);
         self.flush(context);
     }
 
@@ -296,24 +286,26 @@ impl Peer {
         self.changed.notify_one();
     }
 
-    fn on_disconnect(&self, context: &NodeContext, f: impl FnMut(PeerEvent)) {
-        self.act(context, f, |session, now, fx| {
-            session.on_disconnect(now, fx)
-        });
+    fn on_disconnect(&self, context: &NodeContext, handler: &mut dyn Handler) {
+        self.act(context, tell(handler), Session::on_disconnect);
     }
 
-    pub(crate) fn bye(&self, context: &NodeContext, reason: &str, f: impl FnMut(PeerEvent)) {
+    pub(crate) fn bye(&self, context: &NodeContext, reason: &str, f: impl FnMut(SessionEffect)) {
         {
             let mut state = self.state();
             state.is_bye_early |= state.session.has_unheard();
         }
-        self.act(context, f, |session, now, fx| session.bye(now, reason, fx));
+        self.act(
+            context,
+            |_, fx| fx.drain().for_each(f),
+            |session, now, fx| session.bye(now, reason, fx),
+        );
         // The session's own task may be waiting for a connection that is not needed any more.
         self.changed.notify_one();
     }
 
-    fn on_superseded(&self, context: &NodeContext, f: impl FnMut(PeerEvent)) {
-        self.act(context, f, |session, _, fx| {
+    fn on_superseded(&self, context: &NodeContext, handler: &mut dyn Handler) {
+        self.act(context, tell(handler), |session, _, fx| {
             if let Session::Creditor(session) = session {
                 session.on_superseded(fx);
             }
@@ -324,14 +316,14 @@ impl Peer {
     fn act(
         &self,
         context: &NodeContext,
-        mut f: impl FnMut(PeerEvent),
+        on_effects: impl FnOnce(Time, &mut SessionEffects),
         input: impl FnOnce(&mut Session, Time, &mut SessionEffects),
     ) {
         let mut fx = SessionEffects::new();
         self.input(context, |state| {
             input(&mut state.session, context.now(), &mut fx);
         });
-        fx.drain().for_each(|effect| f(PeerEvent::Effect(effect)));
+        on_effects(context.now(), &mut fx);
         self.flush(context);
         if let Some(connection) = self.connection() {
             connection.work.notify_one();
@@ -372,8 +364,8 @@ impl Peer {
     }
 
     /// The lease is over: a user of what was borrowed found the deadline past before an answer came.
-    pub(crate) fn lapse(&self, context: &NodeContext, f: impl FnMut(PeerEvent)) {
-        self.act(context, f, |session, _, fx| session.lapse(fx));
+    pub(crate) fn lapse(&self, context: &NodeContext, handler: &mut dyn Handler) {
+        self.act(context, tell(handler), |session, _, fx| session.lapse(fx));
     }
 
     /// As a creditor: when what was lent is taken back, if the debtor does not renew.
@@ -434,48 +426,44 @@ pub(crate) enum Extended {
     TooLate,
 }
 
-/// An event that a packet or a tick brought.
-#[derive(Debug)]
-pub(crate) enum PeerEvent {
-    Answer {
-        id: u64,
-        answer: rm_core::inspect::Answer,
-    },
-    Command {
-        id: u64,
-        command: rm_core::command::Command,
-    },
-    Effect(SessionEffect),
+/// The conduct of a peer: as an error, the rule that it broke.
+pub(crate) type Conduct = Result<(), String>;
+
+/// The receiver of all that a session brings: a server, or the supervisor of a client.
+pub(crate) trait Handler: Send {
+    /// Takes in the epoch and the clocks of a packet, before its body is worked off.
+    fn on_head(&mut self, now: Time, packet: &Packet);
+
+    /// Works off a packet that is [no input of the session](is_aside).
+    fn on_aside(&mut self, body: Body) -> Conduct;
+
+    /// Takes all effects of one input out of `fx`, and works them off.
+    fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> Conduct;
+
     /// The connection broke, and not by an end in order.
-    Broken {
-        error: io::Error,
-    },
+    fn on_broken(&mut self, error: &io::Error);
+
     /// The peer broke the rules: what follows is the end of the connection.
-    Offence {
-        why: String,
-    },
-    Head {
-        epoch: u32,
-        stamp: rm_core::id::Stamp,
-        wall_nanos: u64,
-    },
-    Question {
-        id: u64,
-        query: rm_core::inspect::Query,
-    },
-    /// A look for a deadlock passes by.
-    Look(Box<Look>),
-    /// Another member tells of a view.
-    Report(Report),
-    /// Another member has heard what this one told.
-    ReportAck {
-        epoch: u32,
-        part: u32,
-        is_active: bool,
-        /// What it expects next of this one's list of borrowers.
-        borrowers: Option<u64>,
-    },
-    View(Arc<View>),
+    fn on_offence(&mut self, _why: &str) {}
+}
+
+/// Hands over effects that no packet has caused, so that the peer can have broken no rule by them.
+fn tell(handler: &mut dyn Handler) -> impl FnOnce(Time, &mut SessionEffects) {
+    move |now, fx| drop(handler.on_effects(now, fx))
+}
+
+/// Whether a packet is for the node, and no input of its session.
+const fn is_aside(body: &Body) -> bool {
+    matches!(
+        body,
+        Body::Command { .. }
+            | Body::Inspect { .. }
+            | Body::Inspected { .. }
+            | Body::Look(_)
+            | Body::Report(_)
+            | Body::ReportAck { .. }
+            | Body::View(_)
+    )
 }
 
 /// Whether a packet is for whoever has not adopted its view yet: the view itself, or what comes before any. A debtor's

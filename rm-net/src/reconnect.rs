@@ -13,14 +13,13 @@ use std::time::Duration;
 use rm_core::access::Identity;
 use rm_core::front::Host as _;
 use rm_core::id::Party;
-use rm_core::session::{DebtorConfig, DebtorSession, SessionEffect};
+use rm_core::session::{DebtorConfig, DebtorSession, Session, SessionEffect};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::connection::PendingConnection;
 use crate::context::NodeContext;
-use crate::peer::{Peer, PeerEvent, WINDOW};
-use crate::session::Session;
+use crate::peer::{Handler, Peer, WINDOW};
 use crate::transport::{Stream, Transport};
 
 /// One attempt at a connection, and the wait for a welcome.
@@ -112,18 +111,12 @@ impl Reconnector {
         &self.peer
     }
 
-    /// Opens the session over `stream`, and keeps it until it is void. `f` gets what arrives.
-    pub(crate) async fn run(
-        &self,
-        stream: Stream,
-        mut f: impl FnMut(PeerEvent) -> Result<(), String>,
-    ) {
+    /// Opens the session over `stream`, and keeps it until it is void. The handler gets what arrives, and lets this
+    /// [note](Self::note) each effect.
+    pub(crate) async fn run(&self, stream: Stream, handler: &mut dyn Handler) {
         self.context.peers.add(&self.peer);
         let first = PendingConnection::dialled(&self.context, stream);
-        let session = self.peer.run(&self.context, first, |event| {
-            self.note(&event);
-            f(event)
-        });
+        let session = self.peer.run(&self.context, first, handler);
         tokio::select! {
             () = session => {}
             () = self.redial() => {}
@@ -154,10 +147,8 @@ impl Reconnector {
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    fn note(&self, event: &PeerEvent) {
-        let PeerEvent::Effect(effect) = event else {
-            return;
-        };
+    /// Follows what becomes of the connection.
+    pub(crate) fn note(&self, effect: &SessionEffect) {
         match effect {
             SessionEffect::Disconnected(_) => {
                 let since = self.standing.borrow().broken_since();

@@ -50,7 +50,7 @@ impl RenewalHold {
         self.withhold();
         let mut debtors = self.context.peers.all();
         debtors.retain(|peer| peer.is_creditor());
-        debtors.iter().for_each(|peer| peer.dismissed.cancel());
+        debtors.iter().for_each(|peer| peer.dismiss());
         Departure { debtors }
     }
 }

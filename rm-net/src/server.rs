@@ -1,4 +1,4 @@
-//! The creditor's end of connections: its sessions, and what their packets do to the domain.
+//! The creditor's end of connections: its sessions, from their start to their end.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,23 +11,20 @@ use rm_core::front::Host as _;
 use rm_core::id::{Party, PeerId};
 use rm_core::inspect::NodeRole;
 use rm_core::session::packet::Hello;
-use rm_core::session::{
-    CreditorConfig, CreditorSession, CreditorSessions, SessionEffect, VoidReason,
-};
+use rm_core::session::{CreditorConfig, CreditorSession, CreditorSessions, Session};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
 use tokio::sync::{Notify, Semaphore};
 
+use self::events::Events;
 use self::quiet::Quiet;
 use self::refusals::Refusals;
 #[cfg(feature = "cli")]
 pub(crate) use self::wrong_clocks::WARNING as WRONG_CLOCK;
 use self::wrong_clocks::WrongClocks;
-use crate::clock::stamp_now;
 use crate::connection::PendingConnection;
 use crate::context::NodeContext;
-use crate::peer::{Peer, PeerEvent};
-use crate::session::Session;
+use crate::peer::Peer;
 use crate::store::{Notes, Store};
 use crate::transport::Listeners;
 
@@ -36,6 +33,7 @@ mod access;
 mod admission;
 mod answers;
 pub(crate) mod commands;
+mod events;
 pub(crate) mod files;
 mod lending;
 mod maintenance;
@@ -259,104 +257,19 @@ impl Server {
         self.context.peers.add(&peer);
         if self.check_access(&hello, &pending.identity).is_err() {
             // The rules have changed since it was admitted, and it was not there when they were enforced.
-            peer.dismissed.cancel();
+            peer.dismiss();
         }
         pending.hello = Some(hello);
         if !self.sessions().is_newest(party, id) {
-            peer.superseded.cancel();
+            peer.supersede();
         }
         self.on_debtor_connected(&peer);
-        let server = Arc::clone(&self);
-        let this = Arc::clone(&peer);
-        peer.run(&self.context, pending, move |event| {
-            server.on_event(&this, event)
-        })
-        .await;
+        let mut events = Events {
+            server: &self,
+            peer: &peer,
+        };
+        peer.run(&self.context, pending, &mut events).await;
         self.context.peers.remove(id);
         peer.over.cancel();
-    }
-
-    fn on_event(self: &Arc<Self>, peer: &Arc<Peer>, event: PeerEvent) -> Result<(), String> {
-        let Some(domain) = self.context.domain() else {
-            return Ok(());
-        };
-        match event {
-            // It was told, and it is in the log.
-            PeerEvent::Offence { .. } => {}
-            PeerEvent::Broken { error } => {
-                tracing::debug!(peer = %peer.id, name = peer.name, %error, "connection broke");
-            }
-            PeerEvent::Head {
-                stamp, wall_nanos, ..
-            } => {
-                self.context.on_head(&domain, stamp);
-                if wall_nanos != 0 {
-                    let walls = (Time::from_nanos(wall_nanos), stamp_now());
-                    let news = self
-                        .wrong_clocks
-                        .note(self.context.now(), &peer.name, walls);
-                    if let Some(off) = news {
-                        let (name, off) = (&*peer.name, off.to_string());
-                        tracing::warn!(name, off, "its wall clock is wrong: let NTP set it");
-                    }
-                }
-            }
-            PeerEvent::Command { id, command } => self.on_command(peer, id, command),
-            PeerEvent::Question { id, query } => self.on_question(peer, id, query),
-            PeerEvent::Answer { id, answer } => {
-                self.context.inquiries.on_answer(peer.id, id, answer)
-            }
-            PeerEvent::Look(look) => domain.on_look(peer.id, *look),
-            PeerEvent::Report(_) | PeerEvent::ReportAck { .. } | PeerEvent::View(_) => {
-                return Err("says what only a creditor says".into());
-            }
-            PeerEvent::Effect(effect) => match effect {
-                SessionEffect::Deliver(item) if !self.has_room_for(peer, &domain, &item) => {
-                    domain.refuse(peer.id, item);
-                }
-                SessionEffect::Deliver(item) => {
-                    return domain
-                        .deliver(peer.id, item)
-                        .map_err(|violation| violation.to_string());
-                }
-                SessionEffect::ClaimsSaid { epoch } => self.on_claims_said(peer.party, epoch),
-                SessionEffect::Heard => domain.on_debtor_heard(peer.id),
-                SessionEffect::Silent => domain.on_debtor_silent(peer.id),
-                // Until it is heard over another connection, or its lease ends.
-                SessionEffect::Disconnected(why) | SessionEffect::Ended(why) => {
-                    tracing::debug!(peer = %peer.id, name = peer.name, why = why.to_string(), "connection over");
-                    domain.on_debtor_silent(peer.id);
-                }
-                SessionEffect::Void(why) => {
-                    tracing::debug!(peer = %peer.id, name = peer.name, why = why.to_string(), "session over");
-                    let had = domain.take_back(peer.id);
-                    if had > 0 && why == VoidReason::TakenBack {
-                        self.context.operators.count_lease_lost();
-                    }
-                    self.sessions().remove(peer.party, peer.id);
-                    let party = peer.party;
-                    self.on_session_over(party);
-                    self.note(move |notes| notes.remove_borrower(party));
-                    peer.over.cancel();
-                }
-                SessionEffect::Resumed => self.on_debtor_connected(peer),
-                SessionEffect::Established(_)
-                | SessionEffect::Extended { .. }
-                | SessionEffect::JeopardyCleared
-                | SessionEffect::JeopardyStarted { .. } => {}
-            },
-        }
-        Ok(())
-    }
-
-    /// A debtor has claimed all that it had of this server's resources by that view.
-    fn on_claims_said(self: &Arc<Self>, party: Party, epoch: u32) {
-        let now = self.context.now();
-        let is_recent =
-            (self.lender()).is_some_and(|mut lender| lender.on_claims_said(now, party, epoch));
-        if is_recent {
-            self.lender_changed.notify_one();
-            self.note(move |notes| notes.on_claims_said(party));
-        }
     }
 }

@@ -25,7 +25,7 @@ use self::events::Events;
 use crate::cluster_sessions::ClusterSessions;
 use crate::context::NodeContext;
 use crate::error::ConnectError;
-use crate::peer::{Peer, PeerEvent};
+use crate::peer::Peer;
 use crate::reconnect::{ATTEMPT, Opening, Reconnector};
 use crate::renewal_hold::{Departure, RenewalHold};
 use crate::server::Server;
@@ -236,13 +236,11 @@ impl Supervisor {
             transport: self.cluster.transport().clone(),
         };
         let reconnector = Reconnector::new(&self.context, opening);
-        let mut events = Events::new(self, reconnector.peer(), endpoint);
+        let mut events = Events::new(self, &reconnector, endpoint);
         let left = events.left.subscribe();
         let (over, is_over) = watch::channel(false);
         let runner = async {
-            reconnector
-                .run(stream, |event| events.on_event(event))
-                .await;
+            reconnector.run(stream, &mut events).await;
             over.send_replace(true);
         };
         let known = left.clone();
@@ -273,7 +271,7 @@ impl Supervisor {
     }
 
     /// The first session turned out to be that with a member, and so are all that follow.
-    fn become_member(&mut self, events: &Events) {
+    fn become_member(&mut self, events: &Events<'_>) {
         if self.member.is_none() && events.member.is_some() {
             self.member.clone_from(&events.member);
             self.phase = events.phase.clone();
@@ -354,8 +352,8 @@ impl Supervisor {
 
     fn end(&self, peer: &Arc<Peer>, reason: &str) {
         self.return_values();
-        peer.bye(&self.context, reason, |event| {
-            if let PeerEvent::Effect(SessionEffect::Void(_)) = event
+        peer.bye(&self.context, reason, |effect| {
+            if let SessionEffect::Void(_) = effect
                 && let Some(domain) = self.context.domain()
             {
                 domain.on_creditor_down(peer.id, LostReason::SessionEnded);

@@ -138,6 +138,17 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
             .as_deref()
             .expect("a finished future is not polled again");
         let decided = match &self.waiting {
+            None if self.ask.is_plain() && !Watched::may_be_traced() => {
+                match resource.take_or_start(&self.ask, cx.waker()) {
+                    Started::Cached(claim, fence) => {
+                        return Poll::Ready(Ok(self.hold(claim, fence)));
+                    }
+                    started => {
+                        let watched = Watched::untraced(resource, &self.ask);
+                        self.on_started(started, watched)
+                    }
+                }
+            }
             None => match resource.take_at_once(&self.ask) {
                 Some((claim, fence)) => return Poll::Ready(Ok(self.hold(claim, fence))),
                 None => self.start(cx),
@@ -161,10 +172,16 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
     /// Asks the owner. `None`: it waits.
     fn start(&mut self, cx: &Context<'_>) -> Option<Answer> {
         let resource = self.resource.as_deref().expect("it is asked for");
-        let (mut watched, trace) = Watched::acquire(resource, &self.ask);
+        let (watched, trace) = Watched::acquire(resource, &self.ask);
         let rare = self.rare.as_deref();
         let transaction = rare.and_then(|rare| rare.transaction.as_ref());
-        let outcome = match resource.start(&self.ask, (trace, transaction), cx.waker()) {
+        let started = resource.start(&self.ask, (trace, transaction), cx.waker());
+        self.on_started(started, watched)
+    }
+
+    /// The owner was asked. `None`: it waits.
+    fn on_started(&mut self, started: Started, mut watched: Option<Watched>) -> Option<Answer> {
+        let outcome = match started {
             Started::Cached(claim, fence) => {
                 if let Some(watched) = watched.take() {
                     watched.on_cached(fence);
@@ -173,11 +190,10 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
             }
             Started::Granted(claim, fence) => Ok((claim, fence)),
             Started::Denied(why) => Err(why),
-            Started::Waiting(token, ahead) => {
+            Started::Waiting(token, ahead, since) => {
                 if let Some(watched) = &watched {
                     watched.on_waiting(ahead);
                 }
-                let since = resource.context().host.now();
                 self.waiting = Some(Box::new(Waiting {
                     token,
                     since,

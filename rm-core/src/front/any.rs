@@ -8,7 +8,8 @@ use std::sync::{Arc, Weak};
 
 use super::drain_report::{Draining, WindUpReport};
 use super::lent::Lent;
-use super::routes::{Adoption, Connect, Link};
+use super::node_event::NodeEvent;
+use super::routes::Connect;
 use super::totals::Totals;
 use super::transaction_state::TransactionState;
 use crate::book::{Book, Lessee};
@@ -17,7 +18,7 @@ use crate::circle::{Circle, Look};
 use crate::cluster::History;
 use crate::command::Force;
 use crate::credit::Opaque;
-use crate::error::{LostReason, PeerMisbehaved};
+use crate::error::PeerMisbehaved;
 use crate::id::{NodeId, Order, PeerId, ResourceKey, Token, TypeId};
 use crate::inspect::{LongWait, ResourceView, Summary};
 use crate::session::packet::Item;
@@ -28,23 +29,17 @@ pub(super) trait AnyTable:
     AnyInspect + AnyPermit + AnyRelease + AnyWaits + Lending + Send + Sync
 {
     fn as_any(&self) -> &dyn Any;
-    fn deliver(&self, from: PeerId, item: Item) -> Result<(), PeerMisbehaved>;
-    fn on_creditor_up(&self, link: &Arc<Link>);
-    fn adopt(&self, adoption: &Adoption);
+    fn deliver(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved>;
+    /// Hands an event to each resource that it concerns.
+    fn on_event(&self, event: NodeEvent<'_>);
     fn holds_over(&self, peer: PeerId) -> u64;
     /// A resource of which somebody holds what was borrowed or claimed over that session.
     fn find_hold_over(&self, peer: PeerId) -> Option<Weak<dyn Connect>>;
-    fn on_creditor_down(&self, peer: PeerId, why: LostReason);
-    fn on_creditor_replaced(&self);
     /// Takes back what a debtor has of the resources of one shard. Returns how many there were.
     fn on_debtor_down(&self, shard: usize, peer: PeerId) -> usize;
-    fn on_debtor_heard(&self, peer: PeerId);
-    fn on_debtor_silent(&self, peer: PeerId);
     fn count_wants(&self, of: Option<PeerId>) -> u64;
-    fn on_epoch(&self, epoch: u32);
     fn doubt_values(&self);
     fn return_values(&self);
-    fn shut_down(&self);
     fn needs_epoch(&self) -> bool;
     /// Returns whether anything was used or moved since the last time.
     fn sweep(&self) -> bool;

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use super::batches::{BatchJob, Progress};
 use super::domain::Domain;
 use super::lease_deadline::LeaseDeadline;
+use super::node_event::NodeEvent;
 use super::routes::Link;
 use crate::id::PeerId;
 use crate::view::{RootId, View};
@@ -74,7 +75,7 @@ impl Domain {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
         };
-        self.each(|table| table.on_creditor_up(&link));
+        self.tell(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
     }
 
@@ -86,7 +87,7 @@ impl Domain {
     #[doc(hidden)]
     pub fn adopt(&self, view: &Arc<View>) -> Option<Vec<PeerId>> {
         let adoption = self.context().routes().adopt(view)?;
-        self.each(|table| table.adopt(&adoption));
+        self.tell(NodeEvent::Adopted(&adoption));
         let (left, links) = {
             let mut routes = self.context().routes();
             (routes.adopted(), routes.links())

@@ -15,6 +15,7 @@ use super::host::Host;
 use super::hot_keys::HotKeys;
 use super::lease_deadline::Ended;
 use super::mismatch::{self, ToldCapitals};
+use super::node_event::NodeEvent;
 use super::reasons::Reasons;
 use super::resource::Resource;
 use super::routes::{Link, Routes};
@@ -244,6 +245,20 @@ impl Domain {
     /// What the peer did wrong, where no correct peer does it. Nothing changed.
     #[doc(hidden)]
     pub fn deliver(&self, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
+        self.deliver_at(None, from, item)
+    }
+
+    /// The same with the time at which its packet came, where that is known: a first loan needs no other.
+    ///
+    /// # Errors
+    /// As [`deliver`](Self::deliver).
+    #[doc(hidden)]
+    pub fn deliver_at(
+        &self,
+        now: Option<Time>,
+        from: PeerId,
+        item: Item,
+    ) -> Result<(), PeerMisbehaved> {
         if let Message::Revoke { reason, .. } = &item.message {
             let (type_id, key) = (item.type_id, &item.key);
             self.context().reasons.note(type_id, key, reason);
@@ -254,7 +269,7 @@ impl Domain {
                 self.context().turn_away(from, item, why);
                 Ok(())
             }
-            Some(table) => table.deliver(from, item),
+            Some(table) => table.deliver(now, from, item),
             None => {
                 if !self
                     .context()
@@ -372,7 +387,7 @@ impl Domain {
             link.lease.is_good(self.context().host.now());
             link.lease.end();
         }
-        self.each(|table| table.on_creditor_down(peer, why));
+        self.tell(NodeEvent::CreditorDown(peer, why));
     }
 
     /// The next session will be with another creditor than the last one, or with another run of it. To be told between
@@ -380,7 +395,7 @@ impl Domain {
     /// is a root it makes no difference, because the names of its loans rise from run to run.
     #[doc(hidden)]
     pub fn on_creditor_replaced(&self) {
-        self.each(|table| table.on_creditor_replaced());
+        self.tell(NodeEvent::CreditorReplaced);
     }
 
     /// The session with a debtor is over, and its lease with it: its loans are taken back. It looks at the resources that
@@ -409,7 +424,7 @@ impl Domain {
     #[doc(hidden)]
     pub fn on_debtor_heard(&self, peer: PeerId) {
         if self.context().silent.remove(peer) {
-            self.each(|table| table.on_debtor_heard(peer));
+            self.tell(NodeEvent::DebtorHeard(peer));
         }
     }
 
@@ -418,7 +433,7 @@ impl Domain {
     #[doc(hidden)]
     pub fn on_debtor_silent(&self, peer: PeerId) {
         if self.context().silent.add(peer) {
-            self.each(|table| table.on_debtor_silent(peer));
+            self.tell(NodeEvent::DebtorSilent(peer));
         }
     }
 
@@ -451,7 +466,7 @@ impl Domain {
         if let Role::Root { epoch, .. } = &mut *self.context().role.lock() {
             *epoch = new.max(*epoch);
         }
-        self.each(|table| table.on_epoch(new));
+        self.tell(NodeEvent::Epoch(new));
     }
 
     /// Returns whether the fencing numbers of this epoch run out somewhere.
@@ -469,7 +484,7 @@ impl Domain {
     pub fn shut_down(&self) {
         // Release pairs with the acquire in `is_shut`: a resource made after this is shut from the start.
         self.context().is_shut.store(true, Ordering::Release);
-        self.each(|table| table.shut_down());
+        self.tell(NodeEvent::ShutDown);
         self.drains().stop_all();
     }
 
@@ -547,6 +562,11 @@ impl Domain {
         self.context()
             .good_until
             .store(until.as_nanos(), Ordering::Release);
+    }
+
+    /// Hands an event to all tables.
+    pub(super) fn tell(&self, event: NodeEvent<'_>) {
+        self.each(|table| table.on_event(event));
     }
 
     pub(super) fn each(&self, mut f: impl FnMut(&dyn AnyTable)) {

@@ -53,6 +53,8 @@ pub(super) struct Found {
     pub(super) used: Use,
     /// Its cache served a request since the hand's last visit.
     pub(super) from_cache: bool,
+    /// One caller holds it, and nothing has happened since the last visit: it may hibernate.
+    pub(super) is_only_held: bool,
 }
 
 /// The latest use of a resource, seen from the hand's last visit.

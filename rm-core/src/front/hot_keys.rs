@@ -7,13 +7,16 @@
 //! which begin at zero with the slot, and at most `uncertain` more; both but for the moves that were not counted (see
 //! *Threads*). What moves in turn with many others can lose its slot, and then begins anew.
 //!
-//! **Cost.** Nothing where no message is sent: what is served out of a cache is not counted. Else two walks over an
-//! array of `SLOTS` numbers at most.
+//! **Cost.** Nothing where no message is sent: what is served out of a cache is not counted. Else a look into a hash
+//! table, and for a newcomer a few steps of a hand that goes round. With each of its turns the smallest count has grown, and that
+//! is never more than one part in `SLOTS` of all moves.
 //!
 //! **Threads.** Who meets another in it does not wait, and is not counted: a count for people is not worth a wait under
 //! the lock of a resource.
 
 use std::sync::Mutex;
+
+use hashbrown::HashTable;
 
 use crate::id::{ResourceKey, TypeId};
 use crate::inspect::HotResource;
@@ -37,11 +40,16 @@ pub(super) struct HotKeys(Mutex<Sketch>);
 
 #[derive(Debug, Default)]
 struct Sketch {
-    /// What tells the resource of a slot from others. Apart from the rest, so that a walk over them is short.
+    /// The slots, by their hashes.
+    index: HashTable<usize>,
     hashes: Vec<u64>,
     /// All moves that a slot counts, those included that were another's.
     weights: Vec<u64>,
     resources: Vec<HotResource>,
+    /// No weight is smaller.
+    floor: u64,
+    /// The slots before this one weigh more than the floor.
+    hand: usize,
 }
 
 impl HotKeys {
@@ -76,45 +84,61 @@ impl Sketch {
     fn count(&mut self, (type_id, type_name): (TypeId, &str), key: &ResourceKey, moved: Moved) {
         let hash = key.hash() ^ u64::from(type_id.0);
         let is_same = |resource: &HotResource| resource.type_id == type_id && resource.key == *key;
-        let mut slots = self.hashes.iter().enumerate();
-        let found = slots.find(|&(slot, &of)| of == hash && is_same(&self.resources[slot]));
-        let slot = match found {
-            Some((slot, _)) => slot,
-            None => {
-                let uncertain = self.take_slot(hash);
-                let resource = HotResource {
-                    type_id,
-                    type_name: type_name.into(),
-                    key: key.clone(),
-                    grants: 0,
-                    recalls: 0,
-                    uncertain: uncertain.1,
-                };
-                match self.resources.get_mut(uncertain.0) {
-                    Some(place) => *place = resource,
-                    None => self.resources.push(resource),
+        let found = self
+            .index
+            .find(hash, |&slot| is_same(&self.resources[slot]));
+        let slot = found.copied().unwrap_or_else(|| {
+            let slot = self.take_slot(hash);
+            let mut resource = HotResource {
+                type_id,
+                type_name: String::new(),
+                key: key.clone(),
+                grants: 0,
+                recalls: 0,
+                uncertain: self.weights[slot],
+            };
+            match self.resources.get_mut(slot) {
+                Some(former) => {
+                    // For its memory.
+                    core::mem::swap(&mut resource.type_name, &mut former.type_name);
+                    *former = resource;
                 }
-                uncertain.0
+                None => self.resources.push(resource),
             }
-        };
+            type_name.clone_into(&mut self.resources[slot].type_name);
+            slot
+        });
         self.weights[slot] += moved.grants + moved.recalls;
         self.resources[slot].grants += moved.grants;
         self.resources[slot].recalls += moved.recalls;
     }
 
-    /// A slot for a resource that has none, and how much it has counted for others.
-    fn take_slot(&mut self, hash: u64) -> (usize, u64) {
-        if self.hashes.len() < SLOTS {
+    /// A slot for a resource that has none.
+    fn take_slot(&mut self, hash: u64) -> usize {
+        let mut slot = self.hashes.len();
+        if slot < SLOTS {
             self.hashes.push(hash);
             self.weights.push(0);
-            return (self.hashes.len() - 1, 0);
+        } else {
+            slot = self.lightest();
+            let former = core::mem::replace(&mut self.hashes[slot], hash);
+            let entry = self.index.find_entry(former, |&one| one == slot);
+            entry.expect("each slot is in the index").remove();
         }
-        let weights = self.weights.iter().copied().enumerate();
-        let (slot, weight) = weights
-            .min_by_key(|&(_, weight)| weight)
-            .expect("all slots are taken");
-        self.hashes[slot] = hash;
-        (slot, weight)
+        self.index
+            .insert_unique(hash, slot, |&slot| self.hashes[slot]);
+        slot
+    }
+
+    /// The first of the slots with the smallest weight.
+    fn lightest(&mut self) -> usize {
+        while self.weights[self.hand] > self.floor {
+            self.hand = (self.hand + 1) % SLOTS;
+            if self.hand == 0 {
+                self.floor = *self.weights.iter().min().expect("all slots are taken");
+            }
+        }
+        self.hand
     }
 }
 

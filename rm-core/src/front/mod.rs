@@ -62,6 +62,7 @@ mod lease_deadline;
 mod lending;
 mod lent;
 mod mismatch;
+mod node_event;
 mod observe;
 mod permit;
 mod quota;

@@ -8,7 +8,7 @@
 //! * what was not used since the hand's last visit is **compacted**: a fifth of the memory. Where somebody keeps its handle, it
 //!   **hibernates**: a third.
 //!
-//! What is held, waited for or watched by a caller is in use and stays as it is.
+//! What is held, waited for or watched by a caller is in use, and its credit stays.
 //!
 //! **Which credit goes first.** Of the places that the hand passed in one run, the least recently used; that is a random
 //! sample, since names are dealt to places by their hash, and the oldest of a dozen is nearly the oldest of all. The
@@ -50,6 +50,9 @@ const HOME_AT_INSERT: u64 = 2;
 /// Resources of each shard that one sweep looks at. Over all shards these are few enough that the returns of all of them
 /// fit into a session's window.
 const VISITS_AT_SWEEP: usize = 256;
+
+/// Live resources are few while they are no more than one in so many.
+const LIVE_FEW: u64 = 16;
 
 /// The hand passes over so many empty places for each visit.
 const STEPS_PER_VISIT: usize = 8;
@@ -103,6 +106,15 @@ impl<T: ResourceType> Table<T> {
         self.reclaim(shard, visits, &mut round);
     }
 
+    /// A new resource came into `shard` in its compact form. Only a live one can vanish at a root, so the hand stays while
+    /// those are few.
+    pub(super) fn on_insert_compact(&self, shard: &Mutex<Shard<T>>) {
+        // Relaxed: no exact numbers are needed.
+        if self.live.load(Ordering::Relaxed) > self.count.load(Ordering::Relaxed) / LIVE_FEW {
+            self.on_insert(shard);
+        }
+    }
+
     /// One sweep. Returns whether something was used or moved since the last one.
     pub(super) fn reclaim_all(&self) -> bool {
         let mut round = self.round();
@@ -114,6 +126,13 @@ impl<T: ResourceType> Table<T> {
             self.reclaim(shard, VISITS_AT_SWEEP, &mut round);
             left -= mine - round.excess;
             shard.lock().trim();
+        }
+        // Acquire pairs with the release in `send_home`.
+        if self.has_unflushed.swap(false, Ordering::Acquire) {
+            let creditors = self.context.routes().peers();
+            for peer in creditors {
+                self.context.host.flush(peer);
+            }
         }
         round.is_busy
     }
@@ -170,24 +189,20 @@ impl<T: ResourceType> Table<T> {
             }
         }
         drop((gone, hibernated));
-        self.send_home(homeward, shard, &creditors);
+        self.send_home(homeward, shard);
     }
 
-    fn send_home(
-        &self,
-        homeward: Vec<Arc<Resource<T>>>,
-        shard: &Mutex<Shard<T>>,
-        creditors: &[PeerId],
-    ) {
+    /// Queues the returns. Nobody waits for them, so they cost no packet of their own: they leave with the next one, which
+    /// is mostly the want of the newcomer, or at the end of the next sweep.
+    fn send_home(&self, homeward: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
         if homeward.is_empty() {
             return;
         }
         for resource in &homeward {
             resource.send_home();
         }
-        for &peer in creditors {
-            self.context.host.flush(peer);
-        }
+        // Release pairs with the swap of the sweep, which then flushes what was queued above.
+        self.has_unflushed.store(true, Ordering::Release);
         self.compact_again(shard, homeward.into());
     }
 
@@ -216,7 +231,7 @@ impl<T: ResourceType> Table<T> {
         let is_free = Arc::strong_count(resource) == 1;
         // One that nobody keeps any more is woken by the visit, and is compacted or vanishes.
         if let Some(hibernated) = resource.hibernated().filter(|_| !is_free) {
-            return if hibernated.has_spare {
+            return if hibernated.has_spare && hibernated.held_since.is_none() {
                 hibernated.age.verdict::<T>(round, hibernated.debtors)
             } else {
                 Verdict::Stay
@@ -225,6 +240,9 @@ impl<T: ResourceType> Table<T> {
         resource.visit(|found, age, owner| {
             if is_free && round.may_vanish && found.used != Use::Now && owner.is_idle() {
                 return Verdict::Vanish;
+            }
+            if found.is_only_held && !is_free {
+                return Verdict::Hibernate;
             }
             if found.used != Use::No {
                 // Not for one that is held all the while.

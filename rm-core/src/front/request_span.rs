@@ -24,6 +24,11 @@ pub(super) struct Watched {
 }
 
 impl Watched {
+    /// Returns whether a request may get a span or a place in a trace. That takes foreign code, which runs under no lock.
+    pub(super) fn may_be_traced() -> bool {
+        super::trace::may_listen(tracing::Level::INFO) || SOURCE.get().is_some()
+    }
+
     /// A request begins; and in which trace it is.
     pub(super) fn acquire<T: ResourceType>(
         resource: &Resource<T>,
@@ -52,6 +57,15 @@ impl Watched {
             }
         });
         (Self::new(resource, span, mode), trace)
+    }
+
+    /// A request has begun that is only counted.
+    pub(super) fn untraced<T: ResourceType>(
+        resource: &Resource<T>,
+        ask: &Ask<T::Level>,
+    ) -> Option<Self> {
+        let mode = T::mode_name(&ask.level, resource.capital());
+        Self::new(resource, Span::none(), mode)
     }
 
     /// A hold asks to become `to`.

@@ -26,7 +26,7 @@ use smallvec::SmallVec;
 use self::hibernate::{Book, LockedBook};
 pub(super) use self::passing::Claim;
 use self::passing::Passing;
-use self::transition::Clock;
+use self::transition::{Clock, Transition};
 use super::ask::{Ask, Patience};
 use super::context::DomainContext;
 use super::drain_report::Draining;
@@ -152,14 +152,34 @@ impl<T: ResourceType> Resource<T> {
         taken
     }
 
+    /// Takes what is cached, or else starts a request, in one turn of the mutex: for a plain request that has no span.
+    pub(super) fn take_or_start(&self, ask: &Ask<T::Level>, waker: &Waker) -> Started {
+        let (mut inner, now) = self.lock_in_good_time();
+        let taken = now.and_then(|now| inner.take(self, now, &ask.level, ask.door, None));
+        if let Some((claim, fence)) = taken {
+            return Started::Cached(claim, fence);
+        }
+        let transition = self.ready_to_ask(self.begin(inner, Clock::Exact));
+        self.start_in(transition, ask, (None, None), waker)
+    }
+
     /// Starts a request at the owner.
     pub(super) fn start(
         &self,
         ask: &Ask<T::Level>,
+        part_of: (Option<TraceContext>, Option<&Transaction>),
+        waker: &Waker,
+    ) -> Started {
+        self.start_in(self.enter_to_ask(), ask, part_of, waker)
+    }
+
+    fn start_in(
+        &self,
+        mut transition: Transition<'_, T>,
+        ask: &Ask<T::Level>,
         (trace, transaction): (Option<TraceContext>, Option<&Transaction>),
         waker: &Waker,
     ) -> Started {
-        let mut transition = self.enter_to_ask();
         let now = transition.now;
         let inner = &mut *transition.inner;
         let token = inner.slots.insert(State::Waiting);
@@ -190,12 +210,12 @@ impl<T: ResourceType> Resource<T> {
         self.apply(&mut transition);
         let ahead = transition.inner.owner.waiting().len().saturating_sub(1);
         let outcome = transition.inner.outcome(token);
-        let started = outcome.map_or(Started::Waiting(token, ahead), |decided| {
-            match decided.outcome {
-                Ok(fence) if is_cached => Started::Cached(Claim::Slot(token), fence),
-                Ok(fence) => Started::Granted(Claim::Slot(token), fence),
-                Err(denied) => Started::Denied(denied),
-            }
+        let started = outcome.map_or(Started::Waiting(token, ahead, now), |decided| match decided
+            .outcome
+        {
+            Ok(fence) if is_cached => Started::Cached(Claim::Slot(token), fence),
+            Ok(fence) => Started::Granted(Claim::Slot(token), fence),
+            Err(denied) => Started::Denied(denied),
         });
         if let Started::Waiting(..) = started {
             let is_first = transition.inner.search(self, token, now);
@@ -260,7 +280,10 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn poll(&self, token: Token, waker: &Waker) -> Poll<Decided> {
         let mut transition = self.enter(Clock::Exact);
         let poll = match transition.inner.outcome(token) {
-            Some(decided) => Poll::Ready(decided),
+            Some(decided) => {
+                transition.is_granted = decided.outcome.is_ok();
+                Poll::Ready(decided)
+            }
             None => {
                 transition.inner.slots.wait(token, waker);
                 Poll::Pending
@@ -532,8 +555,8 @@ pub(super) enum Started {
     Cached(Claim, u64),
     Denied(Denied),
     Granted(Claim, u64),
-    /// Behind so many others that wait at this node.
-    Waiting(Token, usize),
+    /// Behind so many others that wait at this node, since then.
+    Waiting(Token, usize, Time),
 }
 
 /// The decision on a request.

@@ -123,6 +123,27 @@ impl Slots {
         }
     }
 
+    /// The token of the only caller, if that came last, holds, and has never watched or shared its hold: slots that begin
+    /// [after](Self::after) its generation give the same token again.
+    pub(super) fn sole_holder(&self) -> Option<Token> {
+        let token = Token {
+            index: 0,
+            generation: self.generation.wrapping_sub(1),
+        };
+        let Slot {
+            generation: _,
+            state: State::Held(_),
+            sharers: 0,
+            waker: None,
+            audience: None,
+        } = self.slot(token)?
+        else {
+            return None;
+        };
+        let is_alone = self.slab.len() == 1 && self.departures.is_none() && self.spent.is_empty();
+        is_alone.then_some(token)
+    }
+
     /// The generation of the next token.
     pub(super) const fn generation(&self) -> u32 {
         self.generation

@@ -32,7 +32,8 @@ use crate::owner::Owner;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::session::packet::Item;
-use crate::sync::{AtomicU64, IS_MODELLED, Mutex, Ordering};
+use crate::sync::{AtomicBool, AtomicU64, IS_MODELLED, Mutex, Ordering};
+use crate::time::Time;
 
 /// Few enough to walk, many enough that two threads seldom meet.
 const SHARDS: usize = if IS_MODELLED { 1 } else { 64 };
@@ -42,6 +43,7 @@ const SHARDS: usize = if IS_MODELLED { 1 } else { 64 };
 const VALUES_HOME_BYTES_MAX: usize = 16 << 20;
 const VALUE_HOME_WEIGHT: usize = 256;
 
+mod first_loan;
 mod inputs;
 
 /// So many compact resources are awake at once when a debtor's session has ended.
@@ -58,6 +60,8 @@ pub(super) struct Table<T: ResourceType> {
     pub(super) count: AtomicU64,
     /// How many of them are live.
     pub(super) live: AtomicU64,
+    /// Credit that goes home is queued, and may not have left.
+    pub(super) has_unflushed: AtomicBool,
     /// How many were made for each debtor.
     quotas: Mutex<BTreeMap<PeerId, Quota>>,
     /// Lists of it that are being read.
@@ -83,6 +87,7 @@ impl<T: ResourceType> Table<T> {
             shards: shards.collect(),
             count: AtomicU64::new(0),
             live: AtomicU64::new(0),
+            has_unflushed: AtomicBool::new(false),
             quotas: Mutex::new(BTreeMap::new()),
             walks: Walks::default(),
         }
@@ -144,7 +149,7 @@ impl<T: ResourceType> Table<T> {
     /// A resource that nothing is known of but the numbers of those that vanished; and who stands for those to whom all of
     /// it may be lent. The caller holds the shard's lock.
     fn fresh(&self, key: &ResourceKey, numbers: Numbers) -> (Arc<Resource<T>>, Option<PeerId>) {
-        let owner = self.new_owner(key, numbers);
+        let owner = self.new_owner(key, numbers, || self.context.host.now());
         let absent = owner.loans().next().map(|(peer, _)| peer);
         let resource = self.resource_of(key, owner);
         // Under the shard's lock: whoever changes the routes changes them first, and then visits all shards.
@@ -167,7 +172,12 @@ impl<T: ResourceType> Table<T> {
         self.resource_type.capital(key)
     }
 
-    fn new_owner(&self, key: &ResourceKey, numbers: Numbers) -> Owner<T> {
+    fn new_owner(
+        &self,
+        key: &ResourceKey,
+        numbers: Numbers,
+        now: impl FnOnce() -> Time,
+    ) -> Owner<T> {
         let settings = Arc::clone(&self.context.owner_settings);
         let capital = self.resource_type.capital(key);
         if let (Role::Root { epoch, .. }, Some(tenure)) =
@@ -175,7 +185,7 @@ impl<T: ResourceType> Table<T> {
         {
             let owner = Owner::gathering(settings, capital, epoch, numbers.fence, numbers.loan);
             let mut owner = owner.with_policy(self.policy(key));
-            let now = self.context.host.now();
+            let now = now();
             if let Stance::Active(absent) = tenure.stance(now, T::ID, key) {
                 let opening = self.opening_without_book(key, absent);
                 // Nobody has asked for anything yet, so nothing is to be said.
@@ -265,7 +275,7 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// The same without hibernated ones: nothing is held of them, and no value is known there.
+    /// The same without hibernated ones: nothing waits for them, and no value is known there.
     pub(super) fn each_awake(&self, mut f: impl FnMut(&Arc<Resource<T>>)) {
         self.each_live(|resource| {
             if resource.hibernated().is_none() {

@@ -156,6 +156,15 @@ impl Tally {
         moved
     }
 
+    /// A want was granted as it came, with the policy's extra or without.
+    pub(super) fn count_grant(&self, has_extra: bool) {
+        add(&self.grants, 1);
+        add(
+            &self.decided[Decision::ExtraGranted as usize],
+            has_extra.into(),
+        );
+    }
+
     fn count_waits(&self, waits: &Waits) {
         if *waits == Waits::default() {
             return;

@@ -144,12 +144,22 @@ impl<T: ResourceType> Owner<T> {
 
     /// The extra on top of a grant to `peer`, which its loan includes already, out of what is `free`.
     pub(super) fn extra_for(&mut self, peer: PeerId, free: &T::Credit) -> T::Credit {
-        let extra = self.extra_by_policy(peer, free);
-        // Whoever may only read is not lent by policy what would let it write.
         let debtor = &self.debtors[peer];
-        let with_it = || T::Level::of(&sum(&debtor.loan, &extra));
-        let is_allowed = debtor.may_have == Access::Exclusive
-            || T::access(&with_it(), &self.capital) == Access::Share;
+        self.extra_beside(&debtor.loan.clone(), debtor.may_have, free)
+    }
+
+    /// The same for a debtor with that loan, whom the rules allow so much.
+    pub(super) fn extra_beside(
+        &mut self,
+        loan: &T::Credit,
+        may_have: Access,
+        free: &T::Credit,
+    ) -> T::Credit {
+        let extra = self.extra_by_policy(loan, free);
+        // Whoever may only read is not lent by policy what would let it write.
+        let with_it = || T::Level::of(&sum(loan, &extra));
+        let is_allowed =
+            may_have == Access::Exclusive || T::access(&with_it(), &self.capital) == Access::Share;
         if is_allowed {
             extra
         } else {
@@ -157,15 +167,15 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    fn extra_by_policy(&mut self, peer: PeerId, free: &T::Credit) -> T::Credit {
+    fn extra_by_policy(&mut self, loan: &T::Credit, free: &T::Credit) -> T::Credit {
         // Cut off, so that a type that slices badly makes no credit.
         let slice = |parts: u32| free.slice(parts).meet(free);
         match self.policy {
             // What is given for good cannot be recalled for the next one.
             Policy::Adaptive(parts) if T::LENDING == Lending::UsedUp => slice(parts.get()),
-            Policy::Adaptive(_) if self.is_alone(peer) && self.learned.shared == 0 => free.clone(),
+            Policy::Adaptive(_) if self.is_alone(loan) && self.learned.shared == 0 => free.clone(),
             Policy::Adaptive(parts) => {
-                self.learned.shared -= u8::from(self.is_alone(peer));
+                self.learned.shared -= u8::from(self.is_alone(loan));
                 slice(parts.get())
             }
             Policy::Exact => T::Credit::empty(),
@@ -205,9 +215,9 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Whether nothing is lent to any but `peer`, and nobody here uses or waits for anything.
-    fn is_alone(&self, peer: PeerId) -> bool {
-        self.holds.is_empty() && self.waiting.is_empty() && self.debtors[peer].loan == self.lent
+    /// Whether nothing is lent but that loan, and nobody here uses or waits for anything.
+    fn is_alone(&self, loan: &T::Credit) -> bool {
+        self.holds.is_empty() && self.waiting.is_empty() && *loan == self.lent
     }
 
     /// Whether all that is here lies idle: nothing is held, lent or waited for.

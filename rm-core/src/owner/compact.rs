@@ -4,33 +4,50 @@
 //! requests and no registers; what is left is a few numbers, in a fifth of the memory. [`Owner::compact`] writes them
 //! down, [`Owner::restore`] makes the same owner of them again: it will do what the first one would have done.
 //!
+//! A client's book with a single hold that nobody waits for has such a form too ([`Owner::compact_held`]).
+//!
 //! What is forgotten is history that only sizes the next answer: when a debtor last asked for a higher fencing limit,
 //! and how much of its own limit this owner has used.
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::adaptive::Learned;
 use super::tenure::{Stage, Tenure};
 use super::{Debtor, LoanName, Owner, Settings, Upstream, sum};
 use crate::credit::{Colour, Credit};
-use crate::id::{LoanId, PeerId};
+use crate::id::{LoanId, Note, PeerId, Token};
 use crate::resource::{Lending, ResourceType};
+use crate::time::Time;
 use crate::value::Value;
 
 /// The compact form of an idle owner.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CompactOwner<C> {
     source: Source<C>,
     /// The fencing clock.
     fence: u64,
     /// The last loan that was opened here.
     last_loan: LoanId,
-    loans: Box<[CompactLoan<C>]>,
+    loans: Loans<C>,
+}
+
+/// The loans of a compact owner, behind one word: most have none beside that of [`Source::Lent`].
+type Loans<C> = Option<Box<SmallVec<[CompactLoan<C>; 1]>>>;
+
+/// The single hold of a compact owner. Its fencing token is the last that was given.
+#[derive(Debug)]
+pub(crate) struct CompactHold<C> {
+    /// Nothing is kept of a hold of all that is borrowed.
+    part: Option<Box<C>>,
+    pub(crate) since: Time,
+    note: Option<Arc<Note>>,
 }
 
 /// The source of a compact owner's credit. What was learnt stands in both, and the colour, where they take no memory of their
 /// own.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Source<C> {
     Debtor {
         learned: Learned,
@@ -46,17 +63,24 @@ enum Source<C> {
         colour: Option<Colour>,
         value: Option<Arc<Value>>,
     },
+    /// A root as most are: without value and colour, and its last loan is the only one.
+    Lent {
+        learned: Learned,
+        peer: PeerId,
+        credit: C,
+        limit: u64,
+    },
 }
 
 /// A loan of a compact owner.
-#[derive(Clone, Debug)]
-struct CompactLoan<C> {
-    peer: PeerId,
-    credit: C,
-    id: LoanId,
-    limit: u64,
-    silent: bool,
-    name: LoanName,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct CompactLoan<C> {
+    pub(super) peer: PeerId,
+    pub(super) credit: C,
+    pub(super) id: LoanId,
+    pub(super) limit: u64,
+    pub(super) silent: bool,
+    pub(super) name: LoanName,
 }
 
 impl<C: Credit> CompactOwner<C> {
@@ -64,45 +88,58 @@ impl<C: Credit> CompactOwner<C> {
     pub(crate) const fn creditor(&self) -> Option<PeerId> {
         match self.source {
             Source::Debtor { peer, .. } => Some(peer),
-            Source::Root { .. } => None,
+            Source::Root { .. } | Source::Lent { .. } => None,
         }
+    }
+
+    /// Each debtor, and what it has.
+    fn loans(&self) -> impl Iterator<Item = (PeerId, &C)> {
+        let only = match &self.source {
+            Source::Lent { peer, credit, .. } => Some((*peer, credit)),
+            Source::Debtor { .. } | Source::Root { .. } => None,
+        };
+        let listed = self.listed().iter().map(|loan| (loan.peer, &loan.credit));
+        only.into_iter().chain(listed)
+    }
+
+    fn listed(&self) -> &[CompactLoan<C>] {
+        self.loans.as_deref().map_or(&[], |loans| loans)
     }
 
     /// Whether that peer has a loan.
     pub(crate) fn lends_to(&self, peer: PeerId) -> bool {
-        self.loans.iter().any(|loan| loan.peer == peer)
+        self.loans().any(|(debtor, _)| debtor == peer)
     }
 
     /// Whether a loan is more than its debtor may have, as `exceeds` says.
     pub(crate) fn any_loan(&self, exceeds: &mut dyn FnMut(PeerId, &C) -> bool) -> bool {
-        self.loans
-            .iter()
-            .any(|loan| exceeds(loan.peer, &loan.credit))
+        self.loans().any(|(peer, credit)| exceeds(peer, credit))
     }
 
     /// The colour of all coloured credit, as far as it was known.
     pub(crate) const fn colour(&self) -> Option<Colour> {
         match &self.source {
             Source::Debtor { colour, .. } | Source::Root { colour, .. } => *colour,
+            Source::Lent { .. } => None,
         }
     }
 
     /// The number of debtors that have a loan.
     pub(crate) fn debtors(&self) -> usize {
-        self.loans.len()
+        self.listed().len() + usize::from(matches!(self.source, Source::Lent { .. }))
     }
 
     /// Whether a debtor has anything that it has not lent.
     pub(crate) fn has_spare(&self) -> bool {
         match &self.source {
             Source::Debtor { borrowed, .. } => !borrowed.less(&self.lent()).is_empty(),
-            Source::Root { .. } => false,
+            Source::Root { .. } | Source::Lent { .. } => false,
         }
     }
 
     fn lent(&self) -> C {
-        let loans = self.loans.iter();
-        loans.fold(C::empty(), |lent, loan| sum(&lent, &loan.credit))
+        self.loans()
+            .fold(C::empty(), |lent, (_, credit)| sum(&lent, credit))
     }
 
     /// The last loan that was opened here.
@@ -142,9 +179,47 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// The book, if nothing happens in it: nothing is held, wanted, recalled or owed, and it could not vanish either.
-    ///
-    /// Every field is named, so that a new one must be thought about here.
     pub(crate) fn compact(&self) -> Option<CompactOwner<T::Credit>> {
+        self.holds.is_empty().then(|| self.compact_but_holds())?
+    }
+
+    /// The book of a debtor in which nothing happens but that `token` holds, without group or promise; and that hold.
+    pub(crate) fn compact_held(
+        &self,
+        token: Token,
+    ) -> Option<(CompactOwner<T::Credit>, CompactHold<T::Credit>)> {
+        let hold = self.holds.get(token)?;
+        let is_plain = hold.ties().is_none() && hold.fence == self.last_token(&hold.credit);
+        if !is_plain || self.holds.len_max() > 1 || self.is_root() {
+            return None;
+        }
+        let book = self.compact_but_holds()?;
+        let hold = CompactHold {
+            part: (hold.credit != self.borrowed).then(|| Box::new(hold.credit.clone())),
+            since: hold.since,
+            note: hold.note.clone(),
+        };
+        Some((book, hold))
+    }
+
+    /// Gives a restored owner the hold that it had. Returns its fencing token.
+    pub(crate) fn restore_hold(&mut self, token: Token, hold: &CompactHold<T::Credit>) -> u64 {
+        let credit = hold.part.as_deref().unwrap_or(&self.borrowed).clone();
+        let fence = self.last_token(&credit);
+        self.cached = self.cached.less(&credit);
+        self.holds
+            .insert(token, credit, fence, hold.since, hold.note.clone());
+        self.check_small();
+        fence
+    }
+
+    /// The fencing token of a hold of so much, if none was granted after it.
+    fn last_token(&self, held: &T::Credit) -> u64 {
+        self.fence.now().saturating_sub(self.ticks(held).into())
+    }
+
+    /// Every field is named, so that a new one must be thought about here.
+    fn compact_but_holds(&self) -> Option<CompactOwner<T::Credit>> {
         let Self {
             // The same for every owner of this name.
             settings: _,
@@ -159,8 +234,8 @@ impl<T: ResourceType> Owner<T> {
             recalling: _,
             upstream,
             debtors,
-            holds,
-            // Nothing is held.
+            // The caller's. Nobody waits for them.
+            holds: _,
             is_wanted: _,
             heard: _,
             // Empty where the owner is settled.
@@ -180,10 +255,7 @@ impl<T: ResourceType> Owner<T> {
             winding_up,
             last_loan,
         } = self;
-        let happens = !self.is_settled()
-            || !holds.is_empty()
-            || debtors.has_askers()
-            || debtors.owes_limits();
+        let happens = !self.is_settled() || debtors.has_askers() || debtors.owes_limits();
         let asks = fence.is_asked() || fence.is_low();
         // What is used up outlives its session and its loan: its books are never only numbers.
         let is_lasting = T::LENDING == Lending::UsedUp;
@@ -191,17 +263,15 @@ impl<T: ResourceType> Owner<T> {
         if happens || asks || ends || is_lasting || self.needs_epoch() || self.is_idle() {
             return None;
         }
+        let loans = debtors.lessees().map(|(peer, debtor)| debtor.compact(peer));
+        let loans = loans.collect::<Option<_>>()?;
         let source = match *upstream {
             // It goes on as the root since the epoch in which it wakes, or earlier: an older claim is made again.
             Upstream::Root(Tenure {
                 since: _,
                 stage: Stage::Active | Stage::Gathering,
                 is_suspended: _,
-            }) => Source::Root {
-                learned: *learned,
-                colour: *colour,
-                value: known.value.clone(),
-            },
+            }) => return Some(self.compact_root(loans)),
             // There is no room for a value beside what it has borrowed.
             Upstream::Debtor { .. } if known.value.is_some() => return None,
             // The loans that are dead have smaller names than the one that lives.
@@ -220,16 +290,50 @@ impl<T: ResourceType> Owner<T> {
                 borrowed: borrowed.clone(),
             },
         };
-        let loans = debtors
-            .lessees()
-            .map(|(peer, debtor)| debtor.compact(peer))
-            .collect::<Option<_>>()?;
         Some(CompactOwner {
             source,
             fence: fence.now(),
             last_loan: *last_loan,
-            loans,
+            loans: boxed(loans),
         })
+    }
+
+    /// The compact form of this root, with these loans.
+    pub(super) fn compact_root(
+        &self,
+        mut loans: SmallVec<[CompactLoan<T::Credit>; 1]>,
+    ) -> CompactOwner<T::Credit> {
+        let (learned, colour, value) = (self.learned, self.colour, self.known.value.clone());
+        let is_usual = |loan: &CompactLoan<_>| {
+            loan.id == self.last_loan && !loan.silent && loan.name == LoanName::Granted
+        };
+        let source = match &loans[..] {
+            [only] if is_usual(only) && colour.is_none() && value.is_none() => {
+                let CompactLoan {
+                    peer,
+                    credit,
+                    limit,
+                    ..
+                } = loans.remove(0);
+                Source::Lent {
+                    learned,
+                    peer,
+                    credit,
+                    limit,
+                }
+            }
+            _ => Source::Root {
+                learned,
+                colour,
+                value,
+            },
+        };
+        CompactOwner {
+            source,
+            fence: self.fence.now(),
+            last_loan: self.last_loan,
+            loans: boxed(loans),
+        }
     }
 
     /// Its loans get names above this one: those up to it were given by owners of this resource that vanished here.
@@ -251,7 +355,26 @@ impl<T: ResourceType> Owner<T> {
         epoch: u32,
         compact: &CompactOwner<T::Credit>,
     ) -> Self {
+        let room = settings.fence_room;
         let mut owner = match &compact.source {
+            Source::Lent {
+                learned,
+                peer,
+                credit,
+                limit,
+            } => {
+                let mut owner =
+                    Self::root(settings, capital, epoch, compact.fence, compact.last_loan);
+                owner.learned = *learned;
+                let debtor = Debtor {
+                    loan: credit.clone(),
+                    id: Some(compact.last_loan),
+                    limit: *limit,
+                    ..Debtor::new(room)
+                };
+                owner.debtors.insert(*peer, debtor);
+                owner
+            }
             Source::Root {
                 learned,
                 colour,
@@ -287,8 +410,7 @@ impl<T: ResourceType> Owner<T> {
                 owner
             }
         };
-        let room = owner.settings.fence_room;
-        for loan in &compact.loans {
+        for loan in compact.listed() {
             owner
                 .debtors
                 .insert(loan.peer, Debtor::restored(loan, room));
@@ -299,6 +421,11 @@ impl<T: ResourceType> Owner<T> {
         owner.check();
         owner
     }
+}
+
+fn boxed<C>(mut loans: SmallVec<[CompactLoan<C>; 1]>) -> Loans<C> {
+    loans.shrink_to_fit();
+    (!loans.is_empty()).then(|| Box::new(loans))
 }
 
 impl<C: Credit> Debtor<C> {

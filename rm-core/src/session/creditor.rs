@@ -375,6 +375,11 @@ impl CreditorSession {
         self.link.outgoing().has_unsent()
     }
 
+    /// Returns whether a renewal is still to be answered.
+    pub(super) const fn owes_answer(&self) -> bool {
+        self.answer.is_some()
+    }
+
     /// The debtor hears us. Whatever else it says is no news: over a link that is dead one way it says much.
     fn on_proof(&mut self, now: Time, fx: &mut SessionEffects) {
         self.proof = Some(now);

@@ -88,6 +88,10 @@ impl SessionEffects {
         self.list.drain(..)
     }
 
+    pub(super) fn reserve(&mut self, more: usize) {
+        self.list.reserve(more);
+    }
+
     pub(super) fn push(&mut self, effect: SessionEffect) {
         self.list.push(effect);
     }

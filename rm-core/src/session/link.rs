@@ -155,6 +155,7 @@ impl Link {
         {
             return Err(Misbehaviour::WrongDirection);
         }
+        fx.reserve(items.len());
         // On a copy, so that a bad acknowledgement leaves all as it was.
         let mut incoming = self.incoming.clone();
         let fresh = incoming.on_items(first, items)?;

@@ -110,6 +110,7 @@ pub mod sequence;
 mod creditor;
 mod debtor;
 mod effect;
+mod either;
 mod link;
 mod registry;
 #[cfg(test)]
@@ -119,6 +120,7 @@ mod ticket;
 pub use creditor::{CreditorConfig, CreditorSession, Membership};
 pub use debtor::{DebtorConfig, DebtorSession};
 pub use effect::{EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, VoidReason};
+pub use either::Session;
 pub use lease::{BadLease, ClockLook, CreditorLease, DebtorLease, JumpWatch, LeaseTerms, Renewed};
 pub use link::{ACK_DELAY, ACK_EVERY};
 pub use registry::{Admission, CreditorSessions, check_stamp, check_version};

@@ -5,6 +5,7 @@
 //! handed over by then, and what lies unread in it comes again: it was not acknowledged.
 
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -12,8 +13,10 @@ use bytes::BytesMut;
 use rm_core::front::Host as _;
 use rm_core::session::packet::{Body, Packet, RefuseCode};
 use rm_core::session::{EndReason, SessionEffects};
+use rm_core::time::Time;
 
-use super::{NextConnection, Peer, PeerEvent};
+use super::alarm::Alarm;
+use super::{Handler, NextConnection, Peer, tell};
 use crate::connection::{Connection, PendingConnection};
 use crate::context::NodeContext;
 use crate::executor::AbortOnDrop;
@@ -93,20 +96,18 @@ impl Peer {
     }
 
     /// Reads, ticks and hands over what comes, over one connection after the other, until the session is over.
-    ///
-    /// `f` gets what arrives, and says whether the peer keeps to the rules.
     pub(crate) async fn run(
         self: &Arc<Self>,
         context: &Arc<NodeContext>,
         first: PendingConnection,
-        mut f: impl FnMut(PeerEvent) -> Result<(), String>,
+        handler: &mut dyn Handler,
     ) {
         self.state().connection += 1;
         let mut next = Some(self.install(first));
         while let Some(reading) = next.take() {
-            next = match self.run_connection(context, reading, &mut f).await {
+            next = match self.run_connection(context, reading, handler).await {
                 Some(later) => Some(later),
-                None => self.wait_for_connection(context, &mut f).await,
+                None => self.wait_for_connection(context, handler).await,
             };
         }
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
@@ -148,11 +149,7 @@ impl Peer {
     }
 
     /// Goes on over a connection that was handed over, if there is one and the session can.
-    fn take_over(
-        &self,
-        context: &Arc<NodeContext>,
-        f: &mut impl FnMut(PeerEvent) -> Result<(), String>,
-    ) -> Option<Reading> {
+    fn take_over(&self, context: &Arc<NodeContext>, handler: &mut dyn Handler) -> Option<Reading> {
         let pending = self.take_pending()?;
         let mut fx = SessionEffects::new();
         let mut resumed = Ok(());
@@ -171,8 +168,7 @@ impl Peer {
                 None
             }
         };
-        fx.drain()
-            .for_each(|effect| drop(f(PeerEvent::Effect(effect))));
+        tell(handler)(context.now(), &mut fx);
         reading
     }
 
@@ -181,12 +177,14 @@ impl Peer {
         self: &Arc<Self>,
         context: &Arc<NodeContext>,
         mut reading: Reading,
-        f: &mut impl FnMut(PeerEvent) -> Result<(), String>,
+        handler: &mut dyn Handler,
     ) -> Option<Reading> {
         let connection = Arc::clone(&reading.connection);
         let writer = Arc::clone(self).run_writer(Arc::clone(context), Arc::clone(&connection));
         let mut writer = AbortOnDrop::new(context.executor.spawn(writer));
-        let close = self.converse(context, &mut reading, &mut writer, f).await;
+        let close = self
+            .converse(context, &mut reading, &mut writer, handler)
+            .await;
         match close {
             Close::Replaced(later) => {
                 connection.close();
@@ -195,29 +193,25 @@ impl Peer {
             Close::Offence(why) => {
                 tracing::warn!(peer = %self.id, name = self.name, why, "closing the connection");
                 let text = why.clone();
-                drop(f(PeerEvent::Offence { why: text.clone() }));
-                self.act(
-                    context,
-                    |event| drop(f(event)),
-                    |session, now, fx| {
-                        session.abandon(now, EndReason::Wronged { why }, fx);
-                    },
-                );
+                handler.on_offence(&text);
+                self.act(context, tell(handler), |session, now, fx| {
+                    session.abandon(now, EndReason::Wronged { why }, fx);
+                });
                 let code = RefuseCode::Protocol;
                 self.say(Body::Refuse { code, text }, context);
             }
             Close::Over => {
                 if self.is_open() {
-                    self.on_disconnect(context, |event| drop(f(event)));
+                    self.on_disconnect(context, handler);
                 }
             }
         }
         if !self.can_resume() {
             tokio::select! {
                 () = self.part(&mut writer, &mut reading) => {}
-                () = self.superseded.cancelled() => {}
+                () = self.superseded() => {}
             }
-            self.on_disconnect(context, |event| drop(f(event)));
+            self.on_disconnect(context, handler);
         }
         drop(writer);
         connection.close();
@@ -232,11 +226,14 @@ impl Peer {
         context: &Arc<NodeContext>,
         reading: &mut Reading,
         writer: &mut AbortOnDrop<()>,
-        f: &mut impl FnMut(PeerEvent) -> Result<(), String>,
+        handler: &mut dyn Handler,
     ) -> Close {
+        // Both outlive a turn of the loop, so that a packet costs neither a timer nor a place among those that are notified.
+        let mut alarm = Alarm::new();
+        let mut changed = pin!(self.changed.notified());
         let mut reads = 0;
         loop {
-            if let Some(close) = self.look_around(context, f) {
+            if let Some(close) = self.look_around(context, handler) {
                 return close;
             }
             let Reading {
@@ -246,22 +243,13 @@ impl Peer {
                 room,
                 held,
             } = reading;
-            let mut verdict = Ok(());
-            let mut note = |event| {
-                if let Err(why) = f(event) {
-                    verdict = Err(why);
-                }
-            };
-            if let Err(error) = self.on_input(context, (codec, input, held), &mut note) {
-                return Close::Offence(error.to_string());
+            if let Err(why) = self.on_input(context, (codec, input, held), handler) {
+                return Close::Offence(why);
             }
             if reads == READS_IN_A_ROW {
                 reads = 0;
-                self.on_tick(context, &mut note);
+                self.on_tick(context, handler);
                 tokio::task::yield_now().await;
-            }
-            if let Err(why) = verdict {
-                return Close::Offence(why);
             }
             if !self.is_open() {
                 return Close::Over;
@@ -277,73 +265,78 @@ impl Peer {
                         // Counted too: of TLS there may be work in which nothing is said, and more of it at once.
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => reads += 1,
                         Err(error) => {
-                            drop(f(PeerEvent::Broken { error }));
+                            handler.on_broken(&error);
                             return Close::Over;
                         }
                     }
                 }
-                () = self.superseded.cancelled() => {}
-                () = self.dismissed.cancelled() => {}
-                () = self.is_overrun.cancelled() => {}
-                () = self.changed.notified() => {}
+                () = &mut changed => {
+                    changed.set(self.changed.notified());
+                    alarm.unset();
+                }
                 () = adopted(context, held.as_deref()), if held.is_some() => {}
                 // It ends when the connection does.
                 () = writer.ended() => return Close::Over,
-                () = self.tick_due(context) => self.on_tick(context, |event| drop(f(event))),
+                // Last: nothing else is ready, so the row of reads is over.
+                () = async { reads = 0; self.tick_due(context, &mut alarm).await } => self.on_tick(context, handler),
             }
+        }
+    }
+
+    /// Waits until the debtor has a later session. Cancel safe.
+    async fn superseded(&self) {
+        while !self.is_superseded() {
+            self.changed.notified().await;
         }
     }
 
     /// Looks at what others want of the session, before anything else is handed over. Returns why the connection is to be closed,
     /// if it is.
-    fn look_around(
-        &self,
-        context: &Arc<NodeContext>,
-        f: &mut impl FnMut(PeerEvent) -> Result<(), String>,
-    ) -> Option<Close> {
-        let note = |event| drop(f(event));
+    fn look_around(&self, context: &Arc<NodeContext>, handler: &mut dyn Handler) -> Option<Close> {
         // The debtor has dropped this session.
-        if self.superseded.is_cancelled() {
-            self.on_superseded(context, note);
+        if self.is_superseded() {
+            self.on_superseded(context, handler);
             return Some(Close::Over);
         }
-        if self.dismissed.is_cancelled() && self.can_resume() {
+        if self.is_dismissed() && self.can_resume() {
             let why = "this node lets its debtors go: connect again";
-            self.act(context, note, |session, now, fx| session.bye(now, why, fx));
+            self.act(context, tell(handler), |session, now, fx| {
+                session.bye(now, why, fx)
+            });
             return Some(Close::Over);
         }
         if let Some(&full) = self.overrun.get()
             && self.can_resume()
         {
             tracing::warn!(peer = %self.id, name = self.name, "takes nothing: {full}");
-            self.act(context, note, |session, now, fx| {
+            self.act(context, tell(handler), |session, now, fx| {
                 session.abandon(now, EndReason::Overrun(full), fx);
             });
             return Some(Close::Over);
         }
-        self.take_over(context, f).map(Close::Replaced)
+        self.take_over(context, handler).map(Close::Replaced)
     }
 
     /// The session without a connection, until it has another one; `None`: until it is void.
     async fn wait_for_connection(
         &self,
         context: &Arc<NodeContext>,
-        f: &mut impl FnMut(PeerEvent) -> Result<(), String>,
+        handler: &mut dyn Handler,
     ) -> Option<Reading> {
         while !self.is_void() {
-            if let Some(Close::Replaced(reading)) = self.look_around(context, f) {
-                return Some(reading);
+            match self.look_around(context, handler) {
+                Some(Close::Replaced(reading)) => return Some(reading),
+                // Others may want more of it, and have said so at the same time.
+                Some(Close::Over | Close::Offence(_)) => continue,
+                None => {}
             }
             if self.is_void() {
                 break;
             }
-            let can_resume = self.can_resume();
+            let mut alarm = Alarm::new();
             tokio::select! {
-                () = self.superseded.cancelled() => {}
-                () = self.dismissed.cancelled(), if can_resume => {}
-                () = self.is_overrun.cancelled(), if can_resume => {}
                 () = self.changed.notified() => {}
-                () = self.tick_due(context) => self.on_tick(context, |event| drop(f(event))),
+                () = self.tick_due(context, &mut alarm) => self.on_tick(context, handler),
             }
         }
         None
@@ -385,14 +378,15 @@ impl Peer {
     /// Waits until the session has something to do for time.
     ///
     /// The timer stands still while the machine is suspended: then the [watch for that](crate::suspend) wakes the session.
-    async fn tick_due(&self, context: &NodeContext) {
+    async fn tick_due(&self, context: &NodeContext, alarm: &mut Alarm) {
         let (next, is_busy) = {
             let session = &self.state().session;
             (session.next_tick(), session.has_unheard())
         };
-        let most = if is_busy { NAP } else { Duration::MAX };
-        let left = next.map_or(most, |at| at.since(context.now()));
-        tokio::time::sleep(left.min(most)).await;
+        let now = context.now();
+        let latest = if is_busy { now.after(NAP) } else { Time::MAX };
+        let due = next.map_or(latest, |next| next.min(latest));
+        alarm.rings(now, due).await;
     }
 }
 

@@ -7,13 +7,13 @@ use std::sync::{Arc, MutexGuard, PoisonError, TryLockError};
 use bytes::Buf;
 use rm_core::front::Host as _;
 use rm_core::session::packet::{Body, Packet};
+use rm_core::session::{Membership, Session};
 use tokio_util::codec::Encoder as _;
 
 use super::Peer;
 use crate::clock::stamp_now;
 use crate::connection::{Connection, Output};
 use crate::context::NodeContext;
-use crate::session::Session;
 
 /// So many bytes are gathered before they are written.
 const WRITE_BYTES: usize = 64 << 10;
@@ -122,13 +122,18 @@ impl Peer {
     /// Gathers what is to be said over the connection of that number. Returns whether there was anything.
     fn fill(&self, context: &NodeContext, connection: u64, output: &mut Output) -> bool {
         while output.bytes.len() < WRITE_BYTES {
-            // Before the session's lock is taken: it takes locks of the domain.
-            let membership = context.membership();
             let mut state = self.state();
+            let mut membership = Membership::Suspended;
+            if state.session.owes_answer() {
+                // Without the session's lock: it takes locks of the domain.
+                drop(state);
+                membership = context.membership();
+                state = self.state();
+            }
             if state.connection != connection {
                 break;
             }
-            let next = state.session.transmit(context.now(), membership);
+            let next = state.session.transmit(|| context.now(), membership);
             let tells = matches!(state.session, Session::Creditor(_));
             drop(state);
             let next = next.or_else(|| self.aside().pop_front());

@@ -112,7 +112,7 @@ impl Server {
         for peer in self.context.peers.all() {
             let is_own = peer.identity.is_own_process();
             if peer.is_creditor() && !is_own && rules.admit(&peer.identity).is_err() {
-                peer.dismissed.cancel();
+                peer.dismiss();
             }
         }
     }
@@ -135,7 +135,7 @@ impl Server {
             };
             let (caller, name) = (&peer.identity, &*peer.name);
             tracing::warn!(target: "rm::audit", %caller, name, "session ends: it keeps what the rules forbid");
-            peer.dismissed.cancel();
+            peer.dismiss();
         }
     }
 

@@ -196,7 +196,7 @@ impl Server {
             Ok(Admission::Succeeds { ends }) => {
                 // One that is not there yet finds out by itself, before it does anything.
                 if let Some(former) = self.context.peers.get(ends) {
-                    former.superseded.cancel();
+                    former.supersede();
                     former.over.cancelled().await;
                 }
                 Ok(Admitted::New(hello, id))

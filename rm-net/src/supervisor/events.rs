@@ -6,8 +6,8 @@ use std::time::Duration;
 use rm_core::error::LostReason;
 use rm_core::front::Domain;
 use rm_core::id::{Boot, NodeId};
-use rm_core::session::packet::{Body, Welcome};
-use rm_core::session::{EndReason, Refusal, SessionEffect, VoidReason};
+use rm_core::session::packet::{Body, Packet, Welcome};
+use rm_core::session::{EndReason, Refusal, SessionEffect, SessionEffects, VoidReason};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
 use tokio::sync::watch;
@@ -17,13 +17,15 @@ use super::{Phase, SessionOutcome, SupervisedMember, Supervisor, own_phase, set}
 use crate::cluster_sessions::ClusterSessions;
 use crate::context::NodeContext;
 use crate::error::ConnectError;
-use crate::peer::{Extended, Peer, PeerEvent};
+use crate::peer::{Conduct, Extended, Handler, Peer};
+use crate::reconnect::Reconnector;
 use crate::renewal_hold::RenewalHold;
 use crate::server::{Server, commands};
 use crate::transport;
 
 /// The effects of one session's packets and ticks on the client.
-pub(super) struct Events {
+pub(super) struct Events<'a> {
+    reconnector: &'a Reconnector,
     context: Arc<NodeContext>,
     peer: Arc<Peer>,
     pub(super) phase: watch::Sender<Phase>,
@@ -48,13 +50,18 @@ pub(super) struct Events {
     pub(super) left: watch::Sender<Option<CancellationToken>>,
 }
 
-impl Events {
+impl<'a> Events<'a> {
     /// Those of a session that is about to begin.
-    pub(super) fn new(supervisor: &mut Supervisor, peer: &Arc<Peer>, endpoint: &str) -> Self {
+    pub(super) fn new(
+        supervisor: &mut Supervisor,
+        reconnector: &'a Reconnector,
+        endpoint: &str,
+    ) -> Self {
         let left = (supervisor.member.as_ref()).map(|member| member.left.clone());
         Self {
             context: Arc::clone(&supervisor.context),
-            peer: Arc::clone(peer),
+            reconnector,
+            peer: Arc::clone(reconnector.peer()),
             phase: supervisor.phase.clone(),
             endpoint: endpoint.to_owned(),
             lease: Duration::ZERO,
@@ -69,74 +76,6 @@ impl Events {
             renewals: supervisor.renewals.clone(),
             member: supervisor.member.clone(),
             left: watch::Sender::new(left),
-        }
-    }
-
-    pub(super) fn on_event(&mut self, event: PeerEvent) -> Result<(), String> {
-        let Some(domain) = self.context.domain() else {
-            return Ok(());
-        };
-        match event {
-            PeerEvent::Broken { error } => self.on_broken(&error),
-            PeerEvent::Offence { why } => {
-                self.offence = Some(format!("what answers there breaks the protocol: {why}"));
-            }
-            PeerEvent::Head { epoch, stamp, .. } => {
-                if self.member.is_none() {
-                    self.context.set_epoch(epoch);
-                }
-                self.context.on_head(&domain, stamp);
-            }
-            PeerEvent::Command { id, command } => {
-                let outcome = commands::turn_away(&command);
-                self.peer
-                    .say(Body::Commanded { id, outcome }, &self.context);
-            }
-            PeerEvent::View(view) => self.on_view(view),
-            PeerEvent::ReportAck {
-                epoch,
-                part,
-                is_active,
-                borrowers,
-            } => {
-                if let Some(member) = &self.member
-                    && let Some(lender) = self.cluster.lender()
-                {
-                    lender.on_report_ack(member.root, (epoch, part, is_active), borrowers);
-                }
-            }
-            PeerEvent::Report(report) => {
-                // It is that member's word: this side has called it where the view says that it is.
-                if let Some(member) = self.member.as_ref().filter(|m| m.root.reg == report.reg)
-                    && let Some(lender) = self.cluster.lender()
-                {
-                    lender.on_report(member.root, report);
-                }
-            }
-            PeerEvent::Question { id, query } => match &self.server {
-                Some(server) => server.on_question(&self.peer, id, query),
-                None => {
-                    let node = NodeId::of_name(self.endpoint.as_bytes());
-                    let answer =
-                        domain.inspect(&query, &|_| (self.endpoint.clone(), node), &|_, _| true);
-                    self.peer.say(Body::Inspected { id, answer }, &self.context);
-                }
-            },
-            PeerEvent::Answer { id, answer } => {
-                self.context.inquiries.on_answer(self.peer.id, id, answer);
-            }
-            PeerEvent::Look(look) => domain.on_look(self.peer.id, *look),
-            PeerEvent::Effect(effect) => return self.on_effect(&domain, effect),
-        }
-        Ok(())
-    }
-
-    fn on_broken(&mut self, error: &std::io::Error) {
-        self.broke = Some(error.to_string());
-        // A client learns after the handshake what the server has against its certificate.
-        if let Some(why) = transport::problem(error) {
-            let endpoint = self.endpoint.clone();
-            self.refused = Some(ConnectError::Tls { endpoint, why });
         }
     }
 
@@ -155,14 +94,12 @@ impl Events {
             // Resources have let go of this session, and would wait for ever for another one.
             Extended::TooLate => {
                 let (context, peer) = (Arc::clone(&self.context), Arc::clone(&self.peer));
-                peer.lapse(&context, |event| {
-                    let _ = self.on_event(event);
-                });
+                peer.lapse(&context, self);
             }
         }
     }
 
-    fn on_effect(&mut self, domain: &Domain, effect: SessionEffect) -> Result<(), String> {
+    fn on_effect(&mut self, domain: &Domain, effect: SessionEffect) -> Conduct {
         match effect {
             SessionEffect::Deliver(item) => {
                 return domain
@@ -237,7 +174,7 @@ impl Events {
         Ok(())
     }
 
-    fn on_welcome(&mut self, domain: &Domain, welcome: Welcome) -> Result<(), String> {
+    fn on_welcome(&mut self, domain: &Domain, welcome: Welcome) -> Conduct {
         // A member's borrower borrows from its own lender, too.
         if welcome.boot == self.context.party.boot && self.member.is_none() {
             return Err("it is this node itself, which cannot borrow from itself".into());
@@ -298,5 +235,90 @@ impl Events {
 
     fn set(&self, phase: Phase) {
         set(&self.phase, &self.cluster, self.member.as_ref(), phase);
+    }
+}
+
+impl Handler for Events<'_> {
+    fn on_head(&mut self, _: Time, packet: &Packet) {
+        if self.member.is_none() {
+            self.context.set_epoch(packet.epoch);
+        }
+        self.context.observe(packet.stamp);
+    }
+
+    fn on_aside(&mut self, body: Body) -> Conduct {
+        let Some(domain) = self.context.domain() else {
+            return Ok(());
+        };
+        match body {
+            Body::Command { id, command } => {
+                let outcome = commands::turn_away(&command);
+                self.peer
+                    .say(Body::Commanded { id, outcome }, &self.context);
+            }
+            Body::View(view) => self.on_view(view),
+            Body::ReportAck {
+                epoch,
+                part,
+                is_active,
+                borrowers,
+                ..
+            } => {
+                if let Some(member) = &self.member
+                    && let Some(lender) = self.cluster.lender()
+                {
+                    lender.on_report_ack(member.root, (epoch, part, is_active), borrowers);
+                }
+            }
+            Body::Report(report) => {
+                // It is that member's word: this side has called it where the view says that it is.
+                if let Some(member) = self.member.as_ref().filter(|m| m.root.reg == report.reg)
+                    && let Some(lender) = self.cluster.lender()
+                {
+                    lender.on_report(member.root, report);
+                }
+            }
+            Body::Inspect { id, query } => match &self.server {
+                Some(server) => server.on_question(&self.peer, id, query),
+                None => {
+                    let node = NodeId::of_name(self.endpoint.as_bytes());
+                    let answer =
+                        domain.inspect(&query, &|_| (self.endpoint.clone(), node), &|_, _| true);
+                    self.peer.say(Body::Inspected { id, answer }, &self.context);
+                }
+            },
+            Body::Inspected { id, answer } => {
+                self.context.inquiries.on_answer(self.peer.id, id, answer);
+            }
+            Body::Look(look) => domain.on_look(self.peer.id, *look),
+            // The session's own.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> Conduct {
+        let domain = self.context.domain();
+        let mut conduct = Ok(());
+        for effect in fx.drain() {
+            self.reconnector.note(&effect);
+            if let Some(domain) = &domain {
+                conduct = self.on_effect(domain, effect).and(conduct);
+            }
+        }
+        conduct
+    }
+
+    fn on_broken(&mut self, error: &std::io::Error) {
+        self.broke = Some(error.to_string());
+        // A client learns after the handshake what the server has against its certificate.
+        if let Some(why) = transport::problem(error) {
+            let endpoint = self.endpoint.clone();
+            self.refused = Some(ConnectError::Tls { endpoint, why });
+        }
+    }
+
+    fn on_offence(&mut self, why: &str) {
+        self.offence = Some(format!("what answers there breaks the protocol: {why}"));
     }
 }

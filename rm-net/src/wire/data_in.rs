@@ -1,4 +1,4 @@
-//! A decoder of packets of credit messages, straight into the core's types.
+//! A decoder of credit messages and renewals, straight into the core's types.
 //!
 //! It reads what [`data_out`](super::data_out) writes: fields in their order, each once, and all within the limits. Of anything
 //! else it says nothing, and the schema's structs read it: so what is unknown, or wrong, is told in one place.
@@ -14,7 +14,8 @@ use rm_core::message::{Grant, Message, Step, Steps, Want};
 use rm_core::session::packet::{Body, Item, Packet};
 use smallvec::SmallVec;
 
-use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
+use super::data_out::WALL_KEY;
+use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
 
 /// A note and its bytes.
 type KnownNote = (Box<[u8]>, Arc<Note>);
@@ -33,8 +34,35 @@ pub(super) fn packet(bytes: &[u8]) -> Option<Packet> {
     let mut fields = Fields(bytes);
     let epoch = fields.number(1)?;
     let stamp = fields.fixed(2)?;
-    let mut data = fields.message(3)??;
-    fields.end()?;
+    let field = *fields.0.first()? >> 3;
+    let mut it = fields.message(field)??;
+    let body = match field {
+        3 => data(&mut it)?,
+        4 => Body::Renew {
+            sent: it.number(1)?,
+            heard: it.number(2)?,
+        },
+        5 => {
+            let sent = it.number(1)?;
+            let length = core::time::Duration::from_nanos(it.number(2)?);
+            (length <= LEASE_MAX).then_some(Body::RenewAck { sent, length })?
+        }
+        _ => return None,
+    };
+    it.end()?;
+    let wall_nanos = match fields.0 {
+        [] => 0,
+        rest => u64::from_le_bytes(rest.strip_prefix(&WALL_KEY)?.try_into().ok()?),
+    };
+    Some(Packet {
+        epoch: epoch.try_into().ok()?,
+        stamp: Stamp(stamp),
+        wall_nanos,
+        body,
+    })
+}
+
+fn data(data: &mut Fields<'_>) -> Option<Body> {
     let (ack, first) = (data.number(1)?, data.number(2)?);
     let mut items = Vec::new();
     while let Some(one) = data.message(3)? {
@@ -45,14 +73,8 @@ pub(super) fn packet(bytes: &[u8]) -> Option<Packet> {
         }
         items.push(item(one)?);
     }
-    data.end()?;
     first.checked_add(items.len() as u64)?;
-    (items.len() <= ITEMS_MAX).then_some(Packet {
-        epoch: epoch.try_into().ok()?,
-        stamp: Stamp(stamp),
-        wall_nanos: 0,
-        body: Body::Data { ack, first, items },
-    })
+    (items.len() <= ITEMS_MAX).then_some(Body::Data { ack, first, items })
 }
 
 fn item(mut fields: Fields<'_>) -> Option<Item> {

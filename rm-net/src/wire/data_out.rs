@@ -1,4 +1,4 @@
-//! An encoder of packets of credit messages, straight from the core's types.
+//! An encoder of credit messages and renewals, straight from the core's types.
 //!
 //! It writes the four messages by which locks go round, and the same bytes as the schema's structs do. Any other packet it
 //! leaves to these: one with a rarer message or field, or beyond a limit, of which they say what is wrong.
@@ -10,7 +10,10 @@ use rm_core::id::{Class, LoanId, Note, Order};
 use rm_core::message::{Grant, Message, Step, Want};
 use rm_core::session::packet::{Body, Item, Packet};
 
-use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
+use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
+
+/// The key of `wall_nanos`, field 16: the only one here that takes two bytes.
+pub(super) const WALL_KEY: [u8; 2] = [0x81, 0x01];
 
 /// A packet that this encoder does not write.
 struct Unusual;
@@ -28,23 +31,33 @@ pub(super) fn append(packet: &Packet, out: &mut Vec<u8>) -> bool {
 }
 
 fn write(packet: &Packet, out: &mut Vec<u8>) -> Written {
-    let Body::Data { ack, first, items } = &packet.body else {
-        return Err(Unusual);
-    };
-    let last = first.checked_add(items.len() as u64);
-    check(items.len() <= ITEMS_MAX && last.is_some())?;
     number(out, 1, packet.epoch.into());
     fixed(out, 2, packet.stamp.0);
-    message(out, 3, |out| {
-        number(out, 1, *ack);
-        number(out, 2, *first);
-        items
-            .iter()
-            .try_for_each(|one| message(out, 3, |out| item(out, one)))
-    })?;
+    match &packet.body {
+        Body::Data { ack, first, items } => message(out, 3, |out| {
+            let last = first.checked_add(items.len() as u64);
+            check(items.len() <= ITEMS_MAX && last.is_some())?;
+            number(out, 1, *ack);
+            number(out, 2, *first);
+            items
+                .iter()
+                .try_for_each(|one| message(out, 3, |out| item(out, one)))
+        }),
+        Body::Renew { sent, heard } => message(out, 4, |out| {
+            number(out, 1, *sent);
+            number(out, 2, *heard);
+            Ok(())
+        }),
+        Body::RenewAck { sent, length } => message(out, 5, |out| {
+            number(out, 1, *sent);
+            number(out, 2, nanos(*length));
+            check(*length <= LEASE_MAX)
+        }),
+        _ => Err(Unusual),
+    }?;
     if packet.wall_nanos != 0 {
-        // The field is beyond those whose key takes one byte.
-        return Err(Unusual);
+        out.extend_from_slice(&WALL_KEY);
+        out.extend_from_slice(&packet.wall_nanos.to_le_bytes());
     }
     Ok(())
 }

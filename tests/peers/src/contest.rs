@@ -25,6 +25,7 @@ const SETTLING: u32 = 20;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Recipe {
     Ours,
+    OursWithoutThread,
     Etcd,
     EtcdInMemory,
     EtcdExclusive,
@@ -36,8 +37,9 @@ pub(crate) enum Recipe {
 }
 
 impl Recipe {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Ours,
+        Self::OursWithoutThread,
         Self::Etcd,
         Self::EtcdInMemory,
         Self::EtcdExclusive,
@@ -50,7 +52,7 @@ impl Recipe {
 
     pub(crate) const fn product(self) -> Product {
         match self {
-            Self::Ours => Product::Rmd,
+            Self::Ours | Self::OursWithoutThread => Product::Rmd,
             Self::Etcd | Self::EtcdInMemory | Self::EtcdExclusive => Product::Etcd,
             Self::Redis | Self::RedisExclusive => Product::Redis,
             Self::ZooKeeper | Self::ZooKeeperInMemory => Product::Zookeeper,
@@ -62,6 +64,7 @@ impl Recipe {
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::Ours => "ours",
+            Self::OursWithoutThread => "ours, without thread",
             Self::Etcd => "etcd",
             Self::EtcdInMemory => "etcd, in memory",
             Self::EtcdExclusive => "etcd mutex, in memory",
@@ -77,7 +80,11 @@ impl Recipe {
     const fn data(self) -> Data {
         match self {
             Self::EtcdInMemory | Self::EtcdExclusive | Self::ZooKeeperInMemory => Data::Memory,
-            Self::Ours | Self::Etcd | Self::Redis | Self::RedisExclusive => Data::Disk,
+            Self::Ours
+            | Self::OursWithoutThread
+            | Self::Etcd
+            | Self::Redis
+            | Self::RedisExclusive => Data::Disk,
             Self::ZooKeeper | Self::Postgres => Data::Disk,
         }
     }
@@ -85,7 +92,11 @@ impl Recipe {
     pub(crate) const fn modes(self) -> Modes {
         match self {
             Self::EtcdExclusive | Self::RedisExclusive => Modes::WriteOnly,
-            Self::Ours | Self::Etcd | Self::EtcdInMemory | Self::Redis => Modes::ReadAndWrite,
+            Self::Ours
+            | Self::OursWithoutThread
+            | Self::Etcd
+            | Self::EtcdInMemory
+            | Self::Redis => Modes::ReadAndWrite,
             Self::ZooKeeper | Self::ZooKeeperInMemory | Self::Postgres => Modes::ReadAndWrite,
         }
     }
@@ -94,6 +105,12 @@ impl Recipe {
     pub(crate) async fn enter(self) -> Result<Box<dyn Contestant>, String> {
         match self {
             Self::Ours => enter(self, async |server| Ours::connect(&server.address()).await).await,
+            Self::OursWithoutThread => {
+                enter(self, async |server| {
+                    Ours::without_thread(&server.address()).await
+                })
+                .await
+            }
             Self::Etcd | Self::EtcdInMemory => {
                 enter(self, async |server| Etcd::connect(&server.address()).await).await
             }

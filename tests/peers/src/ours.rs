@@ -23,6 +23,13 @@ impl Ours {
         let client = Client::connect(address).await.map_err(failed("rmd"))?;
         Ok(Self { client })
     }
+
+    /// One that lives in the program's runtime, as the clients of Redis and PostgreSQL do.
+    pub(crate) async fn without_thread(address: &str) -> Result<Self, String> {
+        let client = Client::builder().endpoint(address).without_thread();
+        let client = client.connect().await.map_err(failed("rmd"))?;
+        Ok(Self { client })
+    }
 }
 
 impl Peer for Ours {

@@ -5,7 +5,9 @@
 //! One whose handles are kept has to stay where they point to. So it keeps its name and its gate, and the rest of it, most
 //! of its memory, is exchanged for the same numbers.
 //!
-//! **Invariants.** A hibernated book has no caller, no deadline, no drain, and a closed gate; its owner is one that may be
+//! So it is with a lock that one caller has fetched from its creditor and holds: from the moment at which it has its guard.
+//!
+//! **Invariants.** A hibernated book has no caller but that holder, no deadline, no drain, and a closed gate; its owner is one that may be
 //! compacted. So nothing is lost but what compaction forgets, and nothing can happen that does not lock the resource. Whoever
 //! locks it wakes it: outside of this file nobody meets a hibernated book.
 //!
@@ -19,14 +21,15 @@ use super::{Inner, Resource};
 use crate::front::debtors::Concern;
 use crate::front::eviction::Age;
 use crate::front::routes::Link;
-use crate::front::slots::Slots;
+use crate::front::slots::{Slots, State};
 use crate::front::totals::Totals;
 use crate::front::visits;
 use crate::id::PeerId;
-use crate::owner::{CompactOwner, Owner};
+use crate::owner::{CompactHold, CompactOwner, Owner};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::sync::{MutexGuard, Ordering};
+use crate::time::Time;
 
 /// The contents of a resource's mutex: its book, awake or hibernated.
 pub(super) enum Book<T: ResourceType> {
@@ -41,8 +44,10 @@ pub(super) struct Hibernated<T: ResourceType> {
     link: Option<Arc<Link>>,
     age: Age,
     seen: u32,
-    /// The next caller's, so that no token is given twice.
+    /// The holder's, or else the next caller's: so that no token is given twice.
     generation: u32,
+    /// The hold, with which goes the count of one request that had to ask.
+    hold: Option<Box<CompactHold<T::Credit>>>,
 }
 
 /// A locked book, awake.
@@ -75,6 +80,9 @@ pub(in crate::front) struct HibernatedSummary {
     pub(in crate::front) age: Age,
     pub(in crate::front) has_spare: bool,
     pub(in crate::front) debtors: usize,
+    /// The time since which it is held, if it is.
+    pub(in crate::front) held_since: Option<Time>,
+    pub(in crate::front) creditor: Option<PeerId>,
 }
 
 impl<T: ResourceType> Resource<T> {
@@ -95,13 +103,19 @@ impl<T: ResourceType> Resource<T> {
         let settings = Arc::clone(&self.context.owner_settings);
         let epoch = self.context.epoch();
         let owner = Owner::restore(settings, self.capital.clone(), epoch, &hibernated.owner);
-        Box::new(Inner {
+        let mut inner = Box::new(Inner {
             link: hibernated.link.clone(),
             age: hibernated.age,
             seen: hibernated.seen,
             slots: Slots::after(hibernated.generation),
             ..Inner::new(owner.with_policy(hibernated.policy))
-        })
+        });
+        if let Some(hold) = &hibernated.hold {
+            let fence = inner.owner.restore_hold(inner.slots.vacant(), hold);
+            inner.slots.insert(State::Held(fence));
+            inner.asked_acquires = 1;
+        }
+        inner
     }
 
     /// Hibernates it, if nothing happens in it and it was not used since the reclaimer's last visit. Returns what it had,
@@ -111,6 +125,27 @@ impl<T: ResourceType> Resource<T> {
         // Relaxed: the mutex is held by whoever sets it.
         let is_used = inner.leave_closed() || self.used.load(Ordering::Relaxed);
         let hibernated = inner.hibernated().filter(|_| !is_used)?;
+        self.replace(inner, hibernated)
+    }
+
+    /// Unlocks it for a caller that has just got its guard. Where nobody else has used the book, it hibernates: it may well
+    /// be one of very many.
+    pub(super) fn unlock_granted(&self, inner: LockedBook<'_, T>) {
+        let is_first = (inner.asked_acquires, inner.cached_acquires) == (1, 0);
+        let hibernated = is_first.then(|| inner.hibernated()).flatten();
+        match hibernated.filter(|hibernated| hibernated.hold.is_some()) {
+            Some(hibernated) => drop(self.replace(inner, hibernated)),
+            None => self.unlock(inner),
+        }
+    }
+
+    /// Puts the hibernated book in place, and unlocks it. Returns the former, with the counts that are not kept.
+    fn replace(
+        &self,
+        mut inner: LockedBook<'_, T>,
+        hibernated: Hibernated<T>,
+    ) -> Option<Box<Inner<T>>> {
+        inner.asked_acquires -= u64::from(hibernated.hold.is_some());
         if let Some(armed) = inner.armed.take() {
             self.context.timers.remove(armed);
         }
@@ -129,6 +164,8 @@ impl<T: ResourceType> Resource<T> {
                 age: hibernated.age,
                 has_spare: hibernated.owner.has_spare(),
                 debtors: hibernated.owner.debtors(),
+                held_since: hibernated.hold.as_ref().map(|hold| hold.since),
+                creditor: hibernated.owner.creditor(),
             }),
         }
     }
@@ -148,7 +185,14 @@ impl<T: ResourceType> Resource<T> {
     }
 
     pub(super) fn totals_hibernated(&self) -> Option<Totals> {
-        self.hibernated().map(|hibernated| Totals {
+        let hibernated = self.hibernated()?;
+        let held = hibernated
+            .held_since
+            .map(|since| self.context.host.now().since(since));
+        Some(Totals {
+            holds: held.is_some().into(),
+            asked_acquires: held.is_some().into(),
+            oldest_hold: held.unwrap_or_default(),
             resources: 1,
             loans: hibernated.debtors as u64,
             ..Totals::default()
@@ -158,7 +202,7 @@ impl<T: ResourceType> Resource<T> {
 
 impl<T: ResourceType> Inner<T> {
     /// Returns what is left of it when it hibernates, if it may.
-    fn hibernated(&self) -> Option<Hibernated<T>> {
+    pub(super) fn hibernated(&self) -> Option<Hibernated<T>> {
         let Self {
             owner,
             slots,
@@ -177,20 +221,28 @@ impl<T: ResourceType> Inner<T> {
             // They are added up with those of the others.
             cached_acquires: _,
             visited_at: _,
-            asked_acquires: _,
+            asked_acquires,
         } = self;
-        let is_used = slots.are_used() || passing.is_booked() || !kept.is_empty();
+        let is_used = passing.is_booked() || !kept.is_empty();
         let happens = !fx.is_empty() || next_link.is_some() || !drains.is_empty();
         if is_used || happens {
             return None;
         }
+        let (compact, hold, generation) = if slots.are_used() {
+            let token = slots.sole_holder().filter(|_| *asked_acquires > 0)?;
+            let (compact, hold) = owner.compact_held(token)?;
+            (compact, Some(Box::new(hold)), token.generation)
+        } else {
+            (owner.compact()?, None, slots.generation())
+        };
         Some(Hibernated {
-            owner: owner.compact()?,
+            owner: compact,
             policy: owner.policy(),
             link: link.clone(),
             age: *age,
             seen: *seen,
-            generation: slots.generation(),
+            generation,
+            hold,
         })
     }
 

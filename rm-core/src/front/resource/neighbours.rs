@@ -9,6 +9,7 @@ use crate::access::Access;
 use crate::credit::Opaque;
 use crate::effect::{Effect, Effects};
 use crate::error::PeerMisbehaved;
+use crate::front::node_event::NodeEvent;
 use crate::front::trace;
 use crate::id::{Note, Order, PeerId};
 use crate::message::Message;
@@ -79,16 +80,30 @@ impl<T: ResourceType> Resource<T> {
         self.input_unused(|inner, now| inner.owner.on_debtor_down(now, peer, &mut inner.fx));
     }
 
-    pub(in crate::front) fn on_debtor_silent(&self, peer: PeerId) {
-        self.input_unused(|inner, now| inner.owner.on_debtor_silent(now, peer, &mut inner.fx));
-    }
-
-    pub(in crate::front) fn on_debtor_heard(&self, peer: PeerId) {
-        self.input_unused(|inner, now| inner.owner.on_debtor_heard(now, peer, &mut inner.fx));
-    }
-
-    pub(in crate::front) fn on_epoch(&self, epoch: u32) {
-        self.input(|inner, now| inner.owner.on_epoch(now, epoch, &mut inner.fx));
+    /// An event of the node that concerns this resource.
+    pub(in crate::front) fn on_event(&self, event: NodeEvent<'_>) {
+        match event {
+            NodeEvent::Adopted(adoption) => self.adopt(adoption),
+            NodeEvent::CreditorDown(peer, why) => self.input(|inner, now| {
+                if inner.owner.creditor() == Some(peer) {
+                    inner.lose_creditor(now, why);
+                }
+            }),
+            NodeEvent::CreditorReplaced => self.input(|inner, _| {
+                if inner.owner.creditor().is_none() {
+                    inner.owner.on_creditor_replaced();
+                }
+            }),
+            NodeEvent::CreditorUp(link) => self.enqueue(link),
+            NodeEvent::DebtorHeard(peer) => {
+                self.input_unused(|inner, now| inner.set_silent(now, peer, false))
+            }
+            NodeEvent::DebtorSilent(peer) => {
+                self.input_unused(|inner, now| inner.set_silent(now, peer, true))
+            }
+            NodeEvent::Epoch(epoch) => self.lend(|owner, now, fx| owner.on_epoch(now, epoch, fx)),
+            NodeEvent::ShutDown => self.shut_down(),
+        }
     }
 
     /// Whether there is a creditor, but no session with it.

@@ -35,7 +35,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// There is a session with a creditor: it is to be connected over that, if it has none.
-    pub(in crate::front) fn enqueue(&self, link: &Link) {
+    pub(super) fn enqueue(&self, link: &Link) {
         // A hibernated one has one.
         if self.hibernated().is_some() {
             return;
@@ -51,7 +51,14 @@ impl<T: ResourceType> Resource<T> {
 
     /// Locks it for a request. If the resource still waits to be connected, that comes first.
     pub(super) fn enter_to_ask(&self) -> Transition<'_, T> {
-        let mut transition = self.enter(Clock::Exact);
+        self.ready_to_ask(self.enter(Clock::Exact))
+    }
+
+    /// The same for whoever has the lock.
+    pub(super) fn ready_to_ask<'a>(
+        &'a self,
+        mut transition: Transition<'a, T>,
+    ) -> Transition<'a, T> {
         if transition.inner.is_cut_off() {
             let now = transition.now;
             transition.inner.connect_if_cut_off(self, now, None);
@@ -60,26 +67,8 @@ impl<T: ResourceType> Resource<T> {
         transition
     }
 
-    /// The session with a creditor is over.
-    pub(in crate::front) fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
-        self.input(|inner, now| {
-            if inner.owner.creditor() == Some(peer) {
-                inner.lose_creditor(now, why);
-            }
-        });
-    }
-
-    /// The next creditor is another than the last.
-    pub(in crate::front) fn on_creditor_replaced(&self) {
-        self.input(|inner, _| {
-            if inner.owner.creditor().is_none() {
-                inner.owner.on_creditor_replaced();
-            }
-        });
-    }
-
     /// A view was adopted.
-    pub(in crate::front) fn adopt(&self, adoption: &Adoption) {
+    pub(super) fn adopt(&self, adoption: &Adoption) {
         let view = &adoption.view;
         let root = view.root_id(T::ID, &self.key);
         self.input(|inner, now| {
@@ -121,9 +110,8 @@ impl<T: ResourceType> Connect for Resource<T> {
     }
 
     fn holds_over(&self, peer: PeerId) -> u64 {
-        // Nothing is held of a hibernated one.
-        if self.hibernated().is_some() {
-            return 0;
+        if let Some(hibernated) = self.hibernated() {
+            return u64::from(hibernated.held_since.is_some() && hibernated.creditor == Some(peer));
         }
         let inner = self.lock();
         let links = inner.link.iter().chain(&inner.next_link);
@@ -210,7 +198,7 @@ impl<T: ResourceType> Inner<T> {
 
     /// The session with the creditor is over, and what was borrowed over it has left without a message; so has what was
     /// claimed over it.
-    fn lose_creditor(&mut self, now: Time, why: LostReason) {
+    pub(super) fn lose_creditor(&mut self, now: Time, why: LostReason) {
         let had_credit = !self.owner.borrowed().is_empty();
         self.owner.on_creditor_down(now, why, &mut self.fx);
         self.next_link = None;

@@ -43,6 +43,8 @@ pub(super) struct Transition<'a, T: ResourceType> {
     pub(super) after: Deferred,
     /// Who lets go of what moves in it, where that is in a distributed trace.
     pub(super) let_go: Option<Arc<Note>>,
+    /// A caller that had to wait takes its grant in it.
+    pub(super) is_granted: bool,
 }
 
 /// Work that is deferred until the lock was released.
@@ -86,7 +88,11 @@ impl<T: ResourceType> Resource<T> {
     }
 
     fn enter_unused(&self, clock: Clock) -> Transition<'_, T> {
-        let inner = self.lock();
+        self.begin(self.lock(), clock)
+    }
+
+    /// The same for whoever has the lock.
+    pub(super) fn begin<'a>(&'a self, inner: LockedBook<'a, T>, clock: Clock) -> Transition<'a, T> {
         let now = match clock {
             Clock::Recent if inner.link.is_none() => self.context.recent(),
             Clock::Exact | Clock::Recent => self.context.host.now(),
@@ -96,6 +102,7 @@ impl<T: ResourceType> Resource<T> {
             now,
             after: Deferred::default(),
             let_go: None,
+            is_granted: false,
         };
         let inner = &mut *transition.inner;
         if let Some(link) = &inner.link
@@ -120,9 +127,16 @@ impl<T: ResourceType> Resource<T> {
             transition.after.wound_up = core::mem::take(&mut transition.inner.drains);
         }
         let Transition {
-            inner, mut after, ..
+            inner,
+            mut after,
+            is_granted,
+            ..
         } = transition;
-        self.unlock(inner);
+        if is_granted {
+            self.unlock_granted(inner);
+        } else {
+            self.unlock(inner);
+        }
         let happened = core::mem::take(&mut after.happened);
         // First, as somebody may wait for it.
         after.run(&self.context);

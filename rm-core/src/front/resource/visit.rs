@@ -25,11 +25,12 @@ impl<T: ResourceType> Resource<T> {
         let was_open = inner.leave_closed();
         let from_cache = inner.cached_acquires != inner.visited_at;
         inner.visited_at = inner.cached_acquires;
+        // Relaxed: the mutex is held by whoever sets it.
+        let was_used = self.used.swap(false, Ordering::Relaxed) || was_open;
+        let is_only_held = !was_used && !inner.slots.is_empty() && inner.hibernated().is_some();
         let Inner {
             owner, slots, age, ..
         } = &mut *inner;
-        // Relaxed: the mutex is held by whoever sets it.
-        let was_used = self.used.swap(false, Ordering::Relaxed) || was_open;
         let used = if !slots.is_empty() {
             Use::Now
         } else if was_used {
@@ -37,7 +38,15 @@ impl<T: ResourceType> Resource<T> {
         } else {
             Use::No
         };
-        f(Found { used, from_cache }, age, owner)
+        f(
+            Found {
+                used,
+                from_cache,
+                is_only_held,
+            },
+            age,
+            owner,
+        )
     }
 
     /// Queues what sends its spare credit home. The caller flushes, once for many.

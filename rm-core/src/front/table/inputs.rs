@@ -8,26 +8,28 @@ use smallvec::SmallVec;
 
 use super::{Absent, SHARDS, Table, VALUE_HOME_WEIGHT, VALUES_HOME_BYTES_MAX};
 use crate::credit::Opaque;
-use crate::error::{LostReason, PeerMisbehaved};
+use crate::error::PeerMisbehaved;
 use crate::front::any::AnyTable;
 use crate::front::debtors::Concern;
 use crate::front::drain_report::{Draining, WindUpReport};
+use crate::front::node_event::NodeEvent;
 use crate::front::resource::Resource;
-use crate::front::routes::{Adoption, Connect, Link};
-use crate::front::shard::Place;
+use crate::front::routes::{Adoption, Connect};
+use crate::front::shard::{Place, Shard};
 use crate::front::totals::Totals;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::message::{Blockers, Message};
 use crate::owner::{Owner, WaitingView};
 use crate::resource::ResourceType;
 use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
+use crate::time::Time;
 
 impl<T: ResourceType> AnyTable for Table<T> {
     fn as_any(&self) -> &dyn Any {
         self
     }
 
-    fn deliver(&self, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
+    fn deliver(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
         let asks = matches!(item.message, Message::Want(_) | Message::Claim(_));
         let generation = asks.then(|| self.context.host.rules_generation());
         let may_have = match self.allowed(from, &item)? {
@@ -37,6 +39,17 @@ impl<T: ResourceType> AnyTable for Table<T> {
                 return Ok(());
             }
         };
+        // It was checked by former rules, and may have come in after `enforce` had been here.
+        let has_new_rules =
+            || generation.is_some_and(|was| was != self.context.host.rules_generation());
+        if self.lend_first(now, from, may_have, &item) {
+            if has_new_rules()
+                && let Some(resource) = self.find(&item.key)
+            {
+                resource.enforce();
+            }
+            return Ok(());
+        }
         let is_made = Cell::new(false);
         match self.found_or_made(from, &item, &is_made) {
             Ok(resource) => {
@@ -44,8 +57,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
                     let shard = self.shard(&item.key);
                     shard.lock().note(from, Concern::Waits, &item.key);
                 }
-                if generation.is_some_and(|was| was != self.context.host.rules_generation()) {
-                    // It was checked by former rules, and may have come in after `enforce` had been here.
+                if has_new_rules() {
                     resource.enforce();
                 }
                 if is_made.get() && asks {
@@ -59,8 +71,24 @@ impl<T: ResourceType> AnyTable for Table<T> {
         Ok(())
     }
 
-    fn on_creditor_up(&self, link: &Arc<Link>) {
-        self.each_live(|resource| resource.enqueue(link));
+    fn on_event(&self, event: NodeEvent<'_>) {
+        let tell = |resource: &Arc<Resource<T>>| resource.on_event(event);
+        if let NodeEvent::DebtorHeard(peer) | NodeEvent::DebtorSilent(peer) = event {
+            return self.each_awaited_by(peer, tell);
+        }
+        for shard in &self.shards {
+            let mut shard = shard.lock();
+            let mut lost = Vec::new();
+            // Of other events compact resources find out when they wake.
+            if let NodeEvent::Adopted(adoption) = event {
+                self.wake_moved(&mut shard, adoption);
+            } else if let NodeEvent::CreditorDown(peer, _) = event {
+                lost = self.take_borrowed(&mut shard, peer);
+            }
+            let live = shard.live();
+            drop((shard, lost));
+            live.iter().for_each(tell);
+        }
     }
 
     fn holds_over(&self, peer: PeerId) -> u64 {
@@ -79,69 +107,9 @@ impl<T: ResourceType> AnyTable for Table<T> {
         })
     }
 
-    fn adopt(&self, adoption: &Adoption) {
-        for shard in &self.shards {
-            let live = {
-                let mut shard = shard.lock();
-                let seen = core::mem::replace(&mut shard.seen, adoption.view.epoch());
-                let moved = |place: &Place<T>| {
-                    let Place::Compact(compact) = place else {
-                        return false;
-                    };
-                    let former = compact.owner.creditor();
-                    let routes = self.context.routes();
-                    let former = former.and_then(|peer| routes.find_peer(peer));
-                    let root = adoption.view.root_id(T::ID, place.key());
-                    former.is_some_and(|link| !adoption.is_next || Some(link.root) != root)
-                };
-                for place in shard.iter_mut() {
-                    if moved(place) {
-                        self.wake(place, seen);
-                    }
-                }
-                shard.live()
-            };
-            live.iter().for_each(|resource| resource.adopt(adoption));
-        }
-    }
-
-    fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
-        for shard in &self.shards {
-            let (live, lost) = {
-                let mut shard = shard.lock();
-                // Nothing was held of it, so nobody needs to be told.
-                let lost = shard.take_compact(|compact| compact.owner.creditor() == Some(peer));
-                let lost: Vec<_> = lost.into_iter().map(Place::Compact).collect();
-                for place in &lost {
-                    self.on_gone(&mut shard, place);
-                }
-                (shard.live(), lost)
-            };
-            drop(lost);
-            live.iter()
-                .for_each(|resource| resource.on_creditor_down(peer, why));
-        }
-    }
-
-    fn on_creditor_replaced(&self) {
-        self.each_live(|resource| resource.on_creditor_replaced());
-    }
-
     fn on_debtor_down(&self, shard: usize, peer: PeerId) -> usize {
         self.quotas.lock().remove(&peer);
         self.forget_debtor(&self.shards[shard], peer)
-    }
-
-    fn on_debtor_heard(&self, peer: PeerId) {
-        self.each_awaited_by(peer, |resource| resource.on_debtor_heard(peer));
-    }
-
-    fn on_debtor_silent(&self, peer: PeerId) {
-        self.each_awaited_by(peer, |resource| resource.on_debtor_silent(peer));
-    }
-
-    fn shut_down(&self) {
-        self.each_live(|resource| resource.shut_down());
     }
 
     fn shards(&self) -> usize {
@@ -188,10 +156,6 @@ impl<T: ResourceType> AnyTable for Table<T> {
             None => self.each_awake(&mut count),
         }
         wants
-    }
-
-    fn on_epoch(&self, epoch: u32) {
-        self.each_live(|resource| resource.on_epoch(epoch));
     }
 
     fn doubt_values(&self) {
@@ -252,5 +216,38 @@ impl<T: ResourceType> AnyTable for Table<T> {
             shard.places().for_each(|place| totals.add(&place.totals()));
         }
         totals
+    }
+}
+
+impl<T: ResourceType> Table<T> {
+    /// Wakes the compact resources of a shard that have another root by a new view.
+    fn wake_moved(&self, shard: &mut Shard<T>, adoption: &Adoption) {
+        let seen = core::mem::replace(&mut shard.seen, adoption.view.epoch());
+        let moved = |place: &Place<T>| {
+            let Place::Compact(compact) = place else {
+                return false;
+            };
+            let former = compact.owner.creditor();
+            let routes = self.context.routes();
+            let former = former.and_then(|peer| routes.find_peer(peer));
+            let root = adoption.view.root_id(T::ID, place.key());
+            former.is_some_and(|link| !adoption.is_next || Some(link.root) != root)
+        };
+        for place in shard.iter_mut() {
+            if moved(place) {
+                self.wake(place, seen);
+            }
+        }
+    }
+
+    /// Takes out the compact resources of a shard that borrowed over a session that is over, to be dropped without its lock.
+    fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<Place<T>> {
+        // Nothing was held of it, so nobody needs to be told.
+        let lost = shard.take_compact(|compact| compact.owner.creditor() == Some(peer));
+        let lost: Vec<_> = lost.into_iter().map(Place::Compact).collect();
+        for place in &lost {
+            self.on_gone(shard, place);
+        }
+        lost
     }
 }

@@ -12,6 +12,17 @@ proptest! {
     }
 
     #[test]
+    fn renewals_are_read_without_the_schema(sent: u64, heard: u64, millis in 0..3_600_000_u64, wall_nanos: u64) {
+        let length = Duration::from_millis(millis);
+        for body in [Body::Renew { sent, heard }, Body::RenewAck { sent, length }] {
+            let packet = Packet { wall_nanos, body, ..data(Vec::new()) };
+            let by_schema = outgoing::packet(&packet).unwrap().encode_to_vec();
+            prop_assert_eq!(&encoded(&packet)[..], &by_schema[..]);
+            prop_assert_eq!(decode_usual(&by_schema), Some(packet));
+        }
+    }
+
+    #[test]
     fn what_is_read_without_the_schema_is_what_it_says(items in vec(arbitrary::item(), 0..5)) {
         let items = items.into_iter().filter_map(usual).collect();
         let packet = data(items);

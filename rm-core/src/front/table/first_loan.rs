@@ -1,0 +1,114 @@
+//! The first loan of a resource, which is compact from its first moment: no live resource is made for it.
+//!
+//! **Invariant.** All of it happens under the shard's lock, and the grant is queued there. So a recall cannot overtake it, and
+//! whatever visits all shards after a change of the node (a view, a drain, its end) either was seen here, or finds the loan.
+
+use core::convert::Infallible;
+
+use super::Table;
+use crate::access::Access;
+use crate::credit::Opaque;
+use crate::front::eviction::Age;
+use crate::front::hot_keys::Moved;
+use crate::front::shard::{CompactResource, Numbers, Place};
+use crate::id::PeerId;
+use crate::message::{Message, Want};
+use crate::owner::FirstLoan;
+use crate::resource::ResourceType;
+use crate::session::packet::Item;
+use crate::sync::Ordering;
+use crate::time::Time;
+
+impl<T: ResourceType> Table<T> {
+    /// Grants the want of a resource that is not here, if nothing is in its way. Returns whether it did; if not, nothing
+    /// has changed.
+    pub(super) fn lend_first(
+        &self,
+        now: Option<Time>,
+        from: PeerId,
+        may_have: Access,
+        item: &Item,
+    ) -> bool {
+        if !matches!(item.message, Message::Want(_)) {
+            return false;
+        }
+        let (context, key) = (&self.context, &item.key);
+        let shard = self.shard(key);
+        let mut locked = shard.lock();
+        if locked.find(key).is_some() {
+            return false;
+        }
+        let now = now.unwrap_or_else(|| context.host.now());
+        let first = self.first_loan(now, (from, may_have), item, locked.numbers);
+        let Some(first) = first.filter(|_| self.take_room(from)) else {
+            return false;
+        };
+        locked.insert(Place::Compact(Box::new(CompactResource {
+            key: key.clone(),
+            age: Age::default(),
+            owner: first.book,
+        })));
+        locked.note_known(key, &[from]);
+        context.tally.count_grant(first.has_extra);
+        context.hot_keys.count::<T>(
+            key,
+            Moved {
+                grants: 1,
+                recalls: 0,
+            },
+        );
+        let opaque = |credit| Ok::<_, Infallible>(Opaque::of(&credit));
+        let Ok(message) = Message::Grant(first.grant).try_map(opaque, Ok);
+        let grant = Item {
+            type_id: T::ID,
+            key: key.clone(),
+            message,
+            let_go: None,
+            capital: None,
+        };
+        context.host.queue(from, grant);
+        drop(locked);
+        context.host.flush(from);
+        self.on_insert_compact(shard);
+        true
+    }
+
+    /// The answer of a new owner to that want, where this node lends to that debtor at the moment.
+    fn first_loan(
+        &self,
+        now: Time,
+        (from, may_have): (PeerId, Access),
+        item: &Item,
+        numbers: Numbers,
+    ) -> Option<FirstLoan<T::Credit>> {
+        let context = &self.context;
+        let ends = context.is_shut() || context.wound_up_types.of(T::ID).is_some();
+        if ends || context.is_suspended(now) || context.silent.has(from) {
+            return None;
+        }
+        let Message::Want(want) = &item.message else {
+            return None;
+        };
+        let want = Want {
+            order: want.order,
+            version: want.version,
+            level: want.level.read_level::<T::Credit, T::Level>().ok()?,
+            try_only: want.try_only,
+            deadline: want.deadline,
+            // Only what waits is shown to people.
+            note: None,
+        };
+        let owner = self.new_owner(&item.key, numbers, || now);
+        owner.into_first_loan(from, may_have, &want)
+    }
+
+    /// Counts one more resource, if the table and the debtor have room for it.
+    fn take_room(&self, debtor: PeerId) -> bool {
+        let own = self.context.debtor_resources_max as u64;
+        // Relaxed: a limit that is passed by a few does no harm.
+        let has_room = self.count.load(Ordering::Relaxed) < self.context.resources_max as u64
+            && self.quotas.lock().entry(debtor).or_default().take(own);
+        self.count.fetch_add(has_room.into(), Ordering::Relaxed);
+        has_room
+    }
+}
