@@ -18,7 +18,7 @@ use std::time::Instant;
 use std::vec;
 
 use rm_core::error::LostReason;
-use rm_core::front::{AcquireError, Domain, Handle, block_on};
+use rm_core::front::{AcquireError, Domain, Handle, WaitLimit, block_on};
 use rm_core::trace::TraceContext;
 use thiserror::Error;
 
@@ -27,7 +27,7 @@ use crate::guard::{OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard};
 use crate::lock::RwLock;
 use crate::mode::{LockMode, Mode, Read, Upgradable, Write};
 use crate::nesting::Site;
-use crate::request::{Request, Wait};
+use crate::request::Request;
 
 /// The most locks that one call takes.
 pub const LOCKS_MAX: usize = 1_024;
@@ -105,7 +105,7 @@ impl Named {
 /// If the domain has no RW locks registered.
 #[track_caller]
 pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> LockAll {
-    LockAll::new(domain, names, Wait::Forever)
+    LockAll::new(domain, names, WaitLimit::Forever)
 }
 
 /// Asks for several locks of a domain, if all can be had without waiting for holders or older requests. As
@@ -118,18 +118,18 @@ pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> Lock
 /// If the domain has no RW locks registered.
 #[track_caller]
 pub fn try_lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> LockAll {
-    LockAll::new(domain, names, Wait::Never)
+    LockAll::new(domain, names, WaitLimit::Never)
 }
 
 /// A request for several locks: set what it needs, then await it, or block a thread on it. It is made at the first poll; what
-/// is set after that changes nothing.
+/// is set after that changes nothing. A timeout is for all locks together.
 ///
 /// Cancel safe: dropping it releases what it had, and withdraws the request that waits.
 #[derive(Debug)]
 #[must_use = "a request does nothing unless awaited"]
 pub struct LockAll {
     domain: Domain,
-    wait: Wait,
+    wait: WaitLimit<Instant>,
     label: Option<String>,
     trace: Option<TraceContext>,
     site: Site,
@@ -152,7 +152,11 @@ enum Stage {
 
 impl LockAll {
     #[track_caller]
-    fn new(domain: &Domain, names: impl IntoIterator<Item = Named>, wait: Wait) -> Self {
+    fn new(
+        domain: &Domain,
+        names: impl IntoIterator<Item = Named>,
+        wait: WaitLimit<Instant>,
+    ) -> Self {
         let mut names: Vec<Named> = names.into_iter().collect();
         names.sort_unstable();
         names.dedup_by(|next, first| next.name == first.name);
@@ -169,18 +173,7 @@ impl LockAll {
         }
     }
 
-    /// Gives up after so long for all locks together, counted from the first poll. Of several timeouts and deadlines
-    /// the last counts. A `try` does not wait anyway.
-    pub const fn timeout(mut self, timeout: Duration) -> Self {
-        self.wait = self.wait.within(timeout);
-        self
-    }
-
-    /// Gives up at that moment. Of several timeouts and deadlines the last counts. A `try` does not wait anyway.
-    pub const fn deadline(mut self, deadline: Instant) -> Self {
-        self.wait = self.wait.until(deadline);
-        self
-    }
+    rm_core::wait_methods!();
 
     /// Sets what the request is for, shown to people who ask who holds or waits for any of the locks. At most 128 bytes are kept.
     pub fn label(mut self, label: impl Into<String>) -> Self {
@@ -207,6 +200,10 @@ impl LockAll {
         block_on(self)
     }
 
+    const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
+        Some(&mut self.wait)
+    }
+
     /// The first poll: its time begins to run.
     fn start(&mut self) -> Result<(), LockAllError> {
         if core::mem::replace(&mut self.stage, Stage::Asked) != Stage::New {
@@ -216,10 +213,10 @@ impl LockAll {
         if names > LOCKS_MAX {
             return Err(LockAllError::TooMany { names });
         }
-        if let Wait::Within(timeout) = self.wait {
+        if let WaitLimit::Within(timeout) = self.wait {
             // A moment that no clock reaches is none.
             let deadline = Instant::now().checked_add(timeout);
-            self.wait = deadline.map_or(Wait::Forever, Wait::Until);
+            self.wait = deadline.map_or(WaitLimit::Forever, WaitLimit::Until);
         }
         self.taken.reserve_exact(names);
         Ok(())

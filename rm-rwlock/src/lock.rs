@@ -15,7 +15,7 @@
 
 use core::ops::Deref;
 
-use rm_core::front::{AcquireError, Domain, Handle, Held, Resource};
+use rm_core::front::{AcquireError, Domain, Handle, Held, Resource, WaitLimit};
 use rm_core::id::ResourceKey;
 
 use crate::credit::RwLockType;
@@ -24,7 +24,7 @@ use crate::guard::{
     WriteGuard,
 };
 use crate::mode::{Mode, Read, Upgradable, Write};
-use crate::request::{Request, Wait};
+use crate::request::Request;
 
 /// A handle to a lock, by its name. Cheap to clone; all handles of one name are the same lock.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ impl RwLock {
     #[inline]
     #[track_caller]
     pub fn read(&self) -> Request<Read, &Resource<RwLockType>> {
-        Request::new(self.borrowed(), Wait::Forever)
+        Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
     /// Asks to read, with the option to write later. Readers may be beside it, but no other that has the option, so
@@ -81,7 +81,7 @@ impl RwLock {
     #[inline]
     #[track_caller]
     pub fn upgradable_read(&self) -> Request<Upgradable, &Resource<RwLockType>> {
-        Request::new(self.borrowed(), Wait::Forever)
+        Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
     /// Asks to write. As [`read`](Self::read).
@@ -91,7 +91,7 @@ impl RwLock {
     #[inline]
     #[track_caller]
     pub fn write(&self) -> Request<Write, &Resource<RwLockType>> {
-        Request::new(self.borrowed(), Wait::Forever)
+        Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
     /// Asks to read if that can be had without waiting for a holder or an older request.
@@ -104,7 +104,7 @@ impl RwLock {
     #[inline]
     #[track_caller]
     pub fn try_read(&self) -> Request<Read, &Resource<RwLockType>> {
-        Request::new(self.borrowed(), Wait::Never)
+        Request::new(self.borrowed(), WaitLimit::Never)
     }
 
     /// Asks to read with the option to write, if that can be had without waiting. As [`try_read`](Self::try_read).
@@ -114,7 +114,7 @@ impl RwLock {
     #[inline]
     #[track_caller]
     pub fn try_upgradable_read(&self) -> Request<Upgradable, &Resource<RwLockType>> {
-        Request::new(self.borrowed(), Wait::Never)
+        Request::new(self.borrowed(), WaitLimit::Never)
     }
 
     /// Asks to write if that can be had without waiting. As [`try_read`](Self::try_read), it may ask the cluster: what `tokio`
@@ -125,7 +125,7 @@ impl RwLock {
     #[inline]
     #[track_caller]
     pub fn try_write(&self) -> Request<Write, &Resource<RwLockType>> {
-        Request::new(self.borrowed(), Wait::Never)
+        Request::new(self.borrowed(), WaitLimit::Never)
     }
 
     /// Reads if that needs no message and no wait.
@@ -155,7 +155,7 @@ impl RwLock {
     /// [`AcquireError`], from the awaited request.
     #[track_caller]
     pub fn read_owned(&self) -> Request<Read, Handle<RwLockType>> {
-        Request::new(self.owned(), Wait::Forever)
+        Request::new(self.owned(), WaitLimit::Forever)
     }
 
     /// As [`upgradable_read`](Self::upgradable_read); the guard keeps the lock's handle.
@@ -164,7 +164,7 @@ impl RwLock {
     /// [`AcquireError`], from the awaited request.
     #[track_caller]
     pub fn upgradable_read_owned(&self) -> Request<Upgradable, Handle<RwLockType>> {
-        Request::new(self.owned(), Wait::Forever)
+        Request::new(self.owned(), WaitLimit::Forever)
     }
 
     /// As [`write`](Self::write); the guard keeps the lock's handle.
@@ -173,7 +173,7 @@ impl RwLock {
     /// [`AcquireError`], from the awaited request.
     #[track_caller]
     pub fn write_owned(&self) -> Request<Write, Handle<RwLockType>> {
-        Request::new(self.owned(), Wait::Forever)
+        Request::new(self.owned(), WaitLimit::Forever)
     }
 
     /// As [`try_read`](Self::try_read); the guard keeps the lock's handle.
@@ -182,7 +182,7 @@ impl RwLock {
     /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
     #[track_caller]
     pub fn try_read_owned(&self) -> Request<Read, Handle<RwLockType>> {
-        Request::new(self.owned(), Wait::Never)
+        Request::new(self.owned(), WaitLimit::Never)
     }
 
     /// As [`try_upgradable_read`](Self::try_upgradable_read); the guard keeps the lock's handle.
@@ -191,7 +191,7 @@ impl RwLock {
     /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
     #[track_caller]
     pub fn try_upgradable_read_owned(&self) -> Request<Upgradable, Handle<RwLockType>> {
-        Request::new(self.owned(), Wait::Never)
+        Request::new(self.owned(), WaitLimit::Never)
     }
 
     /// As [`try_write`](Self::try_write); the guard keeps the lock's handle.
@@ -200,7 +200,7 @@ impl RwLock {
     /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
     #[track_caller]
     pub fn try_write_owned(&self) -> Request<Write, Handle<RwLockType>> {
-        Request::new(self.owned(), Wait::Never)
+        Request::new(self.owned(), WaitLimit::Never)
     }
 
     /// As [`try_read_cached`](Self::try_read_cached); the guard keeps the lock's handle.

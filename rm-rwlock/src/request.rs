@@ -12,63 +12,17 @@ use core::mem;
 use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
-use core::time::Duration;
 use std::time::Instant;
 
 use rm_core::front::{
-    Acquire, AcquireError, Ask, Handle, Held, Options, Patience, Resource, Transaction, block_on,
+    Acquire, AcquireError, Ask, Handle, Held, Options, Resource, Transaction, WaitLimit, block_on,
 };
 use rm_core::id::GroupId;
-use rm_core::trace::TraceContext;
 
 use crate::credit::RwLockType;
 use crate::guard::Guard;
 use crate::mode::Mode;
 use crate::nesting::Site;
-
-/// The time for which a request waits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wait {
-    /// As long as it takes.
-    Forever,
-    /// It waits for no holder and no older request.
-    Never,
-    /// So long, from the first poll on.
-    Within(Duration),
-    /// Until then.
-    Until(Instant),
-}
-
-impl Wait {
-    /// The same, but no longer than `timeout`. A `try` stays one.
-    pub(crate) const fn within(self, timeout: Duration) -> Self {
-        match self {
-            Self::Never => Self::Never,
-            Self::Forever | Self::Within(_) | Self::Until(_) => Self::Within(timeout),
-        }
-    }
-
-    /// The same, but not after `deadline`. A `try` stays one.
-    pub(crate) const fn until(self, deadline: Instant) -> Self {
-        match self {
-            Self::Never => Self::Never,
-            Self::Forever | Self::Within(_) | Self::Until(_) => Self::Until(deadline),
-        }
-    }
-
-    /// The same from now on, at the first poll.
-    #[inline]
-    pub(crate) fn patience(self) -> Patience {
-        match self {
-            Self::Forever => Patience::Forever,
-            Self::Never => Patience::Try,
-            Self::Within(timeout) => Patience::AtMost(timeout),
-            Self::Until(deadline) => {
-                Patience::AtMost(deadline.saturating_duration_since(Instant::now()))
-            }
-        }
-    }
-}
 
 /// A request: set what it needs, then await it, or block a thread on it. It is made at the first poll; what is set after
 /// that changes nothing.
@@ -90,6 +44,23 @@ impl Wait {
 /// let mut asking = pin!(patient(&lock));
 /// let polled = asking.as_mut().poll(&mut Context::from_waker(Waker::noop()));
 /// assert!(matches!(polled, Poll::Ready(Ok(_))), "nobody has it");
+/// ```
+///
+/// Several requests may have one deadline:
+///
+/// ```
+/// # use rm_rwlock::doc::{block_on, domain};
+/// # use rm_rwlock::RwLock;
+/// use std::time::{Duration, Instant};
+///
+/// # block_on(async {
+/// # let (source, target) = (RwLock::new(&domain(), "a"), RwLock::new(&domain(), "b"));
+/// let deadline = Instant::now() + Duration::from_secs(5);
+/// let from = source.read().deadline(deadline).await?;
+/// let to = target.write().deadline(deadline).await?;
+/// # drop((from, to));
+/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # }).unwrap();
 /// ```
 ///
 /// **Cancel safe:** dropping it withdraws the request, and a grant that it did not see is released; asking again means a new
@@ -134,7 +105,7 @@ enum State<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
 #[derive(Debug)]
 struct New<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
     resource: Result<R, Box<AcquireError>>,
-    wait: Wait,
+    wait: WaitLimit<Instant>,
     options: Option<Box<Options>>,
     mode: PhantomData<M>,
 }
@@ -142,13 +113,20 @@ struct New<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
 impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
     #[inline]
     #[track_caller]
-    pub(crate) const fn new(resource: Result<R, Box<AcquireError>>, wait: Wait) -> Self {
+    pub(crate) const fn new(
+        resource: Result<R, Box<AcquireError>>,
+        wait: WaitLimit<Instant>,
+    ) -> Self {
         Self::at(resource, wait, Site::here())
     }
 
     /// A request that was made elsewhere.
     #[inline]
-    pub(crate) const fn at(resource: Result<R, Box<AcquireError>>, wait: Wait, site: Site) -> Self {
+    pub(crate) const fn at(
+        resource: Result<R, Box<AcquireError>>,
+        wait: WaitLimit<Instant>,
+        site: Site,
+    ) -> Self {
         Self {
             state: State::New(New {
                 resource,
@@ -158,69 +136,14 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
             }),
             site: match wait {
                 // It waits for nobody.
-                Wait::Never => site.silent(),
-                Wait::Forever | Wait::Within(_) | Wait::Until(_) => site,
+                WaitLimit::Never => site.silent(),
+                WaitLimit::Forever | WaitLimit::Within(_) | WaitLimit::Until(_) => site,
             },
         }
     }
 
-    /// Gives up after so long, counted from the first poll. Of several timeouts and deadlines the last counts. A
-    /// `try` does not wait anyway.
-    ///
-    /// What is cached here is granted even with a timeout of zero.
-    pub const fn timeout(mut self, timeout: Duration) -> Self {
-        if let Some(new) = self.state.new_mut() {
-            new.wait = new.wait.within(timeout);
-        }
-        self
-    }
-
-    /// Gives up at that moment: one deadline for several requests. Of several timeouts and deadlines the last counts.
-    /// A `try` does not wait anyway.
-    ///
-    /// What is left is counted at the first poll. From then on the node's clock decides, which may run on while the
-    /// machine sleeps, where an [`Instant`] may stand.
-    ///
-    /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// use std::time::{Duration, Instant};
-    ///
-    /// # block_on(async {
-    /// # let (source, target) = (RwLock::new(&domain(), "a"), RwLock::new(&domain(), "b"));
-    /// let deadline = Instant::now() + Duration::from_secs(5);
-    /// let from = source.read().deadline(deadline).await?;
-    /// let to = target.write().deadline(deadline).await?;
-    /// # drop((from, to));
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
-    /// # }).unwrap();
-    /// ```
-    pub const fn deadline(mut self, deadline: Instant) -> Self {
-        if let Some(new) = self.state.new_mut() {
-            new.wait = new.wait.until(deadline);
-        }
-        self
-    }
-
-    /// Sets what the request is for, shown to people who ask who holds or waits. At most 128 bytes are kept.
-    pub fn label(self, label: impl Into<String>) -> Self {
-        self.with(|options| options.label = Some(label.into()))
-    }
-
-    /// Sets where the request belongs in a distributed trace; else it is where the process's
-    /// [source](rm_core::front::trace::set_source) says. Those who wait for the guard learn it, and it of them
-    /// ([`Guard::wanted`](crate::guard::Guard::wanted)).
-    ///
-    /// Its guard has a hold of its own, which costs what a [`label`](Self::label) costs.
-    pub fn trace(self, trace: TraceContext) -> Self {
-        self.with(|options| options.trace = Some(trace))
-    }
-
-    /// Goes before requests that were made up to so long before it; at most as long as the node allows, 1 s unless set
-    /// otherwise. Nothing else changes the order, so nobody waits longer than that for others' priority.
-    pub fn priority(self, priority: Duration) -> Self {
-        self.with(|options| options.priority = priority)
-    }
+    rm_core::wait_methods!();
+    rm_core::option_methods!();
 
     /// Makes it a member of a group: members on this node share one hold, and do not wait for each other. Members on
     /// different nodes do; for them the group is a name and nothing more.
@@ -229,13 +152,7 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
     /// of. A member that asks for more than the group has goes before new requests.
     pub fn group(mut self, group: GroupId) -> Self {
         self.site = self.site.silent();
-        self.with(|options| options.group = Some(group))
-    }
-
-    /// Promises to give up the guard within this time after somebody waits for the lock: see
-    /// [`Guard::wanted`](crate::guard::Guard::wanted). If it is not given up by then, the guard is lost.
-    pub fn gives_way(self, within: Duration) -> Self {
-        self.with(|options| options.gives_way = Some(within))
+        self.with_options(|options| options.group = Some(group))
     }
 
     /// Makes it part of a transaction, which ends a deadlock with others: of those who wait for each other in a circle the youngest
@@ -316,7 +233,14 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
         }
     }
 
-    fn with(mut self, set: impl FnOnce(&mut Options)) -> Self {
+    pub(crate) const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
+        match self.state.new_mut() {
+            Some(new) => Some(&mut new.wait),
+            None => None,
+        }
+    }
+
+    pub(crate) fn with_options(mut self, set: impl FnOnce(&mut Options)) -> Self {
         if let Some(new) = self.state.new_mut() {
             set(new.options.get_or_insert_default());
         }
@@ -405,7 +329,7 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> New<M, R> {
         }
         let ask = Ask {
             level: M::ask(resource.capital()),
-            patience: self.wait.patience(),
+            patience: self.wait.patience(Instant::now),
             options: self.options,
             door: M::FAST_PATH,
         };
@@ -423,7 +347,8 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> New<M, R> {
     fn ask_in(self, transaction: &Transaction) -> Asked<R> {
         match self.resource {
             Ok(resource) => {
-                let ask = Ask::new(M::ask(resource.capital())).patience(self.wait.patience());
+                let ask =
+                    Ask::new(M::ask(resource.capital())).patience(self.wait.patience(Instant::now));
                 let options = self.options;
                 let acquire = Acquire::new(resource, Ask { options, ..ask });
                 Asked::Lock(acquire.transaction(transaction))

@@ -14,16 +14,14 @@ use core::mem;
 use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
-use core::time::Duration;
 use std::time::Instant;
 
-use rm_core::front::{AcquireError, Convert, Held, Resource, block_on};
+use rm_core::front::{AcquireError, Convert, Held, Resource, WaitLimit, block_on};
 use thiserror::Error;
 
 use crate::credit::{RwCredit, RwLockType};
 use crate::guard::Guard;
 use crate::mode::{LockMode, Mode, Read, Upgradable, Write};
-use crate::request::Wait;
 
 impl<R: Deref<Target = Resource<RwLockType>>> Guard<Upgradable, R> {
     /// Asks that it become a writer, as soon as the readers that are there now have let go. Nobody writes in between:
@@ -61,7 +59,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> Guard<Upgradable, R> {
     /// [`UpgradeError`], from the awaited request: it gives the guard back, which still reads, unless the guard was
     /// lost.
     pub const fn upgrade(self) -> Upgrade<R> {
-        Upgrade::new(self, Wait::Forever)
+        Upgrade::new(self, WaitLimit::Forever)
     }
 
     /// Asks that it become a writer, if no reader is in the way. It may ask the cluster. As
@@ -70,7 +68,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> Guard<Upgradable, R> {
     /// # Errors
     /// [`UpgradeError`] with [`AcquireError::Busy`] where somebody reads, and others, from the awaited request.
     pub const fn try_upgrade(self) -> Upgrade<R> {
-        Upgrade::new(self, Wait::Never)
+        Upgrade::new(self, WaitLimit::Never)
     }
 
     /// Becomes a plain reader at once; another may be upgradable then.
@@ -117,7 +115,7 @@ where
 }
 
 /// An upgrade: set how long it may wait, then await it, or block a thread on it. It is asked for at the first poll; what is set
-/// after that changes nothing.
+/// after that changes nothing. Where it gives up, the guard comes back in the error.
 ///
 /// Dropping it withdraws the upgrade and releases the guard.
 #[derive(Debug)]
@@ -133,33 +131,17 @@ pub type Upgrading<R> = Upgrade<R>;
 enum State<R: Deref<Target = Resource<RwLockType>>> {
     Asked(Convert<RwLockType, R, Held<RwLockType, R>>),
     Done,
-    New(Guard<Upgradable, R>, Wait),
+    New(Guard<Upgradable, R>, WaitLimit<Instant>),
 }
 
 impl<R: Deref<Target = Resource<RwLockType>>> Upgrade<R> {
-    const fn new(guard: Guard<Upgradable, R>, wait: Wait) -> Self {
+    const fn new(guard: Guard<Upgradable, R>, wait: WaitLimit<Instant>) -> Self {
         Self {
             state: State::New(guard, wait),
         }
     }
 
-    /// Gives up after so long, counted from the first poll; the guard then comes back in the error. Of several
-    /// timeouts and deadlines the last counts.
-    pub const fn timeout(mut self, timeout: Duration) -> Self {
-        if let State::New(_, wait) = &mut self.state {
-            *wait = wait.within(timeout);
-        }
-        self
-    }
-
-    /// Gives up at that moment; the guard then comes back in the error. Of several timeouts and deadlines the last
-    /// counts.
-    pub const fn deadline(mut self, deadline: Instant) -> Self {
-        if let State::New(_, wait) = &mut self.state {
-            *wait = wait.until(deadline);
-        }
-        self
-    }
+    rm_core::wait_methods!();
 
     /// Upgrades, and parks this thread until that is decided: as [`Request::blocking`](crate::Request::blocking).
     ///
@@ -172,6 +154,13 @@ impl<R: Deref<Target = Resource<RwLockType>>> Upgrade<R> {
     pub fn blocking(self) -> Result<Guard<Write, R>, UpgradeError<R>> {
         self.assert_may_block();
         block_on(self)
+    }
+
+    pub(crate) const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
+        match &mut self.state {
+            State::New(_, wait) => Some(wait),
+            State::Asked(_) | State::Done => None,
+        }
     }
 
     #[track_caller]
@@ -193,7 +182,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> Future for Upgrade<R> {
                 let held = guard.into_held();
                 let to = LockMode::Write.ask(held.resource().capital());
                 // Its time begins to run now.
-                held.into_convert(to).patience(wait.patience())
+                held.into_convert(to).patience(wait.patience(Instant::now))
             }
         };
         let Poll::Ready(outcome) = Pin::new(&mut convert).poll(cx) else {

@@ -10,14 +10,13 @@ use core::mem;
 use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
-use core::time::Duration;
 use std::time::Instant;
 
 use rm_core::front::{
-    Acquire, AcquireError, Ask, FastPath, Held, Patience, Resource, Transaction, block_on,
+    Acquire, AcquireError, Ask, FastPath, Held, Options, Patience, Resource, Transaction,
+    WaitLimit, block_on,
 };
 use rm_core::resource::ResourceType;
-use rm_core::trace::TraceContext;
 
 /// The common interface of the types of this crate and of `rm-dlm`.
 pub trait Kind: ResourceType + sealed::Sealed {
@@ -78,10 +77,8 @@ enum Progress<T: Kind, R: Deref<Target = Resource<T>>> {
 /// A request that was not made yet.
 struct New<T: Kind, R> {
     wanted: Result<(R, T::Level), AcquireError>,
-    /// The options; what it asks for stands above.
-    ask: Ask<()>,
-    /// Until when it waits, where that was said instead of for how long.
-    deadline: Option<Instant>,
+    wait: WaitLimit<Instant>,
+    options: Option<Box<Options>>,
     transaction: Option<Transaction>,
 }
 
@@ -92,54 +89,16 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O>
         Self {
             progress: Progress::New(New {
                 wanted,
-                ask: Ask::new(()).patience(patience),
-                deadline: None,
+                wait: patience.into(),
+                options: None,
                 transaction: None,
             }),
             outcome: PhantomData,
         }
     }
 
-    /// Gives up after so long, counted from the first poll. A `try` does not wait anyway.
-    pub fn timeout(self, timeout: Duration) -> Self {
-        self.with(|new| {
-            new.deadline = None;
-            if new.ask.patience != Patience::Try {
-                new.ask.patience = Patience::AtMost(timeout);
-            }
-        })
-    }
-
-    /// Gives up at `deadline`. A `try` does not wait anyway.
-    pub const fn deadline(mut self, deadline: Instant) -> Self {
-        if let Progress::New(new) = &mut self.progress {
-            new.deadline = Some(deadline);
-        }
-        self
-    }
-
-    /// Sets what the request is for, shown to people who ask who holds or waits. At most 128 bytes are kept.
-    pub fn label(self, label: impl Into<String>) -> Self {
-        self.with(|new| new.ask.options().label = Some(label.into()))
-    }
-
-    /// Sets where the request belongs in a distributed trace; else it is where the process's
-    /// [source](rm_core::front::trace::set_source) says.
-    pub fn trace(self, trace: TraceContext) -> Self {
-        self.with(|new| new.ask.options().trace = Some(trace))
-    }
-
-    /// Goes before requests that were made up to so long before it; at most as long as the node allows, 1 s unless set
-    /// otherwise. Nothing else changes the order, so nobody waits longer than that for others' priority.
-    pub fn priority(self, priority: Duration) -> Self {
-        self.with(|new| new.ask.options().priority = priority)
-    }
-
-    /// Promises to give up what it gets within this time after somebody waits for it. If it is not given up by then, it is
-    /// lost. It is of no meaning for what is taken for good.
-    pub fn gives_way(self, within: Duration) -> Self {
-        self.with(|new| new.ask.options().gives_way = Some(within))
-    }
+    rm_core::wait_methods!();
+    rm_core::option_methods!();
 
     /// Makes it part of a transaction, which ends a deadlock with others: of those who wait for each other in a circle the youngest
     /// is denied ([`AcquireError::WouldDeadlock`]).
@@ -210,6 +169,17 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O>
         }
     }
 
+    const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
+        match &mut self.progress {
+            Progress::New(new) => Some(&mut new.wait),
+            Progress::Asked(..) | Progress::Done => None,
+        }
+    }
+
+    fn with_options(self, set: impl FnOnce(&mut Options)) -> Self {
+        self.with(|new| set(new.options.get_or_insert_default()))
+    }
+
     fn with(mut self, set: impl FnOnce(&mut New<T, R>)) -> Self {
         if let Progress::New(new) = &mut self.progress {
             set(new);
@@ -221,17 +191,14 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O>
 impl<T: Kind, R: Deref<Target = Resource<T>>> New<T, R> {
     /// The request to the resource. Its time begins to run now.
     fn ask(self) -> Result<(Acquire<T, R>, T::Level), AcquireError> {
-        let patience = match (self.ask.patience, self.deadline) {
-            (Patience::Try, _) => Patience::Try,
-            (_, Some(deadline)) => {
-                Patience::AtMost(deadline.saturating_duration_since(Instant::now()))
-            }
-            (patience, None) => patience,
-        };
         let (resource, level) = self.wanted?;
         T::admit(&resource)?;
-        let mut ask = self.ask.of(level.clone()).patience(patience);
-        ask.door = T::fast_path(&level, resource.capital());
+        let ask = Ask {
+            level: level.clone(),
+            patience: self.wait.patience(Instant::now),
+            options: self.options,
+            door: T::fast_path(&level, resource.capital()),
+        };
         let acquire = Acquire::new(resource, ask);
         let acquire = match &self.transaction {
             Some(transaction) => acquire.transaction(transaction),
@@ -311,7 +278,8 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O> fmt::Debug for Request<T, R, O>
             Progress::New(new) => f
                 .debug_struct("Request")
                 .field("wanted", &new.wanted.as_ref().map(|(_, level)| level))
-                .field("ask", &new.ask)
+                .field("wait", &new.wait)
+                .field("options", &new.options)
                 .finish(),
         }
     }

@@ -68,6 +68,7 @@ mod quota;
 mod reasons;
 mod reclaim;
 mod release;
+mod request_methods;
 mod request_span;
 mod resource;
 mod routes;
@@ -107,6 +108,8 @@ pub use self::lent::Lent;
 pub use self::observe::{Observer, Outcome, Subject};
 pub use self::quota::Quota;
 pub use self::reasons::REASONS_MAX;
+#[doc(hidden)]
+pub use self::request_methods::WaitLimit;
 pub use self::resource::Resource;
 pub use self::settings::{DomainSettings, Role, UNKNOWN};
 pub use self::totals::{Losses, Totals};

@@ -7,14 +7,12 @@ use core::future::Future;
 use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
-use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rm_core::front::{AcquireError, Resource, block_on};
+use rm_core::front::{AcquireError, Options, Resource, WaitLimit, block_on};
 use rm_core::id::GroupId;
 use rm_core::sync::AtomicU64;
-use rm_core::trace::TraceContext;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::borrow::Opens as _;
@@ -45,40 +43,14 @@ impl<O: Open> Opening<O> {
         }
     }
 
-    /// Gives up after so long: as [`Request::timeout`].
-    pub fn timeout(self, timeout: Duration) -> Self {
-        self.with(|request| request.timeout(timeout))
-    }
-
-    /// Gives up at that moment: as [`Request::deadline`].
-    pub fn deadline(self, deadline: Instant) -> Self {
-        self.with(|request| request.deadline(deadline))
-    }
-
-    /// Sets what the request is for: as [`Request::label`].
-    pub fn label(self, label: impl Into<String>) -> Self {
-        self.with(|request| request.label(label))
-    }
-
-    /// Sets where the request belongs in a distributed trace: as [`Request::trace`].
-    pub fn trace(self, trace: TraceContext) -> Self {
-        self.with(|request| request.trace(trace))
-    }
-
-    /// Goes before requests that were made up to so long before it: as [`Request::priority`].
-    pub fn priority(self, priority: Duration) -> Self {
-        self.with(|request| request.priority(priority))
-    }
+    rm_core::wait_methods!();
+    rm_core::option_methods!();
 
     /// Makes it a member of a group: as [`Request::group`]. Members that would have the data open beside a writer are refused
     /// with [`AcquireError::Busy`].
-    pub fn group(self, group: GroupId) -> Self {
-        self.with(|request| request.group(group))
-    }
-
-    /// Promises to give up the guard in time: as [`Request::gives_way`].
-    pub fn gives_way(self, within: Duration) -> Self {
-        self.with(|request| request.gives_way(within))
+    pub fn group(mut self, group: GroupId) -> Self {
+        self.request = self.request.group(group);
+        self
     }
 
     /// Makes the request and parks this thread until it is decided: as [`Request::blocking`].
@@ -94,14 +66,13 @@ impl<O: Open> Opening<O> {
         block_on(self)
     }
 
-    fn with(
-        self,
-        set: impl FnOnce(Request<O::Mode, O::Refers>) -> Request<O::Mode, O::Refers>,
-    ) -> Self {
-        Self {
-            request: set(self.request),
-            place: self.place,
-        }
+    const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
+        self.request.wait_mut()
+    }
+
+    fn with_options(mut self, set: impl FnOnce(&mut Options)) -> Self {
+        self.request = self.request.with_options(set);
+        self
     }
 }
 
@@ -149,17 +120,7 @@ impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> OpenUpgrade<T, R> {
         }
     }
 
-    /// Gives up after so long: as [`Upgrade::timeout`].
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.upgrade = self.upgrade.timeout(timeout);
-        self
-    }
-
-    /// Gives up at that moment: as [`Upgrade::deadline`].
-    pub fn deadline(mut self, deadline: Instant) -> Self {
-        self.upgrade = self.upgrade.deadline(deadline);
-        self
-    }
+    rm_core::wait_methods!();
 
     /// Upgrades, and parks this thread until that is decided: as [`Request::blocking`].
     ///
@@ -172,6 +133,10 @@ impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> OpenUpgrade<T, R> {
     pub fn blocking(self) -> Result<Opened<T, Write, R>, UpgradeError<R>> {
         self.upgrade.assert_may_block();
         block_on(self)
+    }
+
+    const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
+        self.upgrade.wait_mut()
     }
 }
 
