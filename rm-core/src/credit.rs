@@ -7,7 +7,10 @@
 //! (`covers`), with the lattice operations of that order (`meet`, `sup`) and a difference (`less`): a
 //! separation algebra with a greatest common part. Counts, sets of intervals, maps from intervals to counts
 //! and vectors of them all fit. `rm_core::testing::laws` checks every law below on a type of yours.
+//!
+//! Two are ready-made: [`Units`], a count, and [`Bits`], a small set.
 
+mod bits;
 mod in_colour;
 mod units;
 
@@ -16,6 +19,7 @@ use core::hash::Hash;
 
 use thiserror::Error;
 
+pub use self::bits::Bits;
 pub use self::in_colour::InColour;
 pub use self::units::Units;
 

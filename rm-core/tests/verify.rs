@@ -4,92 +4,16 @@ use rm_core::credit::{Credit, Level, Malformed};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
+use rm_core::testing::faulty::{self, Units};
 use rm_core::testing::verify::{Failed, SAMPLES_MAX, Samples, Verified, verify};
 
-/// What is wrong with a semaphore.
-mod fault {
-    pub(crate) const NONE: u8 = 0;
-    /// Two holds of any size are said to conflict, which no count prevents.
-    pub(crate) const CONFLICTS: u8 = 1;
-    /// Subtracting loses a unit.
-    pub(crate) const LOSES: u8 = 2;
-    /// Bytes that are too short are read all the same.
-    pub(crate) const DECODES: u8 = 3;
-    /// A hold of everything is said to share its token.
-    pub(crate) const SHARES_TOKENS: u8 = 4;
-    /// The level of two units is served by one.
-    pub(crate) const DRAWS_LESS: u8 = 5;
-    /// Joining panics.
-    pub(crate) const PANICS: u8 = 6;
-    /// Subtracting one unit loses another.
-    pub(crate) const LOSES_BY_ONE: u8 = 7;
-    /// Subtracting loses a unit where some 150 of a thousand are gone.
-    pub(crate) const LOSES_AMONG_MANY: u8 = 8;
-}
+/// A fault of the type: a hold of everything is said to share its token.
+const SHARES_TOKENS: u8 = faulty::ELSEWHERE;
+/// A fault of the level: that of two units is served by one.
+const DRAWS_LESS: u8 = faulty::ELSEWHERE + 1;
 
 /// The capital of a large semaphore.
 const MANY: u64 = 1_000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Units<const FAULT: u8>(u64);
-
-impl<const FAULT: u8> Credit for Units<FAULT> {
-    fn empty() -> Self {
-        Self(0)
-    }
-    fn is_empty(&self) -> bool {
-        self.0 == 0
-    }
-    fn join(&self, other: &Self) -> Option<Self> {
-        assert!(FAULT != fault::PANICS, "this type cannot add");
-        self.0.checked_add(other.0).map(Self)
-    }
-    fn covers(&self, part: &Self) -> bool {
-        self.0 >= part.0
-    }
-    fn meet(&self, other: &Self) -> Self {
-        Self(self.0.min(other.0))
-    }
-    fn sup(&self, other: &Self) -> Self {
-        Self(self.0.max(other.0))
-    }
-    fn less(&self, other: &Self) -> Self {
-        let is_lost = match FAULT {
-            fault::LOSES => other.0 > 1,
-            fault::LOSES_BY_ONE => other.0 == 1,
-            fault::LOSES_AMONG_MANY => (835..865).contains(&self.0.saturating_sub(other.0)),
-            _ => false,
-        };
-        let rest = self.0.saturating_sub(other.0);
-        Self(rest.saturating_sub(u64::from(is_lost)))
-    }
-    fn raise(&self, other: &Self, capital: &Self) -> Self {
-        Self(self.0.saturating_add(other.0).min(capital.0))
-    }
-    fn restrict(&self, to: &Self) -> Self {
-        if to.is_empty() { Self(0) } else { *self }
-    }
-    fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-        let both = !self.is_empty() && !other.is_empty();
-        both && (FAULT == fault::CONFLICTS || self.0.saturating_add(other.0) > capital.0)
-    }
-    fn slice(&self, parts: u32) -> Self {
-        Self(self.0 / u64::from(parts.max(1)))
-    }
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.0.to_le_bytes());
-    }
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let bytes = match FAULT {
-            fault::DECODES => &bytes[..8],
-            _ => bytes,
-        };
-        bytes
-            .try_into()
-            .map(|bytes| Self(u64::from_le_bytes(bytes)))
-            .map_err(|_| Malformed)
-    }
-}
 
 /// So many units, whichever they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -122,7 +46,7 @@ impl<const FAULT: u8> Level<Units<FAULT>> for Size<FAULT> {
     }
     fn draw_all(&self, credit: &Units<FAULT>) -> Option<Units<FAULT>> {
         let enough = match (FAULT, self.0) {
-            (fault::DRAWS_LESS, 2) => 1,
+            (DRAWS_LESS, 2) => 1,
             (_, all) => all,
         };
         (credit.0 >= enough).then(|| self.draw(credit))
@@ -148,14 +72,14 @@ impl<const FAULT: u8> ResourceType for Semaphore<FAULT> {
 
     fn capital(&self, _key: &ResourceKey) -> Units<FAULT> {
         Units(match FAULT {
-            fault::LOSES_BY_ONE => 8,
-            fault::LOSES_AMONG_MANY => MANY,
+            faulty::LESS_LOSES_BY_ONE => 8,
+            faulty::LESS_LOSES_AMONG_MANY => MANY,
             _ => 2,
         })
     }
 
     fn ticks(held: &Units<FAULT>, capital: &Units<FAULT>) -> bool {
-        FAULT != fault::SHARES_TOKENS && held.conflicts(held, capital)
+        FAULT != SHARES_TOKENS && held.conflicts(held, capital)
     }
 }
 
@@ -173,7 +97,7 @@ fn broken_law<const FAULT: u8>() -> &'static str {
 
 #[test]
 fn a_sound_type_passes() -> Result<(), Failed> {
-    let verified = verify(&Semaphore::<{ fault::NONE }>, &Samples::new([Units(2)]))?;
+    let verified = verify(&Semaphore::<{ faulty::SOUND }>, &Samples::new([Units(2)]))?;
     assert!(verified.scenarios > 10, "{verified}");
     assert!(verified.explored.states > 1_000, "{verified}");
     assert!(verified.simulated.acquires > 1_000, "{verified}");
@@ -182,7 +106,7 @@ fn a_sound_type_passes() -> Result<(), Failed> {
 
 #[test]
 fn a_conflict_that_the_credit_does_not_prevent_breaks_a_law() {
-    let law = broken_law::<{ fault::CONFLICTS }>();
+    let law = broken_law::<{ faulty::CONFLICT_IS_LOOSE }>();
     assert_eq!(
         law,
         "a conflicts with b  =>  a + b is more than the capital"
@@ -191,25 +115,25 @@ fn a_conflict_that_the_credit_does_not_prevent_breaks_a_law() {
 
 #[test]
 fn a_difference_that_loses_credit_breaks_a_law() {
-    let law = broken_law::<{ fault::LOSES }>();
+    let law = broken_law::<{ faulty::LESS_LOSES }>();
     assert!(law.contains("(a - b)"), "{law}");
 }
 
 #[test]
 fn a_panic_over_wild_bytes_breaks_a_law() {
-    let law = broken_law::<{ fault::DECODES }>();
+    let law = broken_law::<{ faulty::DECODE_IGNORES_THE_LENGTH }>();
     assert!(law.contains("is a value or an error"), "{law}");
 }
 
 #[test]
 fn an_exclusive_hold_that_shares_its_token_breaks_a_law() {
-    let law = broken_law::<{ fault::SHARES_TOKENS }>();
+    let law = broken_law::<SHARES_TOKENS>();
     assert_eq!(law, "a conflicts with a  =>  a ticks");
 }
 
 #[test]
 fn a_level_that_is_served_by_less_breaks_a_law() {
-    let law = broken_law::<{ fault::DRAWS_LESS }>();
+    let law = broken_law::<DRAWS_LESS>();
     assert!(law.starts_with("draw_all(c) is draw(c)"), "{law}");
 }
 
@@ -217,7 +141,7 @@ fn a_level_that_is_served_by_less_breaks_a_law() {
 #[test]
 fn what_the_samples_do_not_show_is_found_by_exploration() {
     match verify(
-        &Semaphore::<{ fault::LOSES_BY_ONE }>,
+        &Semaphore::<{ faulty::LESS_LOSES_BY_ONE }>,
         &Samples::new([Units(4)]),
     ) {
         Err(Failed::Violation {
@@ -234,7 +158,7 @@ fn what_the_samples_do_not_show_is_found_by_exploration() {
 /// So many units are never lent in a small world, nor are they among the amounts that the laws are tried on.
 #[test]
 fn what_small_worlds_do_not_show_is_found_by_simulation() {
-    let asks = [5, 7].map(Units::<{ fault::LOSES_AMONG_MANY }>);
+    let asks = [5, 7].map(Units::<{ faulty::LESS_LOSES_AMONG_MANY }>);
     match verify(&Semaphore, &Samples::new(asks)) {
         Err(failed @ Failed::Simulation { .. }) => {
             let text = failed.to_string();
@@ -247,7 +171,7 @@ fn what_small_worlds_do_not_show_is_found_by_simulation() {
 
 #[test]
 fn a_method_that_panics_is_said_to() {
-    match verified::<{ fault::PANICS }>() {
+    match verified::<{ faulty::JOIN_PANICS }>() {
         Err(Failed::Samples(why)) => assert!(why.contains("panicked"), "{why}"),
         other => panic!("no complaint, but {other:?}"),
     }
@@ -256,7 +180,7 @@ fn a_method_that_panics_is_said_to() {
 #[test]
 fn samples_that_cannot_be_asked_for_are_refused() {
     let why = |asks: &[u64]| {
-        let asks = asks.iter().map(|&units| Units::<{ fault::NONE }>(units));
+        let asks = asks.iter().map(|&units| Units::<{ faulty::SOUND }>(units));
         match verify(&Semaphore, &Samples::new(asks)) {
             Err(Failed::Samples(why)) => why,
             other => panic!("no complaint, but {other:?}"),

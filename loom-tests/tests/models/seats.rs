@@ -4,7 +4,7 @@
 
 use core::future::Future;
 
-use rm_core::credit::{Credit, Malformed};
+use rm_core::credit::Bits;
 use rm_core::front::{Acquire, Ask, Held, Patience};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
@@ -12,77 +12,18 @@ use rm_loom::lock::ModelLock;
 use rm_loom::node::{HandleOf, HeldOf, Node};
 use rm_loom::subject::Subject;
 
-/// A set of seats, one bit for each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Seats(u64);
-
-impl Credit for Seats {
-    fn empty() -> Self {
-        Self(0)
-    }
-
-    fn is_empty(&self) -> bool {
-        self.0 == 0
-    }
-
-    fn join(&self, other: &Self) -> Option<Self> {
-        (self.0 & other.0 == 0).then_some(Self(self.0 | other.0))
-    }
-
-    fn covers(&self, part: &Self) -> bool {
-        part.0 & !self.0 == 0
-    }
-
-    fn meet(&self, other: &Self) -> Self {
-        Self(self.0 & other.0)
-    }
-
-    fn sup(&self, other: &Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    fn less(&self, other: &Self) -> Self {
-        Self(self.0 & !other.0)
-    }
-
-    fn raise(&self, other: &Self, capital: &Self) -> Self {
-        Self((self.0 | other.0) & capital.0)
-    }
-
-    fn restrict(&self, to: &Self) -> Self {
-        self.meet(to)
-    }
-
-    fn conflicts(&self, other: &Self, _capital: &Self) -> bool {
-        self.0 & other.0 != 0
-    }
-
-    fn slice(&self, _parts: u32) -> Self {
-        Self(0)
-    }
-
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.0.to_be_bytes());
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let bytes = bytes.try_into().map_err(|_| Malformed)?;
-        Ok(Self(u64::from_be_bytes(bytes)))
-    }
-}
-
-/// Trains with three seats.
+/// Trains with three seats, one bit for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Train;
 
 impl ResourceType for Train {
-    type Credit = Seats;
-    type Level = Seats;
+    type Credit = Bits;
+    type Level = Bits;
     const ID: TypeId = TypeId(5_000);
     const NAME: &'static str = "train";
 
-    fn capital(&self, _train: &ResourceKey) -> Seats {
-        Seats(0b111)
+    fn capital(&self, _train: &ResourceKey) -> Bits {
+        Bits(0b111)
     }
 }
 
@@ -103,11 +44,11 @@ impl Subject for Train {
         Self
     }
 
-    fn level(booking: Booking, _train: &Seats) -> Seats {
+    fn level(booking: Booking, _train: &Bits) -> Bits {
         match booking {
-            Booking::Window => Seats(0b001),
-            Booking::Aisle => Seats(0b010),
-            Booking::Both => Seats(0b011),
+            Booking::Window => Bits(0b001),
+            Booking::Aisle => Bits(0b010),
+            Booking::Both => Bits(0b011),
         }
     }
 }
@@ -153,7 +94,7 @@ impl ModelLock for Bench {
 
     fn assert_idle(&self) {
         assert_eq!(self.node.domain().totals().holds, 0);
-        let all = Held::try_cached(&*self.train, &Seats(0b111), None, None);
+        let all = Held::try_cached(&*self.train, &Bits(0b111), None, None);
         assert!(all.is_some(), "all seats can be had");
     }
 }

@@ -24,6 +24,8 @@ pub mod coordinator;
 pub mod deadlocks;
 pub mod explore;
 pub mod failover;
+#[doc(hidden)]
+pub mod faulty;
 pub mod history;
 pub mod laws;
 mod quiet;

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use rm_core::credit::{Credit, Malformed};
+use rm_core::credit::Credit as _;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
+use rm_core::testing::faulty::{CONFLICT_IS_LOOSE, ELSEWHERE, JOIN_LOSES, SOUND, Units};
 use rm_core::testing::simulate::{Clients, Failure, Sabotage, Simulation, Span, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
 
@@ -14,60 +15,8 @@ use super::MS;
 
 const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
 
-/// What is wrong with a type. `SOUND` is nothing.
-const SOUND: u8 = 0;
-const SAYS_ALL_CONFLICT: u8 = 1;
-const NEVER_TICKS: u8 = 2;
-const LOSES_CREDIT: u8 = 3;
-
-/// Units of a semaphore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Units<const FAULT: u8>(u64);
-
-impl<const FAULT: u8> Credit for Units<FAULT> {
-    fn empty() -> Self {
-        Self(0)
-    }
-    fn is_empty(&self) -> bool {
-        self.0 == 0
-    }
-    fn join(&self, other: &Self) -> Option<Self> {
-        let lost = u64::from(FAULT == LOSES_CREDIT && self.0 == 2 && other.0 == 1);
-        self.0.checked_add(other.0).map(|sum| Self(sum - lost))
-    }
-    fn covers(&self, part: &Self) -> bool {
-        self.0 >= part.0
-    }
-    fn meet(&self, other: &Self) -> Self {
-        Self(self.0.min(other.0))
-    }
-    fn sup(&self, other: &Self) -> Self {
-        Self(self.0.max(other.0))
-    }
-    fn less(&self, other: &Self) -> Self {
-        Self(self.0.saturating_sub(other.0))
-    }
-    fn raise(&self, other: &Self, capital: &Self) -> Self {
-        Self(self.0.saturating_add(other.0).min(capital.0))
-    }
-    fn restrict(&self, to: &Self) -> Self {
-        if to.is_empty() { Self(0) } else { *self }
-    }
-    fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-        let both = !self.is_empty() && !other.is_empty();
-        both && (FAULT == SAYS_ALL_CONFLICT || self.0.saturating_add(other.0) > capital.0)
-    }
-    fn slice(&self, parts: u32) -> Self {
-        Self(self.0 / u64::from(parts.max(1)))
-    }
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.0.to_le_bytes());
-    }
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let bytes = bytes.try_into().map_err(|_| Malformed)?;
-        Ok(Self(u64::from_le_bytes(bytes)))
-    }
-}
+/// A fault of the type, whose credit is sound.
+const NEVER_TICKS: u8 = ELSEWHERE;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Semaphore<const FAULT: u8>;
@@ -93,7 +42,7 @@ impl<const FAULT: u8> ResourceType for Semaphore<FAULT> {
 /// Units of a type with that fault, in a world where nothing else is wrong.
 fn units<const FAULT: u8>() -> Result<(), Failure> {
     // Where all are said to conflict, ask for what can be had at once.
-    let most = if FAULT == SAYS_ALL_CONFLICT { 1 } else { 3 };
+    let most = if FAULT == CONFLICT_IS_LOOSE { 1 } else { 3 };
     let clients = Clients::at_leaves()
         .asking(move |random| Units(1 + random.below(most)))
         .thinking(Span::between(MS, 10 * MS))
@@ -139,7 +88,7 @@ fn a_sound_type_in_a_sound_world_passes() {
 
 #[test]
 fn a_type_that_says_conflict_where_the_credit_allows_both_is_refused() {
-    let failure = units::<SAYS_ALL_CONFLICT>().expect_err("two hold one unit each");
+    let failure = units::<CONFLICT_IS_LOOSE>().expect_err("two hold one unit each");
     assert_says(&failure, &["two conflicting holds at once"]);
 }
 
@@ -151,7 +100,7 @@ fn a_type_that_does_not_tick_where_it_should_is_refused() {
 
 #[test]
 fn a_type_that_loses_credit_is_refused() {
-    let failure = units::<LOSES_CREDIT>().expect_err("2 and 1 are 2");
+    let failure = units::<JOIN_LOSES>().expect_err("2 and 1 are 2");
     assert_says(&failure, &["panic", "the books disagree", "adds up to"]);
 }
 

@@ -1,84 +1,34 @@
 //! Tests of the explorer: it sees what is wrong, and shows it by a shortest run.
 
 use super::*;
-use crate::credit::{Credit, Malformed};
 use crate::id::{ResourceKey, TypeId};
 use crate::resource::Lending;
-
-/// Units of a semaphore; with `STRICT`, two holds of any size are said to conflict, which no count prevents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Units<const STRICT: bool>(u64);
-
-impl<const STRICT: bool> Credit for Units<STRICT> {
-    fn empty() -> Self {
-        Self(0)
-    }
-    fn is_empty(&self) -> bool {
-        self.0 == 0
-    }
-    fn join(&self, other: &Self) -> Option<Self> {
-        self.0.checked_add(other.0).map(Self)
-    }
-    fn covers(&self, part: &Self) -> bool {
-        self.0 >= part.0
-    }
-    fn meet(&self, other: &Self) -> Self {
-        Self(self.0.min(other.0))
-    }
-    fn sup(&self, other: &Self) -> Self {
-        Self(self.0.max(other.0))
-    }
-    fn less(&self, other: &Self) -> Self {
-        Self(self.0.saturating_sub(other.0))
-    }
-    fn raise(&self, other: &Self, capital: &Self) -> Self {
-        Self(self.0.saturating_add(other.0).min(capital.0))
-    }
-    fn restrict(&self, to: &Self) -> Self {
-        if to.is_empty() { Self(0) } else { *self }
-    }
-    fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-        let both = !self.is_empty() && !other.is_empty();
-        both && (STRICT || self.0.saturating_add(other.0) > capital.0)
-    }
-    fn slice(&self, parts: u32) -> Self {
-        Self(self.0 / u64::from(parts.max(1)))
-    }
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.0.to_le_bytes());
-    }
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        bytes
-            .try_into()
-            .map(|bytes| Self(u64::from_le_bytes(bytes)))
-            .map_err(|_| Malformed)
-    }
-}
+use crate::testing::faulty::{CONFLICT_IS_LOOSE, SOUND, Units};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Semaphore<const STRICT: bool>;
+struct Semaphore<const FAULT: u8>;
 
-impl<const STRICT: bool> ResourceType for Semaphore<STRICT> {
-    type Credit = Units<STRICT>;
-    type Level = Units<STRICT>;
+impl<const FAULT: u8> ResourceType for Semaphore<FAULT> {
+    type Credit = Units<FAULT>;
+    type Level = Units<FAULT>;
 
     const ID: TypeId = TypeId(2000);
 
     const NAME: &'static str = "semaphore";
 
-    fn capital(&self, _key: &ResourceKey) -> Units<STRICT> {
+    fn capital(&self, _key: &ResourceKey) -> Units<FAULT> {
         Units(2)
     }
 }
 
-fn two_takers<const STRICT: bool>() -> Explorer<Semaphore<STRICT>> {
+fn two_takers<const FAULT: u8>() -> Explorer<Semaphore<FAULT>> {
     let takes = |node| Client::at(node).acquire(Units(1)).release();
     Explorer::new(&Semaphore, Tree::star(2)).clients([takes(1), takes(2)])
 }
 
 #[test]
 fn a_sound_world_has_no_violation_and_the_same_states_every_time() -> Result<(), Violation> {
-    let (first, second) = (two_takers::<false>().run()?, two_takers::<false>().run()?);
+    let (first, second) = (two_takers::<SOUND>().run()?, two_takers::<SOUND>().run()?);
     assert_eq!((first.runs, first.deepest), (2, 8));
     assert_eq!(
         (first.states, first.transitions),
@@ -91,14 +41,14 @@ fn a_sound_world_has_no_violation_and_the_same_states_every_time() -> Result<(),
 fn fences_tell_more_states_apart() -> Result<(), Violation> {
     // Whether the cancelled hold was granted is told by the clock alone, once it is over.
     let takes_all = |node| Client::at(node).acquire(Units(2));
-    let clients = || two_takers::<false>().client(takes_all(0).cancel());
+    let clients = || two_takers::<SOUND>().client(takes_all(0).cancel());
     assert!(clients().with_fences().run()?.states > clients().run()?.states);
     Ok(())
 }
 
 #[test]
 fn conflicting_holds_are_found_by_a_shortest_run() {
-    let violation = two_takers::<true>()
+    let violation = two_takers::<CONFLICT_IS_LOOSE>()
         .run()
         .expect_err("both units are held at once");
     assert!(
@@ -117,7 +67,7 @@ fn conflicting_holds_are_found_by_a_shortest_run() {
 
 #[test]
 fn too_many_states_are_a_violation_and_not_a_silent_end() {
-    let violation = two_takers::<false>()
+    let violation = two_takers::<SOUND>()
         .states_max(5)
         .run()
         .expect_err("there are more");
@@ -128,19 +78,19 @@ fn too_many_states_are_a_violation_and_not_a_silent_end() {
 #[test]
 #[should_panic(expected = "the script of client 2 does not release in the end")]
 fn a_script_that_keeps_its_hold_is_refused() {
-    let _ = two_takers::<false>().client(Client::at(0).acquire(Units(1)));
+    let _ = two_takers::<SOUND>().client(Client::at(0).acquire(Units(1)));
 }
 
 #[test]
 #[should_panic(expected = "names each request once")]
 fn a_listed_order_must_name_every_request() {
-    let _ = two_takers::<false>()
+    let _ = two_takers::<SOUND>()
         .orders(Orders::Listed(vec![vec![0, 0]]))
         .run();
 }
 
 /// Worlds in which owners are busy at the same time.
-fn busy_worlds() -> [Explorer<Semaphore<false>>; 4] {
+fn busy_worlds() -> [Explorer<Semaphore<SOUND>>; 4] {
     let takes = |node, units| Client::at(node).acquire(Units(units)).release();
     let tries = |node, units| Client::at(node).try_acquire(Units(units)).release();
     let tree = Tree::root()
@@ -190,7 +140,7 @@ fn a_reduced_exploration_visits_every_quiet_state_with_its_fences() -> Result<()
 #[test]
 fn what_an_unlawful_type_lets_happen_is_found_by_the_same_run() {
     let found = |reduction| {
-        let explorer = two_takers::<true>().reduction(reduction);
+        let explorer = two_takers::<CONFLICT_IS_LOOSE>().reduction(reduction);
         explorer.run().expect_err("both units are held at once")
     };
     assert_eq!(found(Reduction::None), found(Reduction::PersistentSets));
@@ -211,8 +161,8 @@ fn merged_registers_leave_fewer_messages_and_break_nothing() -> Result<(), Viola
 struct Quota;
 
 impl ResourceType for Quota {
-    type Credit = Units<false>;
-    type Level = Units<false>;
+    type Credit = Units<SOUND>;
+    type Level = Units<SOUND>;
 
     const LENDING: Lending = Lending::UsedUp;
 
@@ -220,7 +170,7 @@ impl ResourceType for Quota {
 
     const NAME: &'static str = "quota";
 
-    fn capital(&self, _key: &ResourceKey) -> Units<false> {
+    fn capital(&self, _key: &ResourceKey) -> Units<SOUND> {
         Units(2)
     }
 }

@@ -3,143 +3,9 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::credit::{Colour, InColour};
+use crate::credit::{Bits, Colour, InColour};
 use crate::id::{ResourceKey, TypeId};
-
-const SOUND: u8 = 0;
-const JOIN_SATURATES: u8 = 1;
-const JOIN_FORGETS_THE_SECOND: u8 = 2;
-const COVERS_IS_STRICT: u8 = 3;
-const COVERS_ANYTHING: u8 = 4;
-const MEET_IS_TOO_LARGE: u8 = 5;
-const MEET_IS_TOO_SMALL: u8 = 6;
-const SUP_IS_A_SUM: u8 = 7;
-const LESS_WRAPS: u8 = 8;
-const RAISE_EXCEEDS_THE_CAPITAL: u8 = 9;
-const RESTRICT_KEEPS_ALL: u8 = 10;
-const CONFLICT_IS_ONE_SIDED: u8 = 11;
-const CONFLICT_IS_LOOSE: u8 = 12;
-const EMPTY_CONFLICTS: u8 = 13;
-const SLICE_ROUNDS_UP: u8 = 14;
-const DECODE_PANICS: u8 = 15;
-const ENCODE_TRUNCATES: u8 = 16;
-const RAISE_SATURATES_EARLY: u8 = 17;
-const DECODE_BELIEVES_A_LENGTH: u8 = 18;
-
-/// Units of a semaphore, with at most one fault.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Units<const FAULT: u8>(u64);
-
-impl<const FAULT: u8> Credit for Units<FAULT> {
-    fn empty() -> Self {
-        Self(0)
-    }
-
-    fn is_empty(&self) -> bool {
-        self.0 == 0
-    }
-
-    fn join(&self, other: &Self) -> Option<Self> {
-        match FAULT {
-            JOIN_SATURATES => Some(Self((self.0 + other.0).min(CAPITAL))),
-            JOIN_FORGETS_THE_SECOND => Some(self.clone()),
-            _ => self.0.checked_add(other.0).map(Self),
-        }
-    }
-
-    fn covers(&self, part: &Self) -> bool {
-        match FAULT {
-            COVERS_IS_STRICT => self.0 > part.0,
-            COVERS_ANYTHING => true,
-            _ => self.0 >= part.0,
-        }
-    }
-
-    fn meet(&self, other: &Self) -> Self {
-        match FAULT {
-            MEET_IS_TOO_LARGE => self.clone(),
-            MEET_IS_TOO_SMALL => Self(0),
-            _ => Self(self.0.min(other.0)),
-        }
-    }
-
-    fn sup(&self, other: &Self) -> Self {
-        Self(if FAULT == SUP_IS_A_SUM {
-            self.0 + other.0
-        } else {
-            self.0.max(other.0)
-        })
-    }
-
-    fn less(&self, other: &Self) -> Self {
-        let wraps = FAULT == LESS_WRAPS;
-        Self(if wraps {
-            self.0.wrapping_sub(other.0)
-        } else {
-            self.0.saturating_sub(other.0)
-        })
-    }
-
-    fn raise(&self, other: &Self, capital: &Self) -> Self {
-        let sum = self.0.saturating_add(other.0);
-        Self(match FAULT {
-            RAISE_EXCEEDS_THE_CAPITAL => sum,
-            RAISE_SATURATES_EARLY => sum.min(capital.0 - 1),
-            _ => sum.min(capital.0),
-        })
-    }
-
-    fn restrict(&self, to: &Self) -> Self {
-        if to.0 > 0 || FAULT == RESTRICT_KEEPS_ALL {
-            self.clone()
-        } else {
-            Self(0)
-        }
-    }
-
-    fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-        let above = self.0.saturating_add(other.0) > capital.0;
-        match FAULT {
-            CONFLICT_IS_ONE_SIDED => above && self.0 > other.0,
-            CONFLICT_IS_LOOSE => self.0 > 0 && other.0 > 0,
-            EMPTY_CONFLICTS => above || self.is_empty() || other.is_empty(),
-            _ => above && !self.is_empty() && !other.is_empty(),
-        }
-    }
-
-    fn slice(&self, parts: u32) -> Self {
-        let parts = u64::from(parts.max(1));
-        Self(if FAULT == SLICE_ROUNDS_UP {
-            self.0 / parts + 1
-        } else {
-            self.0 / parts
-        })
-    }
-
-    fn encode(&self, out: &mut Vec<u8>) {
-        let bytes = self.0.to_le_bytes();
-        let whole = FAULT != ENCODE_TRUNCATES;
-        out.extend(if whole {
-            bytes
-        } else {
-            u64::from(self.0 as u8 & 3).to_le_bytes()
-        });
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let bytes = bytes.try_into();
-        assert!(FAULT != DECODE_PANICS || bytes.is_ok(), "not eight bytes");
-        if let (DECODE_BELIEVES_A_LENGTH, Ok(bytes)) = (FAULT, bytes) {
-            let length = u64::from_le_bytes(bytes) as usize;
-            drop(std::hint::black_box(Vec::<u16>::with_capacity(length)));
-        }
-        bytes
-            .map(|bytes| Self(u64::from_le_bytes(bytes)))
-            .map_err(|_| Malformed)
-    }
-}
-
-const CAPITAL: u64 = 8;
+use crate::testing::faulty::*;
 
 fn broken<const FAULT: u8>(seed: u64) -> Result<(), BrokenLaw> {
     let settings = LawSettings::default().with_seed(seed);
@@ -160,6 +26,23 @@ fn breaks<const FAULT: u8>(law: &str) -> BrokenLaw {
 #[test]
 fn a_sound_credit_keeps_every_law() -> Result<(), BrokenLaw> {
     broken::<SOUND>(fresh_seed())
+}
+
+#[test]
+fn the_ready_made_count_keeps_every_law() -> Result<(), BrokenLaw> {
+    use crate::credit::Units;
+
+    let counts = prop_oneof![0..12_u64, any::<u64>()].prop_map(Units);
+    check_credit(counts, &Units(CAPITAL), LawSettings::default())
+}
+
+#[test]
+fn the_ready_made_set_keeps_every_law() -> Result<(), BrokenLaw> {
+    for capital in [0b111, u64::MAX] {
+        let sets = prop_oneof![0..16_u64, any::<u64>()].prop_map(Bits);
+        check_credit(sets, &Bits(capital), LawSettings::default())?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -276,7 +159,7 @@ impl<const FAULT: u8> ResourceType for Coloured<FAULT> {
     fn coloured(capital: &Units<SOUND>) -> Units<SOUND> {
         match FAULT {
             FORGETS_ITS_COLOURS => Units(0),
-            _ => capital.clone(),
+            _ => *capital,
         }
     }
 
