@@ -1,19 +1,17 @@
 //! A domain with one resource type, on a fake host.
 //!
 //! The host's clock stands still until the model sets it, and its sessions are queues that nobody empties but the
-//! model. Both are the engine's: loom leaves out orders of steps in which it sees nothing shared, and a
-//! clock that it did not see would seem to be set at one moment only.
+//! model.
 
 use core::marker::PhantomData;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
+use rm_core::fake::FakeHost;
 use rm_core::front::{Acquire, Ask, Domain, DomainSettings, Handle, Held, Host, Role};
 use rm_core::id::{Boot, NodeId, Party, PeerId, ResourceKey};
 use rm_core::owner::{Owner, Settings};
 use rm_core::policy::Policy;
 use rm_core::session::packet::Item;
-use rm_core::sync::{AtomicU64, Mutex, Ordering};
 use rm_core::time::Time;
 
 use crate::by_hand::ByHand;
@@ -36,40 +34,11 @@ pub struct Node<S> {
     subject: PhantomData<fn() -> S>,
 }
 
-#[derive(Debug)]
-struct FakeHost {
-    nanos: AtomicU64,
-    /// What was sent to whom and has not been taken, oldest first.
-    sent: Mutex<VecDeque<(PeerId, Item)>>,
-}
-
-impl Host for FakeHost {
-    fn now(&self) -> Time {
-        // Relaxed: a clock is not what threads synchronise by.
-        Time::from_nanos(self.nanos.load(Ordering::Relaxed))
-    }
-
-    fn stamp_now(&self) -> Time {
-        self.now()
-    }
-
-    fn queue(&self, to: PeerId, item: Item) {
-        self.sent.lock().push_back((to, item));
-    }
-
-    fn flush(&self, _: PeerId) {}
-
-    fn rearm(&self) {}
-}
-
 impl<S: Subject> Node<S> {
     /// A node called `name`; it grants what is asked for and no more.
     #[must_use]
     pub fn new(name: &str, role: Role) -> Self {
-        let host = Arc::new(FakeHost {
-            nanos: AtomicU64::new(0),
-            sent: Mutex::new(VecDeque::new()),
-        });
+        let host = Arc::new(FakeHost::default());
         let party = Party {
             node: NodeId::of_name(name.as_bytes()),
             boot: Boot(1),
@@ -139,19 +108,12 @@ impl<S: Subject> Node<S> {
 
     /// Sets its clock. Time must not go back.
     pub fn set_clock(&self, now: Time) {
-        // Relaxed: as in `now`.
-        self.host.nanos.store(now.as_nanos(), Ordering::Relaxed);
+        self.host.clock.set(now);
     }
 
     /// The oldest message to `to`. What is queued for others before it is dropped, as for peers that are gone.
     pub(crate) fn next_sent(&self, to: PeerId) -> Option<Item> {
-        let mut sent = self.host.sent.lock();
-        while let Some((peer, item)) = sent.pop_front() {
-            if peer == to {
-                return Some(item);
-            }
-        }
-        None
+        self.host.next_said_to(to)
     }
 }
 

@@ -5,31 +5,10 @@ use core::task::{Context, Poll, Waker};
 use std::pin::pin;
 use std::sync::Arc;
 
-use crate::front::{Domain, DomainSettings, Host, Role};
-use crate::id::PeerId;
+use crate::fake::FakeHost;
+use crate::front::{Domain, DomainSettings, Role};
 use crate::owner::Settings;
-use crate::session::packet::Item;
 use crate::time::Time;
-
-/// A node that is alone in the world, and for which no time passes.
-#[derive(Debug)]
-struct Alone;
-
-impl Host for Alone {
-    fn now(&self) -> Time {
-        Time::ZERO
-    }
-
-    fn stamp_now(&self) -> Time {
-        Time::ZERO
-    }
-
-    fn queue(&self, _: PeerId, _: Item) {}
-
-    fn flush(&self, _: PeerId) {}
-
-    fn rearm(&self) {}
-}
 
 /// The domain of a node that is the root of every resource, without types.
 #[must_use]
@@ -39,7 +18,7 @@ pub fn domain() -> Domain {
         epoch: 1,
         grace: false,
     };
-    Domain::new(settings, role, Arc::new(Alone))
+    Domain::new(settings, role, Arc::new(FakeHost::discarding(Time::ZERO)))
 }
 
 /// Polls a future that never waits.

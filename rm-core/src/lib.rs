@@ -35,6 +35,8 @@ pub mod error;
 #[doc(hidden)]
 pub mod event;
 #[doc(hidden)]
+pub mod fake;
+#[doc(hidden)]
 pub mod fence;
 pub mod front;
 pub mod id;

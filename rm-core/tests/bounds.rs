@@ -5,7 +5,6 @@ mod net;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -245,7 +244,7 @@ fn join(locks: u64) -> Joined {
     };
     while let Some(next) = next(&new) {
         now = now.max(next);
-        fake_host.now.store(now.as_nanos(), Ordering::Relaxed);
+        fake_host.clock.set(now);
         looks = looks.max(visits(|| new.on_tick(now)));
         let has_told = report(&mut new, &mut old, [to, from], now);
         told_early |= has_told && now < Time::ZERO.after(LEASE);

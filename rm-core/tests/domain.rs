@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use fake_host::{CREDITOR, DEBTOR, FakeHost, ROOT, order};
+use fake_host::{CREDITOR, DEBTOR, ROOT, order};
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
+use rm_core::fake::FakeHost;
 use rm_core::front::{
     Acquire, AcquireError, Ask, Domain, DomainSettings, Handle, Held, Host, LeaseDeadline,
     Obstacle, Patience, Role, Scope, WindUp, WindUpReport,
@@ -159,7 +160,7 @@ fn resources_of_two_types_with_one_name_have_nothing_to_do_with_each_other() {
 #[test]
 fn the_host_is_told_at_once_when_the_last_user_is_gone_though_a_task_of_the_node_looks_in() {
     let (domain, fake_host) = domain(ROOT, |_| {});
-    let ends = || fake_host.ends.load(Ordering::Relaxed);
+    let ends = || fake_host.ends();
     let handle = domain.resource::<Mutual>(&key("x")).expect("room");
     let weak = domain.downgrade();
     let task = weak.upgrade().expect("it is used");
@@ -434,7 +435,7 @@ fn a_wind_up_that_runs_out_of_time_names_who_was_in_the_way_and_goes_on() {
     let lock: Handle<RwLockType> = domain.resource(&key("x")).expect("room");
     let held = Held::try_cached(lock, &RwCredit::READ, None, Some("backup")).expect("it is cached");
     let mut end = domain.wind_up(Scope::Everything, SOON);
-    fake_host.now.store(6_000_000_000, Ordering::Relaxed);
+    fake_host.clock.set(Time::from_nanos(6_000_000_000));
     domain.on_deadline(fake_host.now());
     let report = report(&mut end).expect("its time is over");
     assert!(!report.is_complete);
@@ -527,7 +528,7 @@ fn a_wind_up_of_many_resources_returns_in_turns() {
     assert!((16_384..17_500).contains(&first), "{first} in one turn");
     assert_eq!(report(&mut end), None);
     let next = domain.next_deadline().expect("another turn");
-    fake_host.now.store(next.as_nanos(), Ordering::Relaxed);
+    fake_host.clock.set(next);
     domain.on_deadline(next);
     assert_eq!(first + fake_host.said().len(), MANY);
     assert!(report(&mut end).expect("all is home").is_complete);

@@ -16,6 +16,7 @@ use rm_core::front::{Acquire, AcquireError, Ask, Domain, FastPath, Held, LeaseDe
 use rm_core::message::{Message, Step};
 use rm_core::policy::Decision;
 use rm_core::session::packet::Item;
+use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 
 /// Takes what is cached, by the fast path that is meant for it.
@@ -171,7 +172,7 @@ fn nobody_passes_after_the_lease_even_where_nobody_was_told() {
         drop(enter(&lock, path).expect("it is cached"));
         let inside = enter(&lock, path).expect("it is cached");
         assert!(inside.is_valid());
-        fake_host.now.store(LEASE.as_nanos(), Ordering::Relaxed);
+        fake_host.clock.set(LEASE);
         assert!(enter(&lock, path).is_none(), "the machine slept");
         assert!(!inside.is_valid());
         let why = pin!(inside.lost()).poll(&mut cx());
@@ -225,7 +226,7 @@ fn a_longer_lease_is_found_by_the_first_who_comes_after_the_shorter() {
     let lock = lock(&domain);
     let inside = read(&lock);
     assert!(lease.extend(LEASE.after(std::time::Duration::from_secs(1))));
-    fake_host.now.store(LEASE.as_nanos() + 1, Ordering::Relaxed);
+    fake_host.clock.set(Time::from_nanos(LEASE.as_nanos() + 1));
     let after = read(&lock);
     assert!(inside.is_valid() && after.is_valid());
 }
@@ -394,7 +395,7 @@ fn who_came_by_a_word_of_a_hot_gate_is_inside_when_it_has_cooled_down() {
         assert!(writing.as_mut().poll(&mut cx()).is_pending());
     };
     closes_it();
-    fake_host.now.store(10_000_000_000, Ordering::Relaxed);
+    fake_host.clock.set(Time::from_nanos(10_000_000_000));
     let opens_it = read(&lock);
     assert_eq!(held(&lock), (READ, 1));
     drop(opens_it);

@@ -4,7 +4,6 @@ mod fake_host;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use fake_host::*;
@@ -128,7 +127,7 @@ fn a_hold_that_is_lost_while_it_converts_is_lost() {
     {
         let mut converting = pin!(one.convert(*lock.capital()));
         assert!(converting.as_mut().poll(&mut cx()).is_pending());
-        fake_host.now.store(LEASE.as_nanos(), Ordering::Relaxed);
+        fake_host.clock.set(LEASE);
         let lost = AcquireError::SessionLost(LostReason::LeaseExpired);
         assert_eq!(converting.as_mut().poll(&mut cx()), Poll::Ready(Err(lost)));
     }
@@ -199,7 +198,7 @@ fn what_a_node_keeps_is_lost_with_its_lease() {
     {
         let lock = lock(&domain);
         hold(&lock, UPGRADABLE).keep().expect("it was not lost");
-        fake_host.now.store(LEASE.as_nanos(), Ordering::Relaxed);
+        fake_host.clock.set(LEASE);
         assert_eq!(lock.kept(), RwCredit::empty());
         assert!(lock.give_back(&READ).is_err());
     }
@@ -256,7 +255,7 @@ fn a_node_is_told_of_cached_credit_that_is_lost_with_the_session_or_the_lease() 
         let mut leaving = pin!(lock.leaving());
         assert!(poll(leaving.as_mut()).is_pending());
         if is_lease {
-            fake_host.now.store(LEASE.as_nanos(), Ordering::Relaxed);
+            fake_host.clock.set(LEASE);
         } else {
             domain.on_creditor_down(CREDITOR, LostReason::SessionEnded);
         }

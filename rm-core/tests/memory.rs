@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use cap::Cap;
 use rm_core::credit::Opaque;
-use rm_core::front::{Domain, DomainSettings, Host, LeaseDeadline, Role};
+use rm_core::fake::FakeHost;
+use rm_core::front::{Domain, DomainSettings, LeaseDeadline, Role};
 use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Version};
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
@@ -22,29 +23,10 @@ static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 const RESOURCES: u64 = 20_000;
 const PEER: PeerId = PeerId(1);
 
-/// A host that nobody listens to.
-#[derive(Debug)]
-struct Nowhere;
-
-impl Host for Nowhere {
-    fn now(&self) -> Time {
-        Time::from_nanos(1)
-    }
-
-    fn stamp_now(&self) -> Time {
-        self.now()
-    }
-
-    fn queue(&self, _: PeerId, _: Item) {}
-
-    fn flush(&self, _: PeerId) {}
-
-    fn rearm(&self) {}
-}
-
 fn domain(role: Role) -> Domain {
     let settings = DomainSettings::new("here", Settings::default());
-    Domain::new(settings, role, Arc::new(Nowhere)).with_type(RwLockType::default())
+    let host = Arc::new(FakeHost::discarding(Time::from_nanos(1)));
+    Domain::new(settings, role, host).with_type(RwLockType::default())
 }
 
 /// A name as they are in practice: short enough to be kept inline.

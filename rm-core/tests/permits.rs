@@ -5,9 +5,10 @@ mod fake_host;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use fake_host::{DEBTOR, FakeHost, READ, ROOT, item, order};
+use fake_host::{DEBTOR, READ, ROOT, item, order};
 use rm_core::access::{Action, Allowance, Identity, Rule, Rules};
 use rm_core::credit::Opaque;
+use rm_core::fake::FakeHost;
 use rm_core::front::{Domain, DomainSettings, Host};
 use rm_core::id::{PeerId, ResourceKey, TypeId, Version};
 use rm_core::message::{Message, Refusal, Want};

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use fake_host::{FakeHost, READ, cx, order};
+use fake_host::{READ, cx, order};
 use rm_core::access::{Action, Allowance, Identity, Rule, Rules};
 use rm_core::credit::{Credit as _, Opaque};
+use rm_core::fake::FakeHost;
 use rm_core::front::{Domain, DomainSettings, Handle, Held, Host, LeaseDeadline, Role};
 use rm_core::id::{LoanId, PeerId, ResourceKey, TypeId, Version};
 use rm_core::message::{Claim, Claimed, Grant, Message, Steps, Want};
@@ -51,8 +52,7 @@ impl Narrow {
     }
 
     fn wait(&self) {
-        let pause = Duration::from_millis(10).as_nanos() as u64;
-        self.fake_host.now.fetch_add(pause, Ordering::Relaxed);
+        self.fake_host.clock.advance(Duration::from_millis(10));
     }
 }
 

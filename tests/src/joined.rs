@@ -4,51 +4,23 @@
 //! Futures are polled by hand ([`Asking`]). Nothing moves but in [`Joined::settle`], and no time passes but in
 //! [`Joined::pass`]. Leases do not run out by themselves; [`Joined::part`] ends a session, [`Joined::meet`] begins the next.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::error::LostReason;
+use rm_core::fake::FakeHost;
 use rm_core::front::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::id::{Boot, NodeId, Party, PeerId};
 use rm_core::owner::Settings;
-use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwLock, RwLockType};
 
 /// More messages than any scenario needs: beyond it the nodes talk in a circle.
 const MESSAGES_MAX: usize = 10_000;
-
-/// One node's clock, and what it has to say: to whom, and what.
-#[derive(Default)]
-struct FakeHost {
-    now: AtomicU64,
-    said: Mutex<VecDeque<(PeerId, Item)>>,
-}
-
-impl Host for FakeHost {
-    fn now(&self) -> Time {
-        Time::from_nanos(self.now.load(Ordering::Relaxed))
-    }
-
-    fn stamp_now(&self) -> Time {
-        self.now()
-    }
-
-    fn queue(&self, to: PeerId, item: Item) {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        said.push_back((to, item));
-    }
-
-    fn flush(&self, _: PeerId) {}
-
-    fn rearm(&self) {}
-}
 
 /// A root, node 0, and its debtors. A node's peer number is its own.
 pub struct Joined {
@@ -123,11 +95,7 @@ impl Joined {
                 .iter()
                 .enumerate()
                 .find_map(|(from, (_, fake_host))| {
-                    let mut said = fake_host
-                        .said
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner);
-                    said.pop_front().map(|(to, item)| (from, to, item))
+                    fake_host.next_said().map(|(to, item)| (from, to, item))
                 });
             let Some((from, to, item)) = next else {
                 return count;
@@ -143,7 +111,7 @@ impl Joined {
     pub fn pass(&self, span: Duration) {
         for (domain, fake_host) in &self.nodes {
             let now = fake_host.now().after(span);
-            fake_host.now.store(now.as_nanos(), Ordering::Relaxed);
+            fake_host.clock.set(now);
             domain.on_deadline(now);
         }
         self.settle();
@@ -159,8 +127,8 @@ impl Joined {
 
     /// A debtor whose session has ended begins another.
     pub fn meet(&self, debtor: usize) {
-        let trust = Arc::new(LeaseDeadline::until(Time::MAX));
-        self.domain(debtor).on_creditor_up(PeerId(0), trust);
+        let lease = Arc::new(LeaseDeadline::until(Time::MAX));
+        self.domain(debtor).on_creditor_up(PeerId(0), lease);
         self.settle();
     }
 

@@ -2,11 +2,11 @@
 
 #![allow(dead_code, reason = "each test program uses some of it")]
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use rm_core::credit::Opaque;
+use rm_core::fake::FakeHost;
 use rm_core::front::{Domain, DomainSettings, Handle, Held, Host, LeaseDeadline, Role};
 use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Version};
 use rm_core::message::{Grant, Message, Steps};
@@ -28,45 +28,6 @@ pub(crate) const ROOT: Role = Role::Root {
 
 pub(crate) type Lock = Handle<RwLockType>;
 pub(crate) type Hold = Held<RwLockType, Lock>;
-
-/// A clock that is set by hand, and what was said to peers.
-#[derive(Default)]
-pub(crate) struct FakeHost {
-    pub(crate) now: AtomicU64,
-    said: Mutex<Vec<(PeerId, Item)>>,
-    /// How often it was told that nobody uses its domain any more.
-    pub(crate) ends: AtomicU64,
-}
-
-impl FakeHost {
-    /// What was said to peers since this was last asked.
-    pub(crate) fn said(&self) -> Vec<(PeerId, Item)> {
-        std::mem::take(&mut *self.said.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-impl Host for FakeHost {
-    fn now(&self) -> Time {
-        Time::from_nanos(self.now.load(Ordering::Relaxed))
-    }
-
-    fn stamp_now(&self) -> Time {
-        self.now()
-    }
-
-    fn queue(&self, to: PeerId, item: Item) {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        said.push((to, item));
-    }
-
-    fn flush(&self, _: PeerId) {}
-
-    fn on_domain_dropped(&self) {
-        self.ends.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn rearm(&self) {}
-}
 
 pub(crate) fn domain(role: Role) -> (Domain, Arc<FakeHost>) {
     let fake_host = Arc::new(FakeHost::default());

@@ -5,17 +5,15 @@
 
 #![allow(dead_code, unreachable_pub, reason = "each test program uses its part")]
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::circle::Look;
 use rm_core::credit::Credit as _;
 use rm_core::error::LostReason;
+use rm_core::fake::FakeNetwork;
 use rm_core::front::{Domain, DomainSettings, Handle, Host, LeaseDeadline, Role};
 use rm_core::id::{Boot, NodeId, Party, PeerId, ResourceKey};
-use rm_core::message::Message;
 use rm_core::owner::Settings;
 use rm_core::policy::Policy;
 use rm_core::session::packet::Item;
@@ -29,9 +27,8 @@ const FOR_EVER: Time = Time::MAX;
 #[derive(Debug)]
 pub struct Net {
     nodes: Vec<Node>,
-    post: Arc<Post>,
+    network: Arc<FakeNetwork<usize>>,
     random: fastrand::Rng,
-    sessions: u64,
 }
 
 #[derive(Debug)]
@@ -51,72 +48,10 @@ struct Session {
     lease: Arc<LeaseDeadline>,
 }
 
-/// The mail under way, and how late it is.
-#[derive(Debug, Default)]
-struct Post {
-    nanos: AtomicU64,
-    boxes: Mutex<Boxes>,
-}
-
-#[derive(Debug, Default)]
-struct Boxes {
-    /// To whom a name of a peer leads, and what that one calls the sender.
-    addresses: BTreeMap<PeerId, (usize, PeerId)>,
-    under_way: BTreeMap<PeerId, VecDeque<Item>>,
-    looks: VecDeque<(PeerId, Look)>,
-    looked: u64,
-    sent: u64,
-    returns: u64,
-}
-
-impl Post {
-    fn boxes(&self) -> MutexGuard<'_, Boxes> {
-        self.boxes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-#[derive(Debug)]
-struct FakeHost(Arc<Post>);
-
-impl Host for FakeHost {
-    fn now(&self) -> Time {
-        Time::from_nanos(self.0.nanos.load(Ordering::Relaxed))
-    }
-
-    fn stamp_now(&self) -> Time {
-        self.now()
-    }
-
-    fn queue(&self, to: PeerId, item: Item) {
-        let mut boxes = self.0.boxes();
-        // What is for a session that is over is lost with it.
-        if boxes.addresses.contains_key(&to) {
-            boxes.sent += 1;
-            boxes.returns += u64::from(matches!(item.message, Message::Return { .. }));
-            boxes.under_way.entry(to).or_default().push_back(item);
-        }
-    }
-
-    fn look(&self, to: PeerId, look: Look) {
-        let mut boxes = self.0.boxes();
-        boxes.looked += 1;
-        boxes.looks.push_back((to, look));
-    }
-
-    fn party(&self, peer: PeerId) -> Option<Party> {
-        let (node, _) = *self.0.boxes().addresses.get(&peer)?;
-        Some(party(node))
-    }
-
-    fn flush(&self, _: PeerId) {}
-
-    fn rearm(&self) {}
-}
-
 impl Net {
     /// A node starts anew: a domain that knows nothing. Its sessions have ended before.
     pub fn replace(&mut self, node: usize) {
-        let host: Arc<dyn Host> = Arc::new(FakeHost(Arc::clone(&self.post)));
+        let host = Arc::clone(&self.network) as Arc<dyn Host>;
         let settings = DomainSettings::new("anew", Settings::default());
         let domain = Domain::new(settings, Role::Debtor, host);
         self.nodes[node].domain = domain.with_type(RwLockType::default());
@@ -128,8 +63,8 @@ impl Net {
         seed: u64,
         change: impl Fn(usize, &mut DomainSettings),
     ) -> Self {
-        let post = Arc::new(Post::default());
-        post.nanos.store(1, Ordering::Relaxed);
+        let network = Arc::new(FakeNetwork::default());
+        network.clock.set(Time::from_nanos(1));
         let node = |index: usize| {
             let name = format!("node-{index}");
             let owner = Settings::default()
@@ -144,7 +79,7 @@ impl Net {
                 },
                 _ => Role::Debtor,
             };
-            let host: Arc<dyn Host> = Arc::new(FakeHost(Arc::clone(&post)));
+            let host = Arc::clone(&network) as Arc<dyn Host>;
             Node {
                 domain: Domain::new(settings, role, host).with_type(RwLockType::default()),
                 creditor: index.checked_sub(1).map(|index| creditors[index]),
@@ -153,9 +88,8 @@ impl Net {
         };
         let mut net = Self {
             nodes: (0..=creditors.len()).map(node).collect(),
-            post: Arc::clone(&post),
+            network: Arc::clone(&network),
             random: fastrand::Rng::with_seed(seed),
-            sessions: 0,
         };
         for index in 1..net.nodes.len() {
             net.join(index);
@@ -192,18 +126,14 @@ impl Net {
 
     pub fn join_until(&mut self, node: usize, deadline: Time) {
         let creditor = self.nodes[node].creditor.expect("no root");
-        self.sessions += 1;
+        let (up, down) = self.network.connect(node, creditor);
+        self.network.introduce(up, party(creditor));
+        self.network.introduce(down, party(node));
         let session = Session {
-            up: PeerId(2 * self.sessions),
-            down: PeerId(2 * self.sessions + 1),
+            up,
+            down,
             lease: Arc::new(LeaseDeadline::until(deadline)),
         };
-        {
-            let mut boxes = self.post.boxes();
-            let addresses = &mut boxes.addresses;
-            addresses.insert(session.up, (creditor, session.down));
-            addresses.insert(session.down, (node, session.up));
-        }
         let lease = Arc::clone(&session.lease);
         self.domain(node).on_creditor_up(session.up, lease);
         self.nodes[node].session = Some(session);
@@ -213,11 +143,7 @@ impl Net {
     /// ended, at its creditor.
     pub fn end(&mut self, node: usize) {
         let session = self.nodes[node].session.take().expect("a session");
-        for peer in [session.up, session.down] {
-            let mut boxes = self.post.boxes();
-            boxes.addresses.remove(&peer);
-            boxes.under_way.remove(&peer);
-        }
+        self.network.cut(session.up, session.down);
         self.domain(node)
             .on_creditor_down(session.up, LostReason::SessionEnded);
         for below in 0..self.len() {
@@ -240,45 +166,32 @@ impl Net {
 
     /// Takes what is under way to a peer.
     pub fn take_for(&self, peer: PeerId) -> VecDeque<Item> {
-        let under_way = &mut self.post.boxes().under_way;
-        under_way.remove(&peer).unwrap_or_default()
+        self.network.take_for(peer)
     }
 
     /// The number of messages that were sent so far, and how many of them were returns.
     pub fn sent(&self) -> (u64, u64) {
-        let boxes = self.post.boxes();
-        (boxes.sent, boxes.returns)
+        let sent = self.network.sent();
+        (sent.messages, sent.returns)
     }
 
     pub fn advance(&self, span: Duration) {
-        let nanos = u64::try_from(span.as_nanos()).expect("a short time");
-        self.post.nanos.fetch_add(nanos, Ordering::Relaxed);
+        self.network.clock.advance(span);
         for node in &self.nodes {
-            let now = Time::from_nanos(self.post.nanos.load(Ordering::Relaxed));
-            node.domain.on_deadline(now);
+            node.domain.on_deadline(self.now());
         }
     }
 
     pub fn now(&self) -> Time {
-        Time::from_nanos(self.post.nanos.load(Ordering::Relaxed))
+        self.network.now()
     }
 
     /// Delivers one message of a session that the seed chooses. Returns whether there was any.
     pub fn deliver_one(&mut self) -> bool {
-        let (to, from, item) = {
-            let mut boxes = self.post.boxes();
-            let busy: Vec<_> = boxes.under_way.keys().copied().collect();
-            let Some(&peer) = self.random.choice(&busy) else {
-                return false;
-            };
-            let queue = boxes.under_way.get_mut(&peer).expect("it was there above");
-            let item = queue.pop_front().expect("no queue is empty");
-            if queue.is_empty() {
-                boxes.under_way.remove(&peer);
-            }
-            let (to, from) = boxes.addresses[&peer];
-            (to, from, item)
+        let Some(peer) = self.random.choice(self.network.busy()) else {
+            return false;
         };
+        let (to, from, item) = self.network.next_message(peer).expect("it is busy");
         self.domain(to)
             .deliver(from, item)
             .expect("no peer misbehaves");
@@ -292,18 +205,15 @@ impl Net {
 
     /// The number of looks for deadlocks that were sent so far.
     pub fn looked(&self) -> u64 {
-        self.post.boxes().looked
+        self.network.sent().looks
     }
 
     /// Delivers the oldest look. Returns whether there was any.
     pub fn look_once(&mut self) -> bool {
-        let mut boxes = self.post.boxes();
-        let Some((peer, look)) = boxes.looks.pop_front() else {
+        let Some((peer, look)) = self.network.next_look() else {
             return false;
         };
-        let to = boxes.addresses.get(&peer).copied();
-        drop(boxes);
-        if let Some((to, from)) = to {
+        if let Some((to, from)) = self.network.address(peer) {
             self.domain(to).on_look(from, look);
         }
         true
@@ -311,7 +221,7 @@ impl Net {
 
     /// Drops all looks that are under way.
     pub fn lose_looks(&mut self) {
-        self.post.boxes().looks.clear();
+        self.network.lose_looks();
     }
 
     /// Delivers all looks and messages, and those that they bring about.
@@ -332,7 +242,7 @@ impl Net {
 
     /// Asserts, where nothing is under way, that the credit of a lock is all there, each unit in one book.
     pub fn check(&self, name: &str) {
-        assert!(self.post.boxes().under_way.is_empty(), "all has settled");
+        assert!(self.network.busy().is_empty(), "all has settled");
         let handles: Vec<_> = (0..self.len())
             .map(|node| self.handle(node, name))
             .collect();

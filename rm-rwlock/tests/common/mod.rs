@@ -5,12 +5,13 @@
 use core::future::{Future, IntoFuture};
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
+use core::time::Duration;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Wake;
 
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
+use rm_core::fake::FakeHost;
 use rm_core::front::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::id::{
     Boot, Class, LoanId, NodeId, Note, Order, Party, PeerId, ResourceKey, Stamp, Version,
@@ -21,28 +22,6 @@ use rm_core::resource::ResourceType as _;
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
-
-/// A clock that is set by hand; nobody is there to hear anything.
-#[derive(Debug, Default)]
-pub(crate) struct FakeHost {
-    nanos: AtomicU64,
-}
-
-impl Host for FakeHost {
-    fn now(&self) -> Time {
-        Time::from_nanos(self.nanos.load(Ordering::Relaxed))
-    }
-
-    fn stamp_now(&self) -> Time {
-        self.now()
-    }
-
-    fn queue(&self, _: PeerId, _: Item) {}
-
-    fn flush(&self, _: PeerId) {}
-
-    fn rearm(&self) {}
-}
 
 /// A domain, and its clock.
 #[derive(Debug)]
@@ -82,7 +61,7 @@ impl World {
     }
 
     fn new(role: Role) -> Self {
-        let fake_host = Arc::new(FakeHost::default());
+        let fake_host = Arc::new(FakeHost::discarding(Time::ZERO));
         let settings = DomainSettings::new("here", Settings::default());
         let host = Arc::clone(&fake_host) as Arc<dyn Host>;
         let domain = Domain::new(settings, role, host).with_type(RwLockType::default());
@@ -100,7 +79,7 @@ impl World {
 
     /// Time passes, and deadlines with it.
     pub(crate) fn sleep(&self, nanos: u64) {
-        self.fake_host.nanos.fetch_add(nanos, Ordering::Relaxed);
+        self.fake_host.clock.advance(Duration::from_nanos(nanos));
         self.domain.on_deadline(self.fake_host.now());
     }
 

@@ -38,7 +38,7 @@ impl Clock {
 
 /// The host of one domain: what it wants said lies here until the driver takes it.
 #[derive(Debug, Default)]
-pub(super) struct FakeHost {
+pub(super) struct DriftingHost {
     now: AtomicU64,
     wall: AtomicU64,
     inner: Mutex<Inner>,
@@ -52,7 +52,7 @@ struct Inner {
     claimed: Vec<(PeerId, u32)>,
 }
 
-impl FakeHost {
+impl DriftingHost {
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -85,7 +85,7 @@ impl FakeHost {
     }
 }
 
-impl Host for FakeHost {
+impl Host for DriftingHost {
     fn now(&self) -> Time {
         Time::from_nanos(self.now.load(Ordering::Relaxed))
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Kind;
 use super::callers::{Bell, Caller, Stage};
 use super::driver::{Borrower, Fault, Lending, Outbox};
-use super::fake_host::{Clock, FakeHost};
+use super::fake_host::{Clock, DriftingHost};
 use super::network::{Arrival, ConnectionId, Side, What};
 use super::plan::{LEASE, Plan};
 use crate::cluster::Lender;
@@ -98,7 +98,13 @@ pub(super) struct Process<T: ResourceType> {
 pub(super) type Requests = Vec<(Ticket, Transaction)>;
 
 impl<T: ResourceType> Process<T> {
-    fn domain(&self, plan: &Plan<T>, boot: Boot, role: Role, fake_host: &Arc<FakeHost>) -> Domain {
+    fn domain(
+        &self,
+        plan: &Plan<T>,
+        boot: Boot,
+        role: Role,
+        fake_host: &Arc<DriftingHost>,
+    ) -> Domain {
         let name = self.name.escape_ascii().to_string();
         let party = Party {
             node: NodeId::of_name(&self.name),
@@ -111,7 +117,7 @@ impl<T: ResourceType> Process<T> {
         let mut settings = DomainSettings::new(&name, owner);
         settings.idle_time = Some(LEASE);
         settings.batch = plan.batch;
-        let host: Arc<dyn Host> = Arc::<FakeHost>::clone(fake_host);
+        let host: Arc<dyn Host> = Arc::<DriftingHost>::clone(fake_host);
         Domain::new(settings, role, host).with_type(plan.resource_type.clone())
     }
 
@@ -128,7 +134,7 @@ impl<T: ResourceType> Process<T> {
         self.inbox.clear();
         self.paused_until = Time::ZERO;
         let boot = Boot(boot);
-        let fake_host = Arc::new(FakeHost::default());
+        let fake_host = Arc::new(DriftingHost::default());
         fake_host.set(self.clock, now);
         let domain = self.domain(plan, boot, Role::Debtor, &fake_host);
         let party = Party {
@@ -216,7 +222,7 @@ impl<T: ResourceType> Process<T> {
         let Some(boot) = self.live.as_ref().map(|live| live.boot) else {
             return;
         };
-        let fake_host = Arc::new(FakeHost::default());
+        let fake_host = Arc::new(DriftingHost::default());
         fake_host.set(self.clock, now);
         let role = Role::Root {
             epoch: 0,

@@ -14,17 +14,17 @@ use core::future::Future;
 use core::pin::Pin;
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 
 use super::{Fault, Register};
 use crate::error::LostReason;
+use crate::fake::FakeNetwork;
 use crate::front::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use crate::id::{Boot, NodeId, Party, PeerId};
 use crate::owner::Settings;
-use crate::session::packet::Item;
 use crate::testing::words;
 use crate::time::Time;
 
@@ -36,55 +36,8 @@ const SERVER: &str = "the server";
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Clock and mail, as the domains reach them.
-#[derive(Debug, Default)]
-struct Post {
-    nanos: AtomicU64,
-    boxes: Mutex<Boxes>,
-}
-
-#[derive(Debug, Default)]
-struct Boxes {
-    /// To whom a name of a peer leads (`None`: the server), and what that one calls the sender.
-    addresses: BTreeMap<PeerId, (Option<usize>, PeerId)>,
-    under_way: BTreeMap<PeerId, VecDeque<Item>>,
-}
-
-impl Post {
-    fn boxes(&self) -> MutexGuard<'_, Boxes> {
-        self.boxes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn time(&self) -> Time {
-        // Relaxed: one thread.
-        Time::from_nanos(self.nanos.load(Ordering::Relaxed))
-    }
-}
-
-#[derive(Debug)]
-struct FakeHost(Arc<Post>);
-
-impl Host for FakeHost {
-    fn now(&self) -> Time {
-        self.0.time()
-    }
-
-    fn stamp_now(&self) -> Time {
-        self.0.time()
-    }
-
-    fn queue(&self, to: PeerId, item: Item) {
-        let mut boxes = self.0.boxes();
-        // What is for a session that is over is lost with it.
-        if boxes.addresses.contains_key(&to) {
-            boxes.under_way.entry(to).or_default().push_back(item);
-        }
-    }
-
-    fn flush(&self, _: PeerId) {}
-
-    fn rearm(&self) {}
-}
+/// Clock and mail. A node goes by its index, the server by `None`.
+type Post = FakeNetwork<Option<usize>>;
 
 /// A flag that says whether a task is to be polled.
 struct Woken(AtomicBool);
@@ -115,7 +68,7 @@ struct Session {
     up: PeerId,
     /// The node, as the server calls it.
     down: PeerId,
-    trust: Arc<LeaseDeadline>,
+    lease: Arc<LeaseDeadline>,
     /// A fault has cut it.
     is_cut: bool,
     /// The server has taken back what was lent over it.
@@ -150,7 +103,6 @@ pub(super) struct World {
     tasks: Vec<Running>,
     timers: BTreeMap<(Time, u64), Waker>,
     timers_made: u64,
-    sessions_made: u64,
     pub(super) checks: Vec<Box<dyn FnOnce()>>,
     pub(super) trace: String,
 }
@@ -170,14 +122,13 @@ impl World {
             tasks: Vec::new(),
             timers: BTreeMap::new(),
             timers_made: 0,
-            sessions_made: 0,
             checks: Vec::new(),
             trace: String::new(),
         }
     }
 
     pub(super) fn now(&self) -> Time {
-        self.post.time()
+        self.post.now()
     }
 
     pub(super) fn nodes(&self) -> usize {
@@ -221,9 +172,7 @@ impl World {
             }
         }
         // The mail of a node that does not run went with its session.
-        let boxes = self.post.boxes();
-        choices.extend(boxes.under_way.keys().map(|&peer| Choice::Deliver(peer)));
-        drop(boxes);
+        choices.extend(self.post.busy().into_iter().map(Choice::Deliver));
         for (index, process) in self.nodes.iter().enumerate() {
             let session = &process.session;
             if session.is_cut && !session.is_taken_back {
@@ -288,12 +237,7 @@ impl World {
             Fault::Loss => State::Runs,
             Fault::Crash => State::Dead,
         };
-        let Session { up, down, .. } = process.session;
-        for peer in [up, down] {
-            let mut boxes = self.post.boxes();
-            boxes.addresses.remove(&peer);
-            boxes.under_way.remove(&peer);
-        }
+        self.post.cut(process.session.up, process.session.down);
         self.note(&line);
         self.pass_until(self.now().after(LEASE));
     }
@@ -313,12 +257,13 @@ impl World {
     pub(super) fn pass_until(&mut self, time: Time) {
         for process in &self.nodes {
             if !process.session.is_cut {
-                let is_good = process.session.trust.extend(time.after(LEASE));
+                let is_good = process.session.lease.extend(time.after(LEASE));
                 assert!(is_good, "a session that is whole was renewed in time");
             }
         }
-        // Relaxed: one thread.
-        self.post.nanos.store(time.as_nanos(), Ordering::Relaxed);
+        self.post.clock.set(time);
+        // A trial delivers none, so they would pile up.
+        self.post.lose_looks();
         self.note(&format!("it is {time}"));
         self.server.on_deadline(time);
         for process in self.nodes.iter().filter(|it| it.state == State::Runs) {
@@ -382,17 +327,8 @@ impl World {
     }
 
     fn deliver(&mut self, peer: PeerId) {
-        let (to, from, item) = {
-            let mut boxes = self.post.boxes();
-            let Some(queue) = boxes.under_way.get_mut(&peer) else {
-                return;
-            };
-            let item = queue.pop_front().expect("no queue is empty");
-            if queue.is_empty() {
-                boxes.under_way.remove(&peer);
-            }
-            let (to, from) = boxes.addresses[&peer];
-            (to, from, item)
+        let Some((to, from, item)) = self.post.next_message(peer) else {
+            return;
         };
         let (name, domain) = match to {
             Some(node) => (self.nodes[node].name.as_str(), &self.nodes[node].domain),
@@ -433,21 +369,16 @@ impl World {
         self.nodes[node].session = self.open_session(node, &domain);
     }
 
-    fn open_session(&mut self, node: usize, domain: &Domain) -> Session {
-        self.sessions_made += 1;
+    fn open_session(&self, node: usize, domain: &Domain) -> Session {
+        let (up, down) = self.post.connect(Some(node), None);
         let session = Session {
-            up: PeerId(2 * self.sessions_made),
-            down: PeerId(2 * self.sessions_made + 1),
-            trust: Arc::new(LeaseDeadline::until(self.now().after(LEASE))),
+            up,
+            down,
+            lease: Arc::new(LeaseDeadline::until(self.now().after(LEASE))),
             is_cut: false,
             is_taken_back: false,
         };
-        {
-            let addresses = &mut self.post.boxes().addresses;
-            addresses.insert(session.up, (None, session.down));
-            addresses.insert(session.down, (Some(node), session.up));
-        }
-        domain.on_creditor_up(session.up, Arc::clone(&session.trust));
+        domain.on_creditor_up(session.up, Arc::clone(&session.lease));
         session
     }
 
@@ -472,7 +403,7 @@ fn domain(post: &Arc<Post>, name: &str, role: Role, types: &[Register]) -> Domai
         boot: Boot(1),
     };
     let owner = Settings::default().with_party(party, name);
-    let host: Arc<dyn Host> = Arc::new(FakeHost(Arc::clone(post)));
+    let host = Arc::clone(post) as Arc<dyn Host>;
     let domain = Domain::new(DomainSettings::new(name, owner), role, host);
     types
         .iter()

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use cap::Cap;
 use rm_core::credit::Opaque;
-use rm_core::front::{Domain, DomainSettings, Host, LeaseDeadline, Role};
+use rm_core::fake::FakeHost;
+use rm_core::front::{Domain, DomainSettings, LeaseDeadline, Role};
 use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Version};
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
@@ -134,7 +135,8 @@ enum Handles {
 /// Bytes for each lock of a node, each made by one message; the handles themselves are not counted.
 fn node(role: Role, made_by: impl Fn(usize) -> Message<Opaque>, handles: Handles) -> [usize; 2] {
     let settings = DomainSettings::new("here", Settings::default());
-    let domain = Domain::new(settings, role, Arc::new(Nowhere)).with_type(RwLockType::default());
+    let host = Arc::new(FakeHost::discarding(Time::from_nanos(1)));
+    let domain = Domain::new(settings, role, host).with_type(RwLockType::default());
     if role == Role::Debtor {
         let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
         domain.on_creditor_up(PEER, lease);
@@ -200,26 +202,6 @@ fn grant(number: usize) -> Message<Opaque> {
         value: None,
         colour: None,
     })
-}
-
-/// A host that nobody listens to.
-#[derive(Debug)]
-struct Nowhere;
-
-impl Host for Nowhere {
-    fn now(&self) -> Time {
-        Time::from_nanos(1)
-    }
-
-    fn stamp_now(&self) -> Time {
-        self.now()
-    }
-
-    fn queue(&self, _: PeerId, _: Item) {}
-
-    fn flush(&self, _: PeerId) {}
-
-    fn rearm(&self) {}
 }
 
 /// How many bytes were asked for while `operation` ran many times, after a first time.

@@ -14,7 +14,7 @@ use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
-use super::fake_host::{FakeHost, party, want};
+use super::fake_host::{catch_up, party, pass, root, want};
 use super::measured;
 
 /// The sessions among which locks are spread that are lent.
@@ -101,7 +101,7 @@ impl Row {
 }
 
 fn tasks(count: usize) -> Duration {
-    let (domain, _) = FakeHost::root("root");
+    let (domain, _) = root("root");
     let lock = RwLock::new(&domain, "hot");
     let mut cx = Context::from_waker(Waker::noop());
     let mut held = Some(block_on(lock.write().into_future()).expect("it is free"));
@@ -123,7 +123,7 @@ fn tasks(count: usize) -> Duration {
 }
 
 fn time_outs(count: usize) -> Duration {
-    let (domain, fake_host) = FakeHost::root("root");
+    let (domain, fake_host) = root("root");
     let lock = RwLock::new(&domain, "hot");
     let mut cx = Context::from_waker(Waker::noop());
     let _held = block_on(lock.write().into_future()).expect("it is free");
@@ -134,7 +134,7 @@ fn time_outs(count: usize) -> Duration {
     for one in &mut waiting {
         assert!(one.as_mut().poll(&mut cx).is_pending());
     }
-    let spent = measured(|| fake_host.pass(&domain, 2 * limit));
+    let spent = measured(|| pass(&domain, &fake_host, 2 * limit));
     assert!(
         waiting
             .iter_mut()
@@ -145,7 +145,7 @@ fn time_outs(count: usize) -> Duration {
 
 /// One writes; all others ask, and each gives back what it got as soon as it has it.
 fn sessions(count: usize, level: &RwCredit) -> Duration {
-    let (domain, fake_host) = FakeHost::root("root");
+    let (domain, fake_host) = root("root");
     let deliver = |peer, item| domain.deliver(peer, item).expect("it is in order");
     deliver(PeerId(1), want(1, 1, "hot", &RwLockType::default().write()));
     measured(|| {
@@ -154,7 +154,7 @@ fn sessions(count: usize, level: &RwCredit) -> Duration {
         }
         let mut served = 0;
         while served < count {
-            let said = fake_host.take();
+            let said = fake_host.said();
             assert!(!said.is_empty(), "somebody is served");
             for (peer, item) in said {
                 if let Message::Grant(grant) = item.message {
@@ -173,17 +173,17 @@ fn sessions(count: usize, level: &RwCredit) -> Duration {
                     deliver(peer, item);
                 }
             }
-            fake_host.catch_up(&domain);
+            catch_up(&domain, &fake_host);
         }
     })
 }
 
 fn event(count: usize) -> Duration {
-    let (domain, fake_host) = FakeHost::root("root");
+    let (domain, fake_host) = root("root");
     lend(&domain, count as u64);
     // They come to rest, as they do in a server.
     for _ in 0..(3 * count / 16_384 + 3) {
-        fake_host.wait(Duration::from_secs(1));
+        fake_host.clock.advance(Duration::from_secs(1));
         domain.sweep();
     }
     let stranger = PeerId(SESSIONS + 1);
@@ -206,7 +206,7 @@ fn lend(domain: &Domain, count: u64) {
 }
 
 fn member(count: usize) -> Duration {
-    let ((there, fake_host), (joins, clock)) = (FakeHost::root("there"), FakeHost::root("joins"));
+    let ((there, fake_host), (joins, its_host)) = (root("there"), root("joins"));
     let members = [("there", 1), ("joins", 2)].map(|(name, reg)| Member {
         name: name.into(),
         reg,
@@ -252,7 +252,7 @@ fn member(count: usize) -> Duration {
         while let Some(next) = next(&lenders[1]) {
             at = at.max(next);
             talk(&mut lenders, ids, at);
-            clock.pass(&joins, at.since(clock.now()));
+            pass(&joins, &its_host, at.since(its_host.now()));
         }
     })
 }

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::fake_host::FakeHost;
+use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, Voice, Windows};
 use crate::error::LostReason;
@@ -43,7 +43,7 @@ struct Upward {
 #[derive(Debug)]
 pub(in super::super) struct Borrower {
     pub(in super::super) domain: Domain,
-    pub(in super::super) fake_host: Arc<FakeHost>,
+    pub(in super::super) fake_host: Arc<DriftingHost>,
     pub(in super::super) party: Party,
     name: Vec<u8>,
     windows: Windows,
@@ -62,7 +62,7 @@ impl Borrower {
         name: &[u8],
         party: Party,
         domain: Domain,
-        fake_host: Arc<FakeHost>,
+        fake_host: Arc<DriftingHost>,
         windows: Windows,
     ) -> Self {
         Self {

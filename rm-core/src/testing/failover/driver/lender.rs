@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::super::fake_host::FakeHost;
+use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, Voice, Windows};
 use crate::access::Identity;
@@ -33,7 +33,7 @@ struct Downward {
 #[derive(Debug)]
 pub(in super::super) struct Lending {
     pub(in super::super) domain: Domain,
-    pub(in super::super) fake_host: Arc<FakeHost>,
+    pub(in super::super) fake_host: Arc<DriftingHost>,
     pub(in super::super) lender: Lender,
     config: CreditorConfig,
     batch: crate::session::Window,
@@ -63,7 +63,7 @@ impl Lending {
         (name, boot): (&[u8], Boot),
         terms: LeaseTerms,
         lender: Lender,
-        (domain, fake_host): (Domain, Arc<FakeHost>),
+        (domain, fake_host): (Domain, Arc<DriftingHost>),
         windows: Windows,
     ) -> Self {
         let reg = lender.id().reg;
