@@ -109,7 +109,7 @@ pub fn check_each<C>(
     }
 }
 
-/// What the process of one model does.
+/// Explores each case, in the process of one model.
 fn explore_each<C>(
     name: &str,
     bound: Bound,
@@ -156,7 +156,7 @@ where
     })
 }
 
-/// How the line begins that says which case comes now.
+/// The start of the line that announces a case.
 const CASE: &str = "case ";
 
 /// The end of a model's process.

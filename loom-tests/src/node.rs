@@ -117,7 +117,7 @@ impl<S: Subject> Node<S> {
     }
 }
 
-/// What a request in that mode asks for, and how it passes the gate.
+/// A request in that mode: its level and its fast path.
 pub(crate) fn ask<S: Subject>(mode: S::Mode, capital: &CreditOf<S>) -> Ask<LevelOf<S>> {
     Ask {
         door: S::fast_path(mode),

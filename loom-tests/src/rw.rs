@@ -8,7 +8,7 @@ use crate::node::{HeldOf, Node};
 use crate::pair::Pair;
 use crate::subject::Subject;
 
-/// How many shares the locks have: few, so that traces read well.
+/// The number of shares of a lock: few, so that traces read well.
 const SHARES: u64 = 4;
 
 /// RW locks.

@@ -25,7 +25,7 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
     /// The type, as each node registers it.
     fn resource_type() -> Self::Type;
 
-    /// What a request in this mode asks for, of a resource with that capital.
+    /// The level of a request in this mode, for a resource with that capital.
     fn level(mode: Self::Mode, capital: &CreditOf<Self>) -> LevelOf<Self>;
 
     /// The fast path of such a request; none, unless said otherwise.

@@ -27,7 +27,7 @@ pub struct HybridClock {
     highest: Stamp,
     /// In nanoseconds, when the clock was read last.
     lead: u64,
-    /// What the clock said then.
+    /// The reading of the clock then.
     clock: u64,
 }
 

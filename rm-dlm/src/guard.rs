@@ -199,7 +199,7 @@ impl<R: Deref<Target = Resource<DlmType>>> Guard<R> {
         self.held.is_valid()
     }
 
-    /// How long it may still be used if its lease is not extended; zero once it was lost; `None` where no
+    /// The time for which it may still be used if its lease is not extended; zero once it was lost; `None` where no
     /// lease bounds it, at the root's own process.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {

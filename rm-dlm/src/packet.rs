@@ -299,7 +299,7 @@ macro_rules! packets {
                 out
             }
 
-            /// What is in a packet; `None`: something else.
+            /// Decodes a packet; `None`: it is something else.
             #[must_use]
             pub fn decode(mut packet: &[u8]) -> Option<Self> {
                 Self::read(&mut packet).filter(|_| packet.is_empty())

@@ -34,7 +34,7 @@ pub enum FileLockError {
     Busy {
         /// The file.
         path: PathBuf,
-        /// Who has it, as far as the system tells.
+        /// The holders, as far as the system tells.
         holders: Vec<Holder>,
     },
     /// Somebody else had it for all the time that the request was to wait.
@@ -44,7 +44,7 @@ pub enum FileLockError {
         path: PathBuf,
         /// The time.
         after: Duration,
-        /// Who has it, as far as the system tells.
+        /// The holders, as far as the system tells.
         holders: Vec<Holder>,
     },
     /// It lies on a file system that other hosts use, too.
@@ -66,7 +66,7 @@ pub enum FileLockError {
     System {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The error of the system.
         source: Arc<io::Error>,
     },
 }

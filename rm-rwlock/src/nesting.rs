@@ -107,7 +107,7 @@ mod imp {
     use super::{Context, LockMode, Resource, RwLockType};
     use crate::credit::RwCredit;
 
-    /// Where the plain reads of each task began, for each lock. As many as there are read guards.
+    /// The call sites of the plain reads of each task, for each lock. As many as there are read guards.
     static READS: LazyLock<Mutex<HashMap<Read, Vec<&'static Location<'static>>>>> =
         LazyLock::new(Mutex::default);
 
@@ -131,7 +131,7 @@ mod imp {
     pub(crate) struct Reader(Option<(Read, &'static Location<'static>)>);
 
     impl Reader {
-        /// What is no plain read of a task that is known.
+        /// The mark of anything but a plain read of a known task.
         pub(crate) const NONE: Self = Self(None);
 
         /// The same read once more, for another guard of the same hold.

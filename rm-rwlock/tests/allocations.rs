@@ -24,10 +24,10 @@ fn cached_reads_and_writes_ask_for_no_memory() {
         (*resource.capital(), FastPath::Sole),
     ];
     let use_it = async || {
-        for (level, door) in ways {
-            let ask = Ask::new(level).fast_path(door);
+        for (level, path) in ways {
+            let ask = Ask::new(level).fast_path(path);
             drop(Acquire::new(resource, ask).await.expect("cached"));
-            drop(Held::try_cached(resource, &level, Some(door), None).expect("cached"));
+            drop(Held::try_cached(resource, &level, Some(path), None).expect("cached"));
         }
     };
     block_on(async {

@@ -92,7 +92,7 @@ pub enum Input {
     Message {
         /// The home.
         from: HomeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
     /// The answer for which [`Checked::Later`] was said.
@@ -354,7 +354,7 @@ impl<S: Storage> Turn<'_, S> {
         }
     }
 
-    /// What a part reads.
+    /// The values that a part reads.
     fn values_for(&self, part: &Part) -> Vec<Seen> {
         let reads = part.steps.iter();
         let reads = reads.filter(|step| step.operation == Operation::Read);

@@ -35,7 +35,7 @@ pub enum Say {
     Locked {
         /// No object of the part has a higher version.
         version: Version,
-        /// What was to be read.
+        /// The objects that were to be read.
         seen: Vec<Seen>,
     },
     /// Participant: it waits in a queue.
@@ -45,7 +45,7 @@ pub enum Say {
     },
     /// Participant: nothing was locked, since somebody is in the way.
     Busy {
-        /// Who that is; `None`: a reader.
+        /// The transaction in the way; `None`: a reader.
         by: Option<TransactionId>,
     },
     /// Participant: this can't be done.

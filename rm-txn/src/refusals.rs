@@ -35,7 +35,7 @@ impl Refusals {
         }
     }
 
-    /// What is known of a transaction that is not under way.
+    /// Returns what is known of a transaction that is not under way.
     pub(crate) fn outcome(&self, id: TransactionId) -> Option<Outcome> {
         match self.known.get(&id) {
             Some(refusal) => Some(Outcome::Refused(refusal.clone())),

@@ -11,7 +11,7 @@ use crate::transaction::{Part, Value};
 /// No method reports an error. Where the disk fails, the driver notices, drops the [`Home`](crate::Home) with the whole write, and makes it
 /// anew from the [`Records`], as after a crash.
 pub trait Storage {
-    /// What is known of a transaction that this home coordinated.
+    /// Returns what is known of a transaction that this home coordinated.
     fn outcome(&self, transaction: TransactionId) -> Known;
 
     /// The version of an object; 0: there is none.
@@ -104,7 +104,7 @@ pub struct PartRecord {
     pub id: PartId,
     /// The attempt that it belongs to.
     pub attempt: Attempt,
-    /// How far it is.
+    /// Its progress.
     pub state: PartState,
 }
 

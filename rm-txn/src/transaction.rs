@@ -151,7 +151,7 @@ impl Part {
 pub struct Request {
     /// Its identity.
     pub id: TransactionId,
-    /// What it does at each home.
+    /// Its part at each home.
     pub parts: BTreeMap<HomeId, Arc<Part>>,
     /// Whether it is refused as soon as somebody is in its way.
     pub is_impatient: bool,
@@ -212,7 +212,7 @@ pub enum Refusal {
     /// Somebody is in its way, and it does not wait.
     #[error("{} is in the way", whoever(.by))]
     Busy {
-        /// Which transaction that is; `None`: somebody reads.
+        /// The transaction in the way; `None`: somebody reads.
         by: Option<TransactionId>,
     },
     /// Its time was over, or its client gave it up, before it had all of its objects.
@@ -227,7 +227,7 @@ pub enum Refusal {
     /// A home cannot write to its disk.
     #[error("{why}")]
     Unavailable {
-        /// Which one, and why.
+        /// Its name, and the reason.
         why: Arc<str>,
     },
     /// A participant with storage of its own refuses.

@@ -17,9 +17,9 @@ use shuttle::{Config, Runner};
 
 use super::{Bound, CASE, Report};
 
-/// Where the seed is taken from; drawn afresh otherwise.
+/// The variable with the seed, which is drawn afresh without it.
 const SEED_VARIABLE: &str = "RM_SEED";
-/// How many schedules each case has.
+/// The variable with the number of schedules of each case.
 const SCHEDULES_VARIABLE: &str = "RM_SHUTTLE_SCHEDULES";
 /// The one schedule to run: `MODEL:CASE:SCHEDULE`.
 const REPLAY_VARIABLE: &str = "RM_SHUTTLE_REPLAY";

@@ -12,7 +12,7 @@ use crate::witness::Witness;
 
 /// Threads of a crowd.
 const CROWD: usize = 8;
-/// What each of them does, one after the other.
+/// The number of turns that each of them takes.
 const TURNS: usize = 3;
 
 /// Threads take the lock in all modes, try it, and give up on it: nobody meets whom it excludes, and all come to

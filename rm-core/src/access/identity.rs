@@ -15,13 +15,13 @@ use thiserror::Error;
 /// The longest identity, in bytes.
 pub const IDENTITY_BYTES_MAX: usize = 255;
 
-/// What nobody in particular is called.
+/// The name of a caller without an identity.
 const ANONYMOUS: &str = "anonymous";
 
-/// What a process is called that is at both ends.
+/// The name of a process that is at both ends.
 const OWN: &str = "own process";
 
-/// What identities of Unix sockets start with.
+/// The prefix of the identities of Unix sockets.
 const UNIX: &str = "unix:";
 
 /// An identity: 1 to [`IDENTITY_BYTES_MAX`] bytes of printable text. Cheap to clone.

@@ -29,7 +29,7 @@ use crate::view::{Member, MemberState, RootId, View};
 /// So many views a member remembers.
 pub const PAST_MAX: usize = 8;
 
-/// What is told where nothing is trusted any more, but values may be lost: nothing at all would say that none is.
+/// The span that is told where nothing is trusted any more, but values may be lost: nothing at all would say that none is.
 const DOUBT: Duration = Duration::from_nanos(1);
 
 /// The part that a root takes for a resource.
@@ -69,7 +69,7 @@ struct Activation {
     lost: Absent,
     /// Whether there can be any.
     may_be_lost: bool,
-    /// What each member told of its past, this one included.
+    /// The report of each member on its past, this one included.
     told: Vec<Told>,
 }
 
@@ -86,7 +86,7 @@ struct Word {
     /// The newest view in which it was active as its root.
     version: u32,
     absent: Absent,
-    /// Who has been the root since.
+    /// The roots since then.
     given: Vec<RootId>,
 }
 

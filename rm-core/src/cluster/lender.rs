@@ -93,7 +93,7 @@ pub struct Lender {
     pseudo_debtors: PseudoDebtors,
     reporting: Reporting,
     copies: BTreeMap<Key, Vec<Copy>>,
-    /// What is left to do until the present view is active.
+    /// The work that is left until the present view is active.
     pending: Option<PendingActivation>,
     good_until: Time,
     /// The longest lease under which anything may have been lent before its first view.
@@ -105,7 +105,7 @@ pub struct Lender {
     /// The runs that have claimed all they have by the present view, while somebody is waited for.
     claimed: BTreeSet<Party>,
     lists: Lists,
-    /// How often such a wait ended because all had claimed theirs.
+    /// The number of such waits that ended because all had claimed theirs.
     settled: u64,
     is_over: bool,
 }

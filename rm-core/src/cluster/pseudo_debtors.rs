@@ -27,7 +27,7 @@ pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PseudoDebtor {
     pub(crate) lessee: Lessee,
-    /// When its trust is over, by this node's clock.
+    /// The end of its trust, by this node's clock.
     pub(crate) until: Time,
 }
 

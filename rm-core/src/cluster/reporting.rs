@@ -24,7 +24,7 @@ struct Outgoing {
     parts: Vec<Report>,
     /// The first that is not acknowledged.
     next: usize,
-    /// When it was said.
+    /// The time at which it was said.
     said: Option<Time>,
     /// It has opened the books of this view: what it was given is now its own.
     is_active: bool,
@@ -36,7 +36,7 @@ struct Incoming {
     parts: u32,
     is_complete: bool,
     past: Vec<ReportedPast>,
-    /// When its last part came.
+    /// The arrival of its last part.
     arrived: Time,
     keeps_borrowers: bool,
     kept: Vec<KeptBorrowers>,

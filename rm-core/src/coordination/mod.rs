@@ -119,24 +119,24 @@ enum Standing {
     /// A registration is under way.
     Registering,
     /// It has a record.
-    In(Life),
+    In(Registration),
     /// It left, and is no member of any view.
     Left,
 }
 
-/// One life: one registration.
+/// One registration of this node, and its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Life {
+struct Registration {
     reg: u64,
     /// Whether a view has it.
     is_member: bool,
     /// Until when the last heartbeat that succeeded lasts.
     good_until: Option<Time>,
-    /// When the last answer of success came.
+    /// The arrival of the last answer of success.
     answered: Time,
-    /// Which heartbeat is under way.
+    /// The heartbeat that is under way, by the time of its sending.
     beating: Option<Time>,
-    /// When the next one is due.
+    /// The time at which the next one is due.
     beat_at: Time,
 }
 
@@ -146,7 +146,7 @@ struct Proposing {
     is_under_way: bool,
     /// Since when there is something to propose.
     due_since: Option<Time>,
-    /// When it may be proposed. Known after each poll.
+    /// The earliest time to propose it. Known after each poll.
     at: Option<Time>,
     /// Not before this: the last one was answered.
     not_before: Time,
@@ -170,7 +170,7 @@ pub struct Coordination {
     liveness: Liveness,
     /// The revision as of which that is.
     revision: u64,
-    /// What stands at the coordinator, and since when that is known.
+    /// The view at the coordinator, and since when it is known.
     stored: Option<Stored<View>>,
     stored_since: Time,
     /// The view of the largest epoch so far.
@@ -351,7 +351,7 @@ impl Coordination {
             self.refusal = None;
         }
         self.last_reg = reg;
-        self.standing = Standing::In(Life {
+        self.standing = Standing::In(Registration {
             reg,
             is_member: false,
             good_until: None,
@@ -490,12 +490,12 @@ impl Coordination {
         self.looked = self.looked.max(now);
     }
 
-    /// How often a heartbeat is sent.
+    /// The interval of heartbeats.
     fn every(&self) -> Duration {
         (self.record.lease.member_length() / 4).max(GUARD)
     }
 
-    /// How soon something is tried again.
+    /// The delay of a retry.
     fn retry(&self) -> Duration {
         (self.record.lease.member_length() / 16).max(GUARD)
     }
@@ -536,7 +536,7 @@ impl Coordination {
         }
     }
 
-    fn beat(&mut self, now: Time, mut life: Life) -> Option<Command> {
+    fn beat(&mut self, now: Time, mut life: Registration) -> Option<Command> {
         let is_due = now >= life.beat_at || self.has_news;
         if !is_due || life.beating.is_some() || self.is_known_to_leave(life.reg) {
             return None;

@@ -227,10 +227,10 @@ pub fn check_type<T: ResourceType>(
         settings,
         |a, b, _| !(a.covers(b) && T::ticks(b, capital)) || T::may_tick(a, capital),
     )?;
-    let doors = (Just(T::shared(capital)), Just(T::sole(capital)));
+    let fast_paths = (Just(T::shared(capital)), Just(T::sole(capital)));
     check(
         "what is shared is loaned, and conflicts with none of its kind; what one has alone is everything",
-        &doors,
+        &fast_paths,
         settings,
         |(shared, sole)| {
             let drawn = |level: &T::Level| level.draw_all(capital);

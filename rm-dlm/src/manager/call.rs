@@ -28,7 +28,7 @@ bitflags! {
         const VALBLK = 0x8;
         /// Take a place in the queue of conversions. It is always so.
         const QUECVT = 0x10;
-        /// Where the value would be written, make it doubtful instead.
+        /// Make the value doubtful where it would be written.
         const IVVALBLK = 0x20;
         /// Rather than be denied for a deadlock, go down to NL and ask again.
         const CONVDEADLK = 0x40;
@@ -232,7 +232,7 @@ pub struct Unlock {
     pub(super) value: Option<Box<[u8]>>,
     pub(super) status: u64,
     pub(super) argument: u64,
-    /// What is cancelled was in a deadlock.
+    /// The cancelled request was in a deadlock.
     pub(super) ends_deadlock: bool,
 }
 

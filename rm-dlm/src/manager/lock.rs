@@ -22,11 +22,12 @@ pub(super) struct Lock {
     name: Box<[u8]>,
     /// It lasts as long as its locks.
     space: Arc<Space>,
-    desk: Mutex<Desk>,
+    state: Mutex<LockState>,
 }
 
+/// The state that the owner and the driver of a lock share.
 #[derive(Debug)]
-struct Desk {
+struct LockState {
     machine: Machine,
     /// Gone, where it was left behind.
     owner: Weak<Owner>,
@@ -61,7 +62,7 @@ impl Lock {
         callback: Callback,
         flags: Flags,
     ) -> Self {
-        let desk = Mutex::new(Desk {
+        let state = Mutex::new(LockState {
             machine: Machine::new(callback, flags),
             owner,
             driver: None,
@@ -70,7 +71,7 @@ impl Lock {
             id,
             name,
             space,
-            desk,
+            state,
         }
     }
 
@@ -82,16 +83,16 @@ impl Lock {
         &self.name
     }
 
-    fn desk(&self) -> MutexGuard<'_, Desk> {
-        self.desk.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, LockState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the machine from outside, and wakes the driver for what it finds.
     fn tell<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
-        let mut desk = self.desk();
-        let result = change(&mut desk.machine);
-        let driver = desk.driver.take();
-        drop(desk);
+        let mut state = self.state();
+        let result = change(&mut state.machine);
+        let driver = state.driver.take();
+        drop(state);
         if let Some(driver) = driver {
             driver.wake();
         }
@@ -108,29 +109,29 @@ impl Lock {
 
     /// Its owner is gone.
     pub(super) fn leave(&self) -> Left {
-        self.desk().owner = Weak::new();
+        self.state().owner = Weak::new();
         self.tell(Machine::leave)
     }
 
     /// Gives it back, whatever it is doing, and tells nobody.
     pub(super) fn abandon(&self) {
-        self.desk().owner = Weak::new();
+        self.state().owner = Weak::new();
         self.tell(Machine::abandon);
     }
 
     /// The mode in which it was left behind.
     pub(super) fn held(&self) -> Option<Mode> {
-        self.desk().machine.held()
+        self.state().machine.held()
     }
 
     /// Whether its owner has it, in whichever mode.
     pub(super) fn is_held(&self) -> bool {
-        self.desk().machine.is_held()
+        self.state().machine.is_held()
     }
 
     /// Gives it a new owner.
     pub(super) fn adopt(&self, owner: Weak<Owner>, callback: Callback, flags: Flags) {
-        self.desk().owner = owner;
+        self.state().owner = owner;
         self.tell(|machine| machine.adopt(callback, flags));
     }
 
@@ -163,14 +164,14 @@ impl Lock {
         .await
     }
 
-    /// What `find` finds in the machine, or the next call that may change that.
+    /// Returns what `find` finds in the machine, or waits for the next call that may change that.
     fn poll<T>(&self, cx: &Context<'_>, find: impl FnOnce(&mut Machine) -> Option<T>) -> Poll<T> {
-        let mut desk = self.desk();
-        if let Some(found) = find(&mut desk.machine) {
+        let mut state = self.state();
+        if let Some(found) = find(&mut state.machine) {
             return Poll::Ready(found);
         }
-        let before = desk.driver.replace(cx.waker().clone());
-        drop(desk);
+        let before = state.driver.replace(cx.waker().clone());
+        drop(state);
         drop(before);
         Poll::Pending
     }
@@ -183,10 +184,10 @@ impl Lock {
             flags,
             value,
         } = outcome;
-        let mut desk = self.desk();
-        let told = desk.machine.decided(mode, status);
-        let (owner, callback) = (desk.owner.upgrade(), desk.machine.callback());
-        drop(desk);
+        let mut state = self.state();
+        let told = state.machine.decided(mode, status);
+        let (owner, callback) = (state.owner.upgrade(), state.machine.callback());
+        drop(state);
         if mode.is_none() {
             self.forget(owner.as_deref());
         }
@@ -221,10 +222,10 @@ impl Lock {
 
     /// It was lost while the driver was at nothing. The outcome of a call that came in that moment says so, too.
     pub(super) fn lost(&self) {
-        let mut desk = self.desk();
-        let told = desk.machine.lost();
-        let (owner, callback) = (desk.owner.upgrade(), desk.machine.callback());
-        drop(desk);
+        let mut state = self.state();
+        let told = state.machine.lost();
+        let (owner, callback) = (state.owner.upgrade(), state.machine.callback());
+        drop(state);
         self.forget(owner.as_deref());
         let Some(owner) = owner else { return };
         let lock = self.id;
@@ -254,9 +255,9 @@ impl Lock {
     }
 
     fn notice(&self, notice: impl FnOnce(Callback) -> Option<Notice>) {
-        let desk = self.desk();
-        let (owner, callback) = (desk.owner.upgrade(), desk.machine.callback());
-        drop(desk);
+        let state = self.state();
+        let (owner, callback) = (state.owner.upgrade(), state.machine.callback());
+        drop(state);
         if let (Some(owner), Some(notice)) = (owner, notice(callback)) {
             owner.tell(notice);
         }

@@ -228,7 +228,7 @@ impl Lockspace {
         self.space.locks()
     }
 
-    /// How long its locks may still be used if the lease of this node is not extended; `None`: no lease bounds them.
+    /// The time for which its locks may still be used if the lease of this node is not extended; `None`: no lease bounds them.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         self.space.presence.guard().valid_for()

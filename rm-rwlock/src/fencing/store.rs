@@ -222,7 +222,7 @@ fn mark<T, V>(stored: Option<&Stored<T, V>>) -> Mark {
     stored.map_or(Mark::NONE, |stored| stored.mark)
 }
 
-/// What sealed content begins with: whose it is, and in which form.
+/// The prefix of sealed content: whose it is, and in which form.
 const MAGIC: [u8; 4] = *b"rmf1";
 
 /// Mark and value as one content, for stores that have no place for the mark beside it: `rmf1`, eight bytes of mark,

@@ -19,7 +19,7 @@ pub(super) struct Running {
     /// Whether it asks one home after the other, and waits.
     is_in_order: bool,
     asked: BTreeSet<HomeId>,
-    /// Where it has all that it needs, with what those homes said.
+    /// The homes at which it has all that it needs, with what they said.
     pub(super) locked: BTreeMap<HomeId, (Version, Vec<Seen>)>,
     /// Whoever was in its way last.
     pub(super) behind: Option<TransactionId>,
@@ -85,7 +85,7 @@ impl Home {
         self.running.contains_key(&transaction)
     }
 
-    /// What this home knows of a transaction that it coordinates.
+    /// Returns what this home knows of a transaction that it coordinates.
     pub fn standing(&self, transaction: TransactionId, storage: &impl Storage) -> Standing {
         if self.is_running(transaction) {
             return Standing::Running;

@@ -17,7 +17,7 @@ pub struct PendingView {
     pub attempt: Attempt,
     /// The home that coordinates it.
     pub coordinator: HomeId,
-    /// How far it is here.
+    /// Its role and progress here.
     pub role: Role,
     /// Its objects here.
     pub keys: Vec<Key>,
@@ -25,7 +25,7 @@ pub struct PendingView {
     pub waits_for: BTreeSet<HomeId>,
     /// Whoever was in its way last.
     pub behind: Option<TransactionId>,
-    /// What its client calls it, where that is known here.
+    /// Its client's label, where that is known here.
     pub label: Arc<str>,
 }
 

@@ -24,7 +24,7 @@ pub const RANGES_MAX: usize = 512;
 /// The most identifiers that a grant carries beyond what was asked.
 const SLICE_MAX: u64 = 4_096;
 
-/// How many epochs a type has that has few identifiers in each.
+/// The number of epochs of a type that has few identifiers in each.
 const SMALL_EPOCHS: u64 = 1 << 16;
 
 /// A set of identifiers.
@@ -289,7 +289,7 @@ impl Level<Ids> for Count {
 /// The type of identifier ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IdRangeType {
-    /// How many identifiers there are at most.
+    /// The largest number of identifiers.
     capital: u64,
 }
 

@@ -7,7 +7,7 @@ use rm_core::resource::ResourceType;
 
 use crate::request::{Kind, sealed};
 
-/// What stands between a semaphore's name and the number of its units.
+/// The separator between a semaphore's name and the number of its units.
 const MARK: u8 = b'#';
 
 /// The type of semaphores.

@@ -112,7 +112,7 @@ impl Subject for Ours {
         drop(self.0.write().await.expect("granted"));
     }
 
-    /// By no door: it gets a hold of its own, from the owner.
+    /// By no fast path: it gets a hold of its own, from the owner.
     async fn read_by_mutex(&self) {
         let resource = self.0.resource().expect("it has a name");
         let ask = Ask::new(RwCredit::READ);

@@ -22,7 +22,7 @@ pub(super) struct PendingActivation {
     keys: VecDeque<Key>,
     /// Once these are open: where there may be some without.
     shards: Option<Vec<(TypeId, usize)>>,
-    /// Who has what cannot be read.
+    /// The debtor of what cannot be read.
     unknown: PeerId,
     /// Everything could.
     is_readable: bool,

@@ -40,7 +40,7 @@ pub(in super::super) struct Lending {
     sessions: CreditorSessions,
     downward: BTreeMap<PeerId, Downward>,
     /// Connections over which nobody has a session yet.
-    doors: BTreeMap<ConnectionId, Line>,
+    pending: BTreeMap<ConnectionId, Line>,
     /// What was said over them by those who wait for their entry in the list of borrowers.
     hellos: BTreeMap<ConnectionId, Hello>,
     /// Nobody in this process borrows.
@@ -83,7 +83,7 @@ impl Lending {
             batch: windows.batch,
             sessions: CreditorSessions::new(reg, SESSIONS_MAX),
             downward: BTreeMap::new(),
-            doors: BTreeMap::new(),
+            pending: BTreeMap::new(),
             hellos: BTreeMap::new(),
             uses_nothing: false,
             jump: JumpWatch::new(now, terms),
@@ -130,7 +130,7 @@ impl Lending {
                 stamp,
             };
             let lines = self.downward.values_mut().filter_map(|it| it.line.as_mut());
-            for line in lines.chain(self.doors.values_mut()) {
+            for line in lines.chain(self.pending.values_mut()) {
                 line.tell(voice, out);
             }
         }
@@ -154,7 +154,7 @@ impl Lending {
             Some(view) => {
                 let view = Some(view);
                 line.tell(Voice { view, stamp }, out);
-                self.doors.insert(id, line);
+                self.pending.insert(id, line);
             }
         }
     }
@@ -167,11 +167,11 @@ impl Lending {
         out: &mut Outbox,
     ) -> Result<(), Fault> {
         self.domain.observe_stamp(packet.stamp);
-        if let Some(line) = self.doors.remove(&id) {
+        if let Some(line) = self.pending.remove(&id) {
             return match packet.body {
                 Body::Hello(hello) => self.on_hello(now, line, &hello, out),
                 _ => {
-                    self.doors.insert(id, line);
+                    self.pending.insert(id, line);
                     Ok(())
                 }
             };
@@ -235,7 +235,7 @@ impl Lending {
         let party = party_of(hello);
         if !self.is_listed_always(party) && !self.lender.on_borrower(now, party) {
             self.hellos.insert(line.id, hello.clone());
-            self.doors.insert(line.id, line);
+            self.pending.insert(line.id, line);
             return Ok(());
         }
         self.admit(now, line, hello, out)
@@ -252,7 +252,7 @@ impl Lending {
         let listed = self.hellos.iter().filter(|(_, hello)| is_listed(hello));
         let listed: Vec<_> = listed.map(|(&id, _)| id).collect();
         for id in listed {
-            if let (Some(hello), Some(line)) = (self.hellos.remove(&id), self.doors.remove(&id)) {
+            if let (Some(hello), Some(line)) = (self.hellos.remove(&id), self.pending.remove(&id)) {
                 self.admit(now, line, &hello, out)?;
             }
         }
@@ -344,7 +344,7 @@ impl Lending {
         id: ConnectionId,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
-        self.doors.remove(&id);
+        self.pending.remove(&id);
         if let Some(hello) = self.hellos.remove(&id) {
             self.lender.on_borrower_refused(party_of(&hello));
         }
@@ -361,7 +361,7 @@ impl Lending {
 
     /// Whether that connection is one of its own.
     pub(in super::super) fn has(&self, id: ConnectionId) -> bool {
-        self.doors.contains_key(&id) || self.whose(id).is_some()
+        self.pending.contains_key(&id) || self.whose(id).is_some()
     }
 
     fn whose(&self, id: ConnectionId) -> Option<PeerId> {
@@ -509,7 +509,7 @@ impl Lending {
     /// Its connections are over with it.
     pub(in super::super) fn hang_up(&mut self, out: &mut Outbox) {
         let lines = self.downward.values().filter_map(|it| it.line);
-        for line in lines.chain(self.doors.values().copied()) {
+        for line in lines.chain(self.pending.values().copied()) {
             line.close(out);
         }
     }
