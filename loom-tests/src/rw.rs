@@ -66,6 +66,11 @@ impl Subject for Gated {
         Rw::level(mode, capital)
     }
 
+    // For subjects that ask this one by the former name.
+    fn door(mode: RwMode) -> Option<FastPath> {
+        Self::fast_path(mode)
+    }
+
     fn fast_path(mode: RwMode) -> Option<FastPath> {
         match mode {
             RwMode::Read => Some(FastPath::Shared),

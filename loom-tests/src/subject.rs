@@ -30,6 +30,12 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
 
     /// The fast path of such a request; none, unless said otherwise.
     fn fast_path(mode: Self::Mode) -> Option<FastPath> {
+        Self::door(mode)
+    }
+
+    /// The former name of [`fast_path`](Self::fast_path), for subjects that implement it.
+    #[doc(hidden)]
+    fn door(mode: Self::Mode) -> Option<FastPath> {
         let _ = mode;
         None
     }
