@@ -32,7 +32,7 @@ pub struct Pair<S: Subject> {
     /// The one that borrows.
     pub debtor: Node<S>,
     /// The debtor's view of its lease.
-    pub lease: Arc<LeaseDeadline>,
+    pub trust: Arc<LeaseDeadline>,
 }
 
 impl<S: Subject> Default for Pair<S> {
@@ -50,13 +50,13 @@ impl<S: Subject> Pair<S> {
         Self {
             root: Node::root(),
             debtor: Node::debtor(),
-            lease: Arc::new(LeaseDeadline::until(LEASE_END)),
+            trust: Arc::new(LeaseDeadline::until(LEASE_END)),
         }
     }
 
     /// The debtor hears that there is a session.
     pub fn join(&self) {
-        let lease = Arc::clone(&self.lease);
+        let lease = Arc::clone(&self.trust);
         self.debtor.domain().on_creditor_up(ROOT, lease);
     }
 

@@ -414,10 +414,10 @@ fn nobody_passes_the_gate_after_the_session() {
             let thread = thread::spawn(move || ending.creditor_down());
             let early = gate.take_cached(Read);
             // In this sequence: it may end in between.
-            let is_over = pair.lease.deadline().is_none();
+            let is_over = pair.trust.deadline().is_none();
             let late = gate.take_cached(Read);
             assert!(!(is_over && late.is_some()), "granted after the session");
-            let is_over = pair.lease.deadline().is_none();
+            let is_over = pair.trust.deadline().is_none();
             let is_valid = early.as_ref().is_some_and(|guard| guard.is_valid());
             assert!(!(is_over && is_valid), "valid after the session");
             join(thread);
@@ -460,7 +460,7 @@ fn a_session_that_is_over_opens_no_gate() {
             let pair = Pair::<Gated>::apart();
             let gate = Local::on(pair.debtor.clone());
             // It may end before the debtor hears of it, or while it does.
-            let trust = Arc::clone(&pair.lease);
+            let trust = Arc::clone(&pair.trust);
             let thread = thread::spawn(move || trust.end());
             pair.join();
             let mut asking = gate.ask(Write);

@@ -90,13 +90,13 @@ fn an_extension_and_the_end_of_a_lease_agree() {
         || {
             let (pair, held) = holding();
             pair.debtor.set_clock(LEASE_END);
-            let trust = pair.lease.clone();
+            let trust = pair.trust.clone();
             let longer = LEASE_END.after(core::time::Duration::from_nanos(10));
             let thread = thread::spawn(move || trust.extend(longer));
             let first = held.is_valid();
             join(thread);
             assert_eq!(held.is_valid(), first, "the first answer stands");
-            assert_eq!(pair.lease.deadline().is_some(), first);
+            assert_eq!(pair.trust.deadline().is_some(), first);
         },
     );
 }

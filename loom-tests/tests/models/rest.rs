@@ -156,7 +156,7 @@ fn nothing_that_rested_is_valid_after_its_session() {
                 let lock = pair.debtor.lock();
                 let guard = lock.try_write_cached();
                 // In this sequence: it may end in between.
-                let is_over = pair.lease.deadline().is_none();
+                let is_over = pair.trust.deadline().is_none();
                 let is_valid = guard.is_some_and(|guard| guard.is_valid());
                 assert!(!(is_over && is_valid), "valid after its session");
             });
