@@ -250,9 +250,13 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
     /// The first poll: what is cached is had without anything being stored.
     #[inline(always)]
     fn start(&mut self, cx: &mut Context<'_>) -> Poll<Result<Guard<M, R>, AcquireError>> {
-        let state = mem::replace(&mut self.state, State::Done);
-        let State::New(new) = state else {
-            return self.start_member(state, cx);
+        // Each arm takes its part. A state that is handed on or dropped as a whole is first copied to the stack, on the cached
+        // path too.
+        let new = match mem::replace(&mut self.state, State::Done) {
+            State::New(new) => new,
+            State::Member(member) => return self.start_member(member.0, member.1, cx),
+            State::Asked(_acquire) => unreachable!("a request is made once"),
+            State::Done => panic!("a finished future is not polled again"),
         };
         match new.pass_or_ask(cx) {
             Ok(held) => Poll::Ready(Ok(self.site.granted(held, cx))),
@@ -265,13 +269,10 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
     #[inline(never)]
     fn start_member(
         &mut self,
-        state: State<M, R>,
+        new: New<M, R>,
+        transaction: Transaction,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Guard<M, R>, AcquireError>> {
-        let State::Member(member) = state else {
-            panic!("a finished future is not polled again");
-        };
-        let (new, transaction) = *member;
         self.ask(new.ask_in(&transaction), cx)
     }
 

@@ -26,19 +26,20 @@ const WORKLOADS: [Workload; 4] = [
     Workload::Upgrade,
 ];
 
-/// What an operation of ours may cost: about half more than it did when this was written, since compilers differ.
+/// The most that an operation of ours may cost: 4 % above the count with rustc 1.95 on x86-64, so that one more copy of a request
+/// shows. Another compiler may need other ceilings.
 const CEILINGS: [(Workload, Cost); 2] = [
     (
         Workload::Read,
         Cost {
-            instructions: 240.0,
+            instructions: 155.0,
             exchanges: 2.0,
         },
     ),
     (
         Workload::Write,
         Cost {
-            instructions: 240.0,
+            instructions: 157.0,
             exchanges: 2.0,
         },
     ),
