@@ -8,7 +8,7 @@ use crate::node::{HeldOf, Node};
 use crate::pair::Pair;
 use crate::subject::Subject;
 
-/// How many shares the locks have: few, so that traces read well.
+/// The number of shares of a lock: few, so that traces read well.
 const SHARES: u64 = 4;
 
 /// RW locks.
@@ -64,6 +64,11 @@ impl Subject for Gated {
 
     fn level(mode: RwMode, capital: &RwCredit) -> RwCredit {
         Rw::level(mode, capital)
+    }
+
+    // For subjects that ask this one by the former name.
+    fn door(mode: RwMode) -> Option<FastPath> {
+        Self::fast_path(mode)
     }
 
     fn fast_path(mode: RwMode) -> Option<FastPath> {

@@ -25,11 +25,17 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
     /// The type, as each node registers it.
     fn resource_type() -> Self::Type;
 
-    /// What a request in this mode asks for, of a resource with that capital.
+    /// The level of a request in this mode, for a resource with that capital.
     fn level(mode: Self::Mode, capital: &CreditOf<Self>) -> LevelOf<Self>;
 
     /// The fast path of such a request; none, unless said otherwise.
     fn fast_path(mode: Self::Mode) -> Option<FastPath> {
+        Self::door(mode)
+    }
+
+    /// The former name of [`fast_path`](Self::fast_path), for subjects that implement it.
+    #[doc(hidden)]
+    fn door(mode: Self::Mode) -> Option<FastPath> {
         let _ = mode;
         None
     }
