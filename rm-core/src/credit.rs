@@ -245,9 +245,19 @@ impl Opaque {
     }
 
     fn written(write: impl FnOnce(&mut Vec<u8>)) -> Self {
-        let mut bytes = Vec::with_capacity(16);
+        thread_local! {
+            /// The room to write into, so that a short credit asks nothing of the allocator.
+            static ROOM: core::cell::Cell<Vec<u8>> = const { core::cell::Cell::new(Vec::new()) };
+        }
+        // A thread that is being torn down has none any more.
+        let mut bytes = ROOM.try_with(core::cell::Cell::take).unwrap_or_default();
+        bytes.clear();
         write(&mut bytes);
-        Self(bytes.into())
+        let written = Self(smallvec::SmallVec::from_slice(&bytes));
+        if !written.0.spilled() {
+            let _ = ROOM.try_with(|room| room.set(bytes));
+        }
+        written
     }
 
     /// The credit with these bytes.

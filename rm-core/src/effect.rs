@@ -147,6 +147,16 @@ impl<T: ResourceType> Effects<T> {
         self.counts.take()
     }
 
+    /// Takes the decisions out of what was counted, and how often each was taken.
+    pub fn take_decisions(&mut self) -> impl Iterator<Item = (Decision, u64)> + use<T> {
+        let decisions = self.counts.as_mut().map(|counts| {
+            let decisions = counts.decisions();
+            counts.decided.fill(0);
+            decisions
+        });
+        decisions.into_iter().flatten()
+    }
+
     /// The next effect denies a request, and that debtor has what it asked for.
     pub(crate) fn borrowed_by(&mut self, peer: PeerId) {
         let denial = self.list.len();

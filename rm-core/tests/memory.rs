@@ -3,7 +3,9 @@
 //! One test, because all tests of a program share its allocator and would see each other's bytes.
 
 use std::alloc::System;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use cap::Cap;
 use rm_core::credit::Opaque;
@@ -15,7 +17,7 @@ use rm_core::owner::Settings;
 use rm_core::resource::ResourceType;
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
-use rm_rwlock::{RwCredit, RwLockType};
+use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
@@ -126,6 +128,31 @@ fn bytes_each_kept(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     [used, each()]
 }
 
+/// The same for locks that are held, with their guards: as they are granted, and after each guard was looked at.
+fn bytes_each_held(domain: &Domain) -> [u64; 2] {
+    let before = ALLOCATOR.allocated();
+    let each = || (ALLOCATOR.allocated() - before) as u64 / RESOURCES;
+    let mut cx = Context::from_waker(Waker::noop());
+    let hold = |number| {
+        let mut asking = pin!(RwLock::new(domain, key(number).to_string()).read_owned());
+        assert!(asking.as_mut().poll(&mut cx).is_pending());
+        domain
+            .deliver(PEER, grant(number))
+            .expect("no misbehaviour");
+        let Poll::Ready(Ok(guard)) = asking.poll(&mut cx) else {
+            panic!("it was granted");
+        };
+        guard
+    };
+    let guards: Vec<_> = (0..RESOURCES).map(hold).collect();
+    let granted = each();
+    assert!(guards.iter().all(|guard| guard.is_valid()));
+    for _ in 0..5 {
+        domain.sweep();
+    }
+    [granted, each()]
+}
+
 #[test]
 fn a_resource_at_rest_is_small() {
     let root = domain(Role::Root {
@@ -145,8 +172,13 @@ fn a_resource_at_rest_is_small() {
     keeper.on_creditor_up(PEER, lease);
     let kept = bytes_each_kept(&keeper, grant);
     println!("bytes [lately used, asleep] of one whose handle is kept: {kept:?}");
+    let holder = domain(Role::Debtor);
+    holder.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    let held = bytes_each_held(&holder);
+    println!("bytes [granted, looked at] of one that is held: {held:?}");
+    assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
     assert!(kept[1] <= 300, "{kept:?}");
     // Some six of these tell where its debtor has something.
-    assert!(lent[1] <= 210, "{lent:?}");
+    assert!(lent.iter().all(|&bytes| bytes <= 160), "{lent:?}");
     assert!(cached[1] <= 200, "{cached:?}");
 }

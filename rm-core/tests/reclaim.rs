@@ -11,7 +11,7 @@ use rm_core::front::DomainSettings;
 use rm_core::id::PeerId;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType as _;
-use rm_rwlock::RwLockType;
+use rm_rwlock::{RwCredit, RwLockType};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -425,4 +425,78 @@ fn the_value_of_a_lock_outlives_the_rest_of_its_root() {
     let held = now(&mut net, rm_core::front::Acquire::new(lock, ask)).expect("free");
     let value = held.value().expect("not lost").expect("it was written");
     assert_eq!(&value.bytes[..], b"seven");
+}
+
+#[test]
+fn a_hold_of_a_hibernated_book_is_counted_as_one_that_is_awake() {
+    let mut net = pair(|_| {});
+    let lock = net.lock(1, "x");
+    let held = now(&mut net, lock.write()).expect("free");
+    net.advance(MINUTE);
+    let counted = |net: &Net| {
+        let totals = net.domain(1).totals();
+        let over = net.domain(1).holds_over(net.peer_of_creditor(1));
+        (
+            over,
+            totals.holds,
+            totals.asked_acquires,
+            totals.oldest_hold,
+        )
+    };
+    assert_eq!(counted(&net), (1, 1, 1, MINUTE));
+    assert!(held.is_valid());
+    assert_eq!(counted(&net), (1, 1, 1, MINUTE));
+    sweeps(&mut net);
+    assert_eq!(counted(&net), (1, 1, 1, MINUTE));
+    drop(held);
+    assert_eq!(counted(&net), (0, 0, 1, Duration::ZERO));
+}
+
+#[test]
+fn a_hibernated_book_keeps_the_amount_token_and_label_of_its_hold() {
+    for policy in [Policy::Exact, Policy::Max] {
+        let mut net = Net::new(&[0], 1, |_, settings| settings.owner.policy = policy);
+        let (x, y) = (net.lock(1, "x"), net.lock(1, "y"));
+        let reader = now(&mut net, x.read().label("report")).expect("free");
+        let writer = now(&mut net, y.write().label("resize")).expect("free");
+        let booked = |name| {
+            net.handle(1, name).with_owner(|owner| {
+                let (_, hold) = owner.holds().next().expect("it is held");
+                let label = hold.note.as_ref().expect("a note").label.clone();
+                (hold.credit, hold.fence, label)
+            })
+        };
+        let all = *net.handle(1, "y").capital();
+        assert_eq!(
+            booked("x"),
+            (RwCredit::READ, reader.fence(), "report".into())
+        );
+        assert_eq!(booked("y"), (all, writer.fence(), "resize".into()));
+    }
+}
+
+#[test]
+fn a_hold_of_a_hibernated_book_is_lost_with_its_lease() {
+    let mut net = pair(|_| {});
+    net.end(1);
+    net.join_until(1, net.now().after(MINUTE));
+    let lock = net.lock(1, "x");
+    let held = now(&mut net, lock.write()).expect("free");
+    net.advance(MINUTE);
+    assert!(!held.is_valid());
+}
+
+#[test]
+fn a_shard_that_was_found_empty_is_swept_again_once_it_is_used() {
+    let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
+    for _ in 0..2 {
+        read(&mut net, "x");
+        sweeps(&mut net);
+        net.advance(2 * MINUTE);
+        sweeps(&mut net);
+        assert_eq!(
+            [0, 1].map(|node| net.domain(node).totals().resources),
+            [0, 0]
+        );
+    }
 }

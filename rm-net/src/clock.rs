@@ -8,6 +8,7 @@
 //! `std::time::Instant`, and with it every timer of the runtime, may stand still in suspend. So a timer only
 //! wakes somebody up; whether a time has come is asked here.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rm_core::time::Time;
@@ -39,6 +40,29 @@ impl BootClock {
     }
 }
 
+/// The lag of the recent time, if the clock was asked since: it is written no more often.
+const RECENT_NANOS: u64 = 1_000_000;
+
+/// The time of the last look at the clock, in nanoseconds.
+static RECENT: AtomicU64 = AtomicU64::new(0);
+
+/// Reads the clock that leases rest on.
+pub(crate) fn look_at_clock() -> Time {
+    let now = BootClock::new().now();
+    // Relaxed: any recent value will do. Seldom written, since all threads that pass gates ask for the time.
+    let recent = RECENT.load(Ordering::Relaxed);
+    if now.as_nanos().saturating_sub(recent) >= RECENT_NANOS {
+        RECENT.store(now.as_nanos(), Ordering::Relaxed);
+    }
+    now
+}
+
+/// The time of a recent [look at the clock](look_at_clock).
+pub(crate) fn recent() -> Time {
+    // Relaxed: any recent value will do.
+    Time::from_nanos(RECENT.load(Ordering::Relaxed))
+}
+
 /// The time that a clock of the system shows.
 fn nanos(clock: ClockId) -> u64 {
     let now = clock_gettime(clock);
@@ -51,8 +75,6 @@ fn nanos(clock: ClockId) -> u64 {
 /// The time in suspend that [`CLOCK`] does not count, in nanoseconds.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 fn suspended() -> u64 {
-    use std::sync::atomic::{AtomicU64, Ordering};
-
     /// The clocks are read one after the other: so much may pass between.
     const GRAIN: u64 = 1_000_000;
     static KNOWN: AtomicU64 = AtomicU64::new(0);

@@ -347,11 +347,11 @@ impl ClusterSessions {
             return;
         };
         // What is claimed and asked for from here on goes under the new epoch.
-        self.context.set_epoch(view.epoch());
+        self.context.standing.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {
             tracing::info!(%view, "adopted");
         }
-        self.context.set_adopted(view.epoch());
+        self.context.standing.set_adopted(view.epoch());
     }
 
     /// Ends the sessions with those who left, and begins those with newcomers.
@@ -442,7 +442,7 @@ async fn ask_for_view(
     };
     let packet = Packet {
         epoch: 0,
-        stamp: context.highest_stamp(),
+        stamp: context.standing.highest_stamp(),
         wall_nanos: 0,
         body: Body::Hello(hello),
     };

@@ -3,7 +3,7 @@
 //! A connection has a number, and the session knows that of the present one. What an earlier one still wants to write
 //! finds that it has nothing to say any more: so no packet is taken out of the session for a stream that nobody reads.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -12,9 +12,8 @@ use rm_core::session::packet::{Hello, Packet};
 use tokio::sync::Notify;
 use tokio_util::codec::Encoder as _;
 
-use crate::context::NodeContext;
 use crate::frame::PacketCodec;
-use crate::self_connections::MadeConnection;
+use crate::self_connections::{MadeConnection, SelfConnections};
 use crate::server::ConnectionPermit;
 use crate::transport::Stream;
 
@@ -40,8 +39,8 @@ pub(crate) struct PendingConnection {
 
 impl PendingConnection {
     /// A connection that this side made.
-    pub(crate) fn dialled(context: &NodeContext, stream: Stream) -> Self {
-        let call = context.self_connections.note(&stream);
+    pub(crate) fn dialled(made: &Arc<SelfConnections>, stream: Stream) -> Self {
+        let call = made.note(&stream);
         let mut codec = PacketCodec::new();
         // A view, which may be the first that is heard, is longer than what strangers may say.
         codec.on_session();

@@ -4,27 +4,27 @@
 //! queued only; each of those is written to once, when the packet is worked off.
 
 use std::cell::{Cell, RefCell};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError, RwLock};
+#[cfg(feature = "objects")]
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::access::Allowance;
 use rm_core::circle::Look;
-use rm_core::front::{Domain, Host, Quota, WeakDomain};
-use rm_core::id::{NodeId, Party, PeerId, ResourceKey, Stamp, TypeId};
+use rm_core::front::{Domain, Host, Quota};
+use rm_core::id::{NodeId, Party, PeerId, ResourceKey, TypeId};
 use rm_core::message::{Message, Refusal};
+use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Item};
-use rm_core::session::{Membership, Ticket};
-use rm_core::stamp::STAMP_AHEAD_MAX;
 use rm_core::time::Time;
-use rm_core::view::View;
 use smallvec::SmallVec;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::access_rules::AccessRules;
-use crate::clock::{BootClock, stamp_now};
+use crate::clock::{look_at_clock, recent, stamp_now};
 use crate::executor::Executor;
 use crate::inquiry::Inquiries;
 #[cfg(feature = "objects")]
@@ -33,31 +33,15 @@ use crate::operator_state::OperatorState;
 use crate::peer::PARTING_MAX;
 use crate::peer_table::PeerTable;
 use crate::self_connections::SelfConnections;
+use crate::standing::NodeStanding;
 #[cfg(feature = "metrics")]
 use crate::telemetry::Telemetry;
 
 /// What people read where a debtor's name died with the former life of the server.
 pub(crate) const BEFORE_RESTART: &str = "(before the restart)";
 
-/// How far behind the recent time is, if the clock was asked since: it is written no more often.
-const RECENT_NANOS: u64 = 1_000_000;
-
 /// More steps than a runtime lets any task make in one turn.
 const BUDGET_MAX: usize = 1_024;
-
-/// The time of the last look at the clock, in nanoseconds.
-static RECENT: AtomicU64 = AtomicU64::new(0);
-
-/// Reads the clock that leases rest on.
-pub(crate) fn look_at_clock() -> Time {
-    let now = BootClock::new().now();
-    // Relaxed: any recent value will do. Seldom written, since all threads that pass gates ask for the time.
-    let recent = RECENT.load(Ordering::Relaxed);
-    if now.as_nanos().saturating_sub(recent) >= RECENT_NANOS {
-        RECENT.store(now.as_nanos(), Ordering::Relaxed);
-    }
-    now
-}
 
 /// The peers that are to be written to when this thread has worked off a packet.
 struct Gathered {
@@ -78,19 +62,8 @@ pub(crate) struct NodeContext {
     pub(crate) party: Party,
     /// What proves to creditors that it is that run.
     pub(crate) ticket: Ticket,
-    domain: OnceLock<WeakDomain>,
+    pub(crate) standing: Arc<NodeStanding>,
     pub(crate) peers: PeerTable,
-    /// What goes into the head of each packet to a creditor.
-    epoch: AtomicU32,
-    /// The newest view that has been adopted, where this node goes by views.
-    adopted: watch::Sender<Option<u32>>,
-    /// What debtors are told.
-    view: RwLock<Option<Arc<View>>>,
-    /// For how many sessions with this node's own creditors no renewal is answered: each from its end until the next
-    /// one, though what was borrowed over it may still be good.
-    pub(crate) withheld: AtomicUsize,
-    /// As a member: until when its membership is known to be good, in nanoseconds.
-    good_until: AtomicU64,
     /// The earliest deadline came nearer, or the domain was dropped.
     pub(crate) timer: Notify,
     /// Requests of clients are for the server that comes in place of this one, so they are not denied when it winds up.
@@ -163,13 +136,8 @@ impl NodeContext {
                 boot: ticket.boot(),
             },
             ticket,
-            domain: OnceLock::new(),
+            standing: Arc::default(),
             peers: PeerTable::default(),
-            epoch: AtomicU32::new(0),
-            adopted: watch::Sender::new(None),
-            view: RwLock::default(),
-            withheld: AtomicUsize::new(0),
-            good_until: AtomicU64::new(u64::MAX),
             timer: Notify::new(),
             has_successor: AtomicBool::new(false),
             stopping: CancellationToken::new(),
@@ -195,26 +163,23 @@ impl NodeContext {
 
     /// Tells the context which domain it serves. Once.
     pub(crate) fn serve(&self, domain: &Domain) {
-        let is_first = self.domain.set(domain.downgrade()).is_ok();
+        let is_first = self.standing.domain.set(domain.downgrade()).is_ok();
         debug_assert!(is_first, "a context has one domain");
     }
 
     /// The domain, while anybody uses it.
     pub(crate) fn domain(&self) -> Option<Domain> {
-        self.domain.get()?.upgrade()
+        self.standing.domain()
     }
 
     /// The same, which then counts as a use.
     pub(crate) fn domain_in_use(&self) -> Option<Domain> {
-        self.domain.get()?.upgrade_as_user()
+        self.standing.domain.get()?.upgrade_as_user()
     }
 
-    /// Runs `f`. Who is flushed meanwhile by this thread is written to when `f` is done, and once.
-    pub(crate) fn gather<R>(&self, f: impl FnOnce() -> R) -> R {
-        let gathering = Gathering::start(self);
-        let result = f();
-        drop(gathering);
-        result
+    /// Puts off what this thread flushes: each peer is written to once, when the result is dropped.
+    pub(crate) fn gather(&self) -> Gathering<'_> {
+        Gathering::start(self)
     }
 
     /// Notes whom this thread is to write to later. Returns whether it did.
@@ -237,82 +202,8 @@ impl NodeContext {
 
     fn write_to(&self, to: PeerId) {
         if let Some(peer) = self.peers.get(to) {
-            peer.flush(self);
+            peer.flush();
         }
-    }
-
-    /// The epoch that goes into each packet.
-    pub(crate) fn epoch(&self) -> u32 {
-        self.epoch.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_epoch(&self, epoch: u32) {
-        self.epoch.fetch_max(epoch, Ordering::AcqRel);
-    }
-
-    /// Packets of an epoch wait until its view has been adopted: from now on, that of `epoch`.
-    pub(crate) fn set_adopted(&self, epoch: u32) {
-        self.adopted.send_replace(Some(epoch));
-    }
-
-    /// Whether a packet of that epoch has to wait.
-    pub(crate) fn has_to_adopt(&self, epoch: u32) -> bool {
-        self.adopted.borrow().is_some_and(|adopted| adopted < epoch)
-    }
-
-    /// Waits until a packet of that epoch need not wait any more. Cancel safe.
-    pub(crate) async fn adopted(&self, epoch: u32) {
-        let mut adopted = self.adopted.subscribe();
-        // The sender is ours: it does not go away.
-        let _ = adopted
-            .wait_for(|adopted| adopted.is_none_or(|adopted| adopted >= epoch))
-            .await;
-    }
-
-    /// From now on every debtor is told this view before any packet of its epoch.
-    pub(crate) fn set_view(&self, view: &Arc<View>) {
-        let mut place = self.view.write().unwrap_or_else(PoisonError::into_inner);
-        *place = Some(Arc::clone(view));
-    }
-
-    /// The view that debtors are told, if it is newer than that of `epoch`.
-    pub(crate) fn view_after(&self, epoch: u32) -> Option<Arc<View>> {
-        let view = self.view.read().unwrap_or_else(PoisonError::into_inner);
-        view.as_ref().filter(|view| view.epoch() > epoch).cloned()
-    }
-
-    /// Takes in the head of a packet: another's stamp moves ours, unless it is absurd.
-    pub(crate) fn observe(&self, stamp: Stamp) {
-        let Some(domain) = self.domain() else {
-            return;
-        };
-        let stamps = domain.stamps();
-        if !stamps.is_poisoned(stamp_now(), stamp, STAMP_AHEAD_MAX) {
-            domain.observe_stamp(stamp);
-        }
-    }
-
-    /// The membership, which says what debtors' renewals may be answered with at this moment.
-    pub(crate) fn membership(&self) -> Membership {
-        // Acquire pairs with the release in `RenewalHold::withhold`.
-        if self.withheld.load(Ordering::Acquire) > 0 {
-            return Membership::Suspended;
-        }
-        // Acquire pairs with the release in `set_good_until`.
-        if look_at_clock().as_nanos() >= self.good_until.load(Ordering::Acquire) {
-            return Membership::Suspended;
-        }
-        match self.domain().map(|domain| domain.trusted_for()) {
-            Some(None) => Membership::Good,
-            Some(Some(span)) => Membership::Within(span),
-            // Nobody uses it any more, so it stops.
-            None => Membership::Suspended,
-        }
-    }
-
-    /// From then on no renewal is answered.
-    pub(crate) fn set_good_until(&self, until: Time) {
-        self.good_until.store(until.as_nanos(), Ordering::Release);
     }
 
     /// Says goodbye to its creditors without a task that could: the runtime may be about to end. Where there are debtors
@@ -325,9 +216,9 @@ impl NodeContext {
             .partition(|peer| peer.is_creditor());
         for creditor in creditors {
             if debtors.is_empty() && creditor.is_open() {
-                creditor.bye(self, "the client is done", |_| {});
+                creditor.bye("the client is done", |_| {});
             }
-            creditor.write_last(self);
+            creditor.write_last();
         }
     }
 
@@ -351,16 +242,11 @@ impl NodeContext {
     pub(crate) fn has_session(&self) -> bool {
         self.peers.all().iter().any(|peer| peer.can_resume())
     }
-
-    /// The highest stamp, that goes into each packet.
-    pub(crate) fn highest_stamp(&self) -> Stamp {
-        self.domain()
-            .map_or(Stamp(0), |domain| domain.stamps().highest())
-    }
 }
 
 /// A thread that works off a packet. It ends also where that panics.
-struct Gathering<'a> {
+#[must_use]
+pub(crate) struct Gathering<'a> {
     context: &'a NodeContext,
     /// What the thread was gathering for another context.
     former: Option<Gathered>,
@@ -410,7 +296,7 @@ impl Host for NodeContext {
 
     /// At most as old as the last look of the [watch for suspension](crate::suspend).
     fn recent(&self) -> Time {
-        Time::from_nanos(RECENT.load(Ordering::Relaxed))
+        recent()
     }
 
     fn stamp_now(&self) -> Time {
@@ -444,7 +330,7 @@ impl Host for NodeContext {
 
     fn look(&self, to: PeerId, look: Look) {
         if let Some(peer) = self.peers.get(to) {
-            peer.say(Body::Look(Box::new(look)), self);
+            peer.say(Body::Look(Box::new(look)));
         }
     }
 

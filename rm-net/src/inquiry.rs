@@ -42,7 +42,7 @@ impl Inquiries {
             inquiries: self,
             asked,
         };
-        if !peer.say(Body::Inspect { id, query }, context) {
+        if !peer.say(Body::Inspect { id, query }) {
             return Err(InspectError::Unavailable);
         }
         match context.executor.within(patience, receiver).await {

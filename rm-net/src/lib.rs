@@ -70,6 +70,7 @@ mod reconnect;
 mod renewal_hold;
 mod self_connections;
 mod server;
+mod standing;
 mod store;
 mod supervisor;
 mod suspend;

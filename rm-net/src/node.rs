@@ -99,7 +99,7 @@ impl Node {
 
     fn alone(types: &Types, name: &str, threads: Threads) -> Self {
         let context = NodeContext::new(name, Executor::for_standalone(threads));
-        context.set_epoch(1);
+        context.standing.set_epoch(1);
         let role = Role::Root {
             epoch: 1,
             grace: false,
@@ -110,8 +110,8 @@ impl Node {
         let maintained = Arc::clone(&context);
         maintenance::run(&context, move || {
             if let Some(domain) = maintained.domain().filter(Domain::needs_epoch) {
-                let next = maintained.epoch() + 1;
-                maintained.set_epoch(next);
+                let next = maintained.standing.epoch() + 1;
+                maintained.standing.set_epoch(next);
                 domain.on_epoch(next);
             }
         });

@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
-use rm_core::front::{Host, LeaseDeadline, Quota};
+use rm_core::front::{LeaseDeadline, Quota};
 use rm_core::id::{Party, PeerId};
 use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{Session, SessionEffect, SessionEffects, Window, WindowFull};
@@ -39,9 +39,10 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::codec::Decoder as _;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::look_at_clock;
 use crate::connection::{Connection, PendingConnection};
-use crate::context::NodeContext;
 use crate::frame::PacketCodec;
+use crate::standing::NodeStanding;
 
 mod alarm;
 mod session_task;
@@ -81,6 +82,7 @@ enum NextConnection {
 
 /// One session, and the connection that it has at the moment.
 pub(crate) struct Peer {
+    standing: Arc<NodeStanding>,
     pub(crate) id: PeerId,
     /// The other side's run, as far as it said.
     pub(crate) party: Party,
@@ -114,12 +116,14 @@ pub(crate) struct Peer {
 
 impl Peer {
     pub(crate) fn new(
+        standing: &Arc<NodeStanding>,
         id: PeerId,
         party: Party,
         (name, identity): (String, Identity),
         session: Session,
     ) -> Arc<Self> {
         Arc::new(Self {
+            standing: Arc::clone(standing),
             id,
             party,
             name,
@@ -200,7 +204,7 @@ impl Peer {
     }
 
     /// Says something outside the sequence. Returns whether there was a connection, and room.
-    pub(crate) fn say(&self, body: Body, context: &NodeContext) -> bool {
+    pub(crate) fn say(&self, body: Body) -> bool {
         if self.connection().is_none() {
             return false;
         }
@@ -210,7 +214,7 @@ impl Peer {
             aside.push_back(body);
         }
         drop(aside);
-        self.flush(context);
+        self.flush();
         has_room
     }
 
@@ -219,7 +223,6 @@ impl Peer {
     /// A packet of a view that is still to be adopted is left in `held`, and all after it in `input`.
     fn on_input(
         &self,
-        context: &NodeContext,
         (codec, input, held): (&mut PacketCodec, &mut BytesMut, &mut Option<Box<Packet>>),
         handler: &mut dyn Handler,
     ) -> Conduct {
@@ -240,17 +243,19 @@ impl Peer {
                     break;
                 }
             };
-            if context.has_to_adopt(packet.epoch) && !is_before_views(&packet, self.is_creditor()) {
+            if self.standing.has_to_adopt(packet.epoch)
+                && !is_before_views(&packet, self.is_creditor())
+            {
                 *held = Some(Box::new(packet));
                 break;
             }
-            let now = context.now();
+            let now = look_at_clock();
             handler.on_head(now, &packet);
             if is_aside(&packet.body) {
                 conduct = handler.on_aside(packet.body).and(conduct);
                 continue;
             }
-            self.input(context, |state| {
+            self.input(|state| {
                 state.session.on_packet(now, packet.body, &mut fx);
             });
             let stands = |effect: &_| {
@@ -263,22 +268,20 @@ impl Peer {
                 codec.on_session();
             }
             if !fx.is_empty() {
-                conduct = context
-                    .gather(|| handler.on_effects(now, &mut fx))
-                    .and(conduct);
+                conduct = handler.on_effects(now, &mut fx).and(conduct);
             }
         }
         self.is_reading.store(false, Ordering::Relaxed);
-        self.write_now(context);
+        self.write_now();
         conduct
     }
 
-    fn on_tick(&self, context: &NodeContext, handler: &mut dyn Handler) {
+    fn on_tick(&self, handler: &mut dyn Handler) {
         let mut fx = SessionEffects::new();
-        let now = context.now();
-        self.input(context, |state| state.session.on_tick(now, &mut fx));
+        let now = look_at_clock();
+        self.input(|state| state.session.on_tick(now, &mut fx));
         tell(handler)(now, &mut fx);
-        self.flush(context);
+        self.flush();
     }
 
     /// Wakes the session's task, which looks at the clock.
@@ -286,17 +289,16 @@ impl Peer {
         self.changed.notify_one();
     }
 
-    fn on_disconnect(&self, context: &NodeContext, handler: &mut dyn Handler) {
-        self.act(context, tell(handler), Session::on_disconnect);
+    fn on_disconnect(&self, handler: &mut dyn Handler) {
+        self.act(tell(handler), Session::on_disconnect);
     }
 
-    pub(crate) fn bye(&self, context: &NodeContext, reason: &str, f: impl FnMut(SessionEffect)) {
+    pub(crate) fn bye(&self, reason: &str, f: impl FnMut(SessionEffect)) {
         {
             let mut state = self.state();
             state.is_bye_early |= state.session.has_unheard();
         }
         self.act(
-            context,
             |_, fx| fx.drain().for_each(f),
             |session, now, fx| session.bye(now, reason, fx),
         );
@@ -304,8 +306,8 @@ impl Peer {
         self.changed.notify_one();
     }
 
-    fn on_superseded(&self, context: &NodeContext, handler: &mut dyn Handler) {
-        self.act(context, tell(handler), |session, _, fx| {
+    fn on_superseded(&self, handler: &mut dyn Handler) {
+        self.act(tell(handler), |session, _, fx| {
             if let Session::Creditor(session) = session {
                 session.on_superseded(fx);
             }
@@ -315,29 +317,28 @@ impl Peer {
     /// An input of the driver's own, its effects, and what there is to say then.
     fn act(
         &self,
-        context: &NodeContext,
         on_effects: impl FnOnce(Time, &mut SessionEffects),
         input: impl FnOnce(&mut Session, Time, &mut SessionEffects),
     ) {
         let mut fx = SessionEffects::new();
-        self.input(context, |state| {
-            input(&mut state.session, context.now(), &mut fx);
+        self.input(|state| {
+            input(&mut state.session, look_at_clock(), &mut fx);
         });
-        on_effects(context.now(), &mut fx);
-        self.flush(context);
+        on_effects(look_at_clock(), &mut fx);
+        self.flush();
         if let Some(connection) = self.connection() {
             connection.work.notify_one();
         }
     }
 
-    fn input(&self, context: &NodeContext, f: impl FnOnce(&mut SessionState)) {
+    fn input(&self, f: impl FnOnce(&mut SessionState)) {
         let mut state = self.state();
         f(&mut state);
         // Before anybody can write the last words, upon which the creditor lends again.
         if state.session.is_void()
             && let Some(lease) = self.lease.get()
             // Asked first, so that a lease that ran out is remembered as that.
-            && lease.is_good(context.now())
+            && lease.is_good(look_at_clock())
         {
             lease.end();
         }
@@ -364,8 +365,8 @@ impl Peer {
     }
 
     /// The lease is over: a user of what was borrowed found the deadline past before an answer came.
-    pub(crate) fn lapse(&self, context: &NodeContext, handler: &mut dyn Handler) {
-        self.act(context, tell(handler), |session, _, fx| session.lapse(fx));
+    pub(crate) fn lapse(&self, handler: &mut dyn Handler) {
+        self.act(tell(handler), |session, _, fx| session.lapse(fx));
     }
 
     /// As a creditor: when what was lent is taken back, if the debtor does not renew.

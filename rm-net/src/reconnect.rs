@@ -97,7 +97,7 @@ impl Reconnector {
         let session = Session::Debtor(DebtorSession::connect(context.now(), config));
         let id = context.peers.fresh_id();
         let known = (endpoint.clone(), Identity::anonymous());
-        let peer = Peer::new(id, Party::default(), known, session);
+        let peer = Peer::new(&context.standing, id, Party::default(), known, session);
         Self {
             context: Arc::clone(context),
             endpoint,
@@ -115,8 +115,8 @@ impl Reconnector {
     /// [note](Self::note) each effect.
     pub(crate) async fn run(&self, stream: Stream, handler: &mut dyn Handler) {
         self.context.peers.add(&self.peer);
-        let first = PendingConnection::dialled(&self.context, stream);
-        let session = self.peer.run(&self.context, first, handler);
+        let first = PendingConnection::dialled(&self.context.self_connections, stream);
+        let session = self.peer.run(first, handler);
         tokio::select! {
             () = session => {}
             () = self.redial() => {}
@@ -206,10 +206,10 @@ impl Reconnector {
                 Standing::Calling(_) | Standing::Connected | Standing::Over => false,
             });
             if calls {
-                self.peer.offer(
-                    &self.context,
-                    PendingConnection::dialled(&self.context, stream),
-                );
+                self.peer.offer(PendingConnection::dialled(
+                    &self.context.self_connections,
+                    stream,
+                ));
                 let answered = standing.wait_for(|now| !matches!(now, Standing::Calling(_)));
                 if answered.await.is_ok_and(|now| *now == Standing::Connected) {
                     pause = REDIAL_MIN;

@@ -25,18 +25,26 @@ impl RenewalHold {
     pub(crate) fn withhold(&self) {
         if !self.withholds.swap(true, Ordering::AcqRel) {
             // Release pairs with the acquire in `membership`.
-            self.context.withheld.fetch_add(1, Ordering::Release);
+            self.context
+                .standing
+                .withheld
+                .fetch_add(1, Ordering::Release);
         }
     }
 
     /// It has no objection any more. If nobody has, what waited for that is answered.
     pub(crate) fn allow(&self) {
         let was_last = self.withholds.swap(false, Ordering::AcqRel)
-            && self.context.withheld.fetch_sub(1, Ordering::AcqRel) == 1;
+            && self
+                .context
+                .standing
+                .withheld
+                .fetch_sub(1, Ordering::AcqRel)
+                == 1;
         if was_last {
             let debtors = self.context.peers.all();
             for peer in debtors.iter().filter(|peer| peer.is_creditor()) {
-                peer.flush(&self.context);
+                peer.flush();
             }
         }
     }

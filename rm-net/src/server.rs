@@ -227,7 +227,7 @@ impl Server {
     /// Says goodbye to all, and ends.
     pub(crate) async fn part(&self) {
         for peer in self.context.peers.all() {
-            peer.bye(&self.context, "the server is stopping", |_| {});
+            peer.bye("the server is stopping", |_| {});
         }
         let all_said = async {
             while self
@@ -250,7 +250,13 @@ impl Server {
         let party = session.party();
         let name = String::from_utf8_lossy(&hello.name).into_owned();
         let known = (name, pending.identity.clone());
-        let peer = Peer::new(id, party, known, Session::Creditor(session));
+        let peer = Peer::new(
+            &self.context.standing,
+            id,
+            party,
+            known,
+            Session::Creditor(session),
+        );
         if let Some(domain) = self.context.domain() {
             domain.compare_capitals(id, &hello.capitals);
         }
@@ -268,7 +274,7 @@ impl Server {
             server: &self,
             peer: &peer,
         };
-        peer.run(&self.context, pending, &mut events).await;
+        peer.run(pending, &mut events).await;
         self.context.peers.remove(id);
         peer.over.cancel();
     }

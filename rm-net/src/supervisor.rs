@@ -352,7 +352,7 @@ impl Supervisor {
 
     fn end(&self, peer: &Arc<Peer>, reason: &str) {
         self.return_values();
-        peer.bye(&self.context, reason, |effect| {
+        peer.bye(reason, |effect| {
             if let SessionEffect::Void(_) = effect
                 && let Some(domain) = self.context.domain()
             {

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use rm_core::time::Time;
 
-use crate::context::{NodeContext, look_at_clock};
+use crate::clock::look_at_clock;
+use crate::context::NodeContext;
 
 /// Time between two comparisons.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -18,10 +19,10 @@ const TOLERANCE: Duration = Duration::from_millis(50);
 
 /// A watch that wakes its contexts after the machine was suspended.
 #[derive(Debug, Default)]
-pub(crate) struct SuspendWatch(Mutex<Hubs>);
+pub(crate) struct SuspendWatch(Mutex<Contexts>);
 
 #[derive(Debug, Default)]
-struct Hubs {
+struct Contexts {
     all: Vec<Weak<NodeContext>>,
     /// Whether there is a task that compares the clocks.
     is_watched: bool,
@@ -68,7 +69,7 @@ impl SuspendWatch {
         }
     }
 
-    fn contexts(&self) -> MutexGuard<'_, Hubs> {
+    fn contexts(&self) -> MutexGuard<'_, Contexts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -290,7 +290,7 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
             }
             Asked::Refused(error) => return Poll::Ready(Err(*error)),
         };
-        match Pin::new(&mut acquire).poll(cx) {
+        match acquire.poll_past_gate(cx) {
             Poll::Ready(outcome) => Poll::Ready(outcome.map(|held| self.site.granted(held, cx))),
             Poll::Pending => {
                 self.site

@@ -248,3 +248,34 @@ fn what_rested_in_a_session_does_not_wake_in_the_next() {
         },
     );
 }
+
+#[test]
+fn a_first_loan_races_a_request_at_the_root() {
+    check(
+        "rest::a_first_loan_races_a_request_at_the_root",
+        Bound::Given,
+        || {
+            let pair = RwPair::default();
+            let mut below = pair.debtor_asks(Write).expect_waiting();
+            let carry = |pair: &RwPair| assert_eq!(pair.carry_up(), 1);
+            let (early, above) = race(&pair, carry, || {
+                let mut above = pair.root.ask(Write);
+                (above.poll(), above)
+            });
+            pair.settle();
+            let late = below.poll();
+            assert!(!(early.is_ready() && late.is_ready()), "two writers");
+            let has_waited = early.is_pending();
+            drop((early, late, below));
+            pair.settle();
+            if has_waited {
+                drop(
+                    above
+                        .expect_woken()
+                        .expect("its recall came behind the grant"),
+                );
+            }
+            pair.assert_idle();
+        },
+    );
+}

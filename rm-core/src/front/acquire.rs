@@ -114,6 +114,15 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Future for Acquire<T, R> {
 }
 
 impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
+    /// The first poll, for a lock type that has tried [`Held::pass`] itself, or has no use for it.
+    #[doc(hidden)]
+    pub fn poll_past_gate(&mut self, cx: &mut Context<'_>) -> Poll<Outcome<T, R>> {
+        match &self.resource {
+            Some(resource) if resource.poll_ask(cx).is_pending() => self.poll_early(cx),
+            _ => self.poll_at_lock(cx),
+        }
+    }
+
     /// Asks before the task lets others have their turn: those who ask later are behind it.
     #[cold]
     fn poll_early(&mut self, cx: &Context<'_>) -> Poll<Outcome<T, R>> {

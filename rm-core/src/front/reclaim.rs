@@ -36,7 +36,7 @@ use crate::credit::Credit;
 use crate::id::PeerId;
 use crate::owner::CompactOwner;
 use crate::resource::ResourceType;
-use crate::sync::{Mutex, Ordering};
+use crate::sync::{IS_MODELLED, Mutex, Ordering};
 
 /// Resources that are looked at when a new one comes in.
 const VISITS_AT_INSERT: usize = 2;
@@ -120,12 +120,20 @@ impl<T: ResourceType> Table<T> {
         let mut round = self.round();
         let share = round.excess.div_ceil(self.shards.len() as u64);
         let mut left = round.excess;
-        for shard in &self.shards {
+        // Relaxed: what comes in meanwhile is for the next sweep. Models are to see a sweep meet it.
+        let filled = self.filled.load(Ordering::Relaxed) | u64::from(IS_MODELLED);
+        let shards = self.shards.iter().enumerate();
+        for (number, shard) in shards.filter(|(number, _)| filled & 1 << number != 0) {
             let mine = share.min(left);
             round.excess = mine;
             self.reclaim(shard, VISITS_AT_SWEEP, &mut round);
             left -= mine - round.excess;
-            shard.lock().trim();
+            let mut shard = shard.lock();
+            shard.trim();
+            if shard.len() == 0 {
+                // Relaxed: the shard's lock orders the changes of its bit.
+                self.filled.fetch_and(!(1 << number), Ordering::Relaxed);
+            }
         }
         // Acquire pairs with the release in `send_home`.
         if self.has_unflushed.swap(false, Ordering::Acquire) {

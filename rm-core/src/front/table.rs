@@ -11,6 +11,7 @@
 //! out when they wake, which compares the session that they borrowed over with the present one.
 
 use core::cell::Cell;
+use core::sync::atomic::AtomicU64 as UnmodelledU64;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -36,7 +37,7 @@ use crate::sync::{AtomicBool, AtomicU64, IS_MODELLED, Mutex, Ordering};
 use crate::time::Time;
 
 /// Few enough to walk, many enough that two threads seldom meet.
-const SHARDS: usize = if IS_MODELLED { 1 } else { 64 };
+const SHARDS: usize = if IS_MODELLED { 1 } else { u64::BITS as usize };
 
 /// The most bytes of values that are sent home at once, and what each counts beside its own: more might not fit into
 /// the session's window either.
@@ -60,6 +61,9 @@ pub(super) struct Table<T: ResourceType> {
     pub(super) count: AtomicU64,
     /// How many of them are live.
     pub(super) live: AtomicU64,
+    /// A bit for each shard that may have resources or memory, changed under that shard's lock: a sweep passes over the others.
+    /// A hint, and so no step of a model.
+    pub(super) filled: UnmodelledU64,
     /// Credit that goes home is queued, and may not have left.
     pub(super) has_unflushed: AtomicBool,
     /// How many were made for each debtor.
@@ -87,6 +91,7 @@ impl<T: ResourceType> Table<T> {
             shards: shards.collect(),
             count: AtomicU64::new(0),
             live: AtomicU64::new(0),
+            filled: 0.into(),
             has_unflushed: AtomicBool::new(false),
             quotas: Mutex::new(BTreeMap::new()),
             walks: Walks::default(),
@@ -140,6 +145,7 @@ impl<T: ResourceType> Table<T> {
             shard.insert(Place::Live(Arc::clone(&resource)));
             shard.note_known(key, debtors);
             shard.note_known(key, absent.as_slice());
+            self.note_filled(key);
             resource
         };
         self.on_insert(shard);
@@ -348,8 +354,16 @@ impl<T: ResourceType> Table<T> {
     }
 
     pub(super) fn shard(&self, key: &ResourceKey) -> &Mutex<Shard<T>> {
-        // Bits that place nothing within a shard.
-        &self.shards[((key.hash() >> 32) % SHARDS as u64) as usize]
+        &self.shards[shard_of(key)]
+    }
+
+    /// That resource has come into its shard, whose lock the caller holds.
+    fn note_filled(&self, key: &ResourceKey) {
+        let bit = 1 << shard_of(key);
+        // Relaxed, both: the shard's lock orders the changes of its bit.
+        if self.filled.load(Ordering::Relaxed) & bit == 0 {
+            self.filled.fetch_or(bit, Ordering::Relaxed);
+        }
     }
 
     /// The resource that a message is about. Some make it, if there are not too many, nor too many of that debtor; then `is_made`
@@ -420,4 +434,9 @@ impl<T: ResourceType> Table<T> {
             _ => false,
         }
     }
+}
+
+/// The number of the shard of a name, from bits of its hash that place nothing within a shard.
+fn shard_of(key: &ResourceKey) -> usize {
+    ((key.hash() >> 32) % SHARDS as u64) as usize
 }

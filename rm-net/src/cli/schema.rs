@@ -103,7 +103,8 @@ pub(crate) fn run(args: &SchemaArgs) -> Result<Exit, Failure> {
 const INTRODUCTION: &str = "\
 # JSON
 
-What the commands of `rmctl`, and `rmd`, print with `--json`: one object a line, on standard output. This page is what
+For authors of scripts.
+The commands of `rmctl`, and `rmd`, print this with `--json`: one object a line, on standard output. This page is what
 `rmctl schema --format markdown` prints; `rmctl schema` prints the same as JSON Schema, for validators and generators.
 
 **What stays.** A field keeps its name, its type and its meaning from version to version, and a value of a closed list its

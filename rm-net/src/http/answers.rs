@@ -11,7 +11,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
 use serde::Serialize;
 
-use super::House;
+use super::HttpState;
 use super::cluster;
 use super::front::{self, Front};
 use super::metrics::Look;
@@ -70,36 +70,36 @@ struct Shown {
 /// Works on a thread that may be kept busy: sums and lists go over all resources. Where too much is asked at once, it
 /// waits for its turn; a question that nobody waits for any more keeps its turn until it is answered.
 pub(super) async fn on_a_thread<T: Send + 'static>(
-    house: &Arc<House>,
-    work: impl FnOnce(&House) -> T + Send + 'static,
+    state: &Arc<HttpState>,
+    work: impl FnOnce(&HttpState) -> T + Send + 'static,
 ) -> Option<T> {
-    let turn = Arc::clone(&house.questions).acquire_owned().await.ok()?;
-    let house = Arc::clone(house);
+    let turn = Arc::clone(&state.questions).acquire_owned().await.ok()?;
+    let state = Arc::clone(state);
     let done = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        work(&house)
+        work(&state)
     });
     done.await.ok()
 }
 
 /// Asks the node.
-async fn ask(house: &Arc<House>, query: Query) -> Option<Answer> {
+async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
     let runtime = tokio::runtime::Handle::current();
-    on_a_thread(house, move |house| {
-        runtime.block_on(house.node.inspect(query))
+    on_a_thread(state, move |state| {
+        runtime.block_on(state.node.inspect(query))
     })
     .await
 }
 
-async fn ask_status(house: &Arc<House>) -> Option<StatusView> {
-    match ask(house, Query::Status).await? {
+async fn ask_status(state: &Arc<HttpState>) -> Option<StatusView> {
+    match ask(state, Query::Status).await? {
         Answer::Status(status) => Some(status),
         _ => None,
     }
 }
 
-async fn ask_members(house: &Arc<House>) -> Option<MembersView> {
-    match ask(house, Query::Members).await? {
+async fn ask_members(state: &Arc<HttpState>) -> Option<MembersView> {
+    match ask(state, Query::Members).await? {
         Answer::Members(members) => Some(*members),
         _ => None,
     }
@@ -121,25 +121,25 @@ pub(super) fn unavailable(failure: &Failure) -> Reply {
 }
 
 fn readiness_of(
-    house: &House,
+    state: &HttpState,
     members: &MembersView,
     health: Option<&HealthView>,
 ) -> ready::Readiness {
     // Relaxed: it stands for itself.
-    ready::of(members, health, house.is_stopping.load(Ordering::Relaxed))
+    ready::of(members, health, state.is_stopping.load(Ordering::Relaxed))
 }
 
 /// A node that is no member at the moment says nothing of its machine.
-async fn ask_health(house: &Arc<House>) -> Option<HealthView> {
-    match ask(house, Query::Health).await? {
+async fn ask_health(state: &Arc<HttpState>) -> Option<HealthView> {
+    match ask(state, Query::Health).await? {
         Answer::Health(health) => Some(*health),
         _ => None,
     }
 }
 
 /// Alive: the runtime turns, and the locks inside can be taken.
-pub(super) async fn health(house: &Arc<House>) -> Reply {
-    if house.pulse.beats().await {
+pub(super) async fn health(state: &Arc<HttpState>) -> Reply {
+    if state.pulse.beats().await {
         return Reply::text(StatusCode::OK, "alive\n");
     }
     let error = "the books cannot be read: a lock inside is stuck";
@@ -151,12 +151,12 @@ pub(super) async fn health(house: &Arc<House>) -> Reply {
 }
 
 /// Ready: it lends now.
-pub(super) async fn readiness(house: &Arc<House>) -> Reply {
-    let Some(members) = ask_members(house).await else {
+pub(super) async fn readiness(state: &Arc<HttpState>) -> Reply {
+    let Some(members) = ask_members(state).await else {
         return silent();
     };
-    let health = ask_health(house).await;
-    let readiness = readiness_of(house, &members, health.as_ref());
+    let health = ask_health(state).await;
+    let readiness = readiness_of(state, &members, health.as_ref());
     let status = match readiness.ready {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
@@ -164,37 +164,37 @@ pub(super) async fn readiness(house: &Arc<House>) -> Reply {
     Reply::json(status, &readiness)
 }
 
-pub(super) async fn metrics(house: &Arc<House>) -> Reply {
-    let (Some(status), Some(members)) = (ask_status(house).await, ask_members(house).await) else {
+pub(super) async fn metrics(state: &Arc<HttpState>) -> Reply {
+    let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
         return silent();
     };
-    let health = ask_health(house).await;
-    let is_ready = readiness_of(house, &members, health.as_ref()).ready;
-    let asked = on_a_thread(house, move |house| {
+    let health = ask_health(state).await;
+    let is_ready = readiness_of(state, &members, health.as_ref()).ready;
+    let asked = on_a_thread(state, move |state| {
         let look = Look {
             status,
             members,
             health,
-            waits: house.node.waits(),
-            expiries: house.certificates.expiries(),
+            waits: state.node.waits(),
+            expiries: state.certificates.expiries(),
             usage: Usage::now(),
             is_ready,
-            log_dropped: house.logs.dropped(),
+            log_dropped: state.logs.dropped(),
         };
-        house.node.publish_metrics();
-        house.metrics.render(&look)
+        state.node.publish_metrics();
+        state.metrics.render(&look)
     });
     asked.await.map_or_else(silent, Reply::metrics)
 }
 
-pub(super) async fn status(house: &Arc<House>) -> Reply {
-    let (Some(status), Some(members)) = (ask_status(house).await, ask_members(house).await) else {
+pub(super) async fn status(state: &Arc<HttpState>) -> Reply {
+    let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
         return silent();
     };
-    let address = house.node.local_addr();
+    let address = state.node.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());
-    let health = ask_health(house).await;
-    let readiness = readiness_of(house, &members, health.as_ref());
+    let health = ask_health(state).await;
+    let readiness = readiness_of(state, &members, health.as_ref());
     let whole = Whole {
         status: StatusLine::new(&address, &status),
         cluster: MembersLine::new(&address, &members),
@@ -204,18 +204,18 @@ pub(super) async fn status(house: &Arc<House>) -> Reply {
     Reply::json(StatusCode::OK, &whole)
 }
 
-pub(super) async fn resources(house: &Arc<House>, query: Option<&str>) -> Reply {
+pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
     let asked = match ListQuery::parse(query) {
         Ok(asked) => asked,
         Err(error) => return misunderstood(&error),
     };
     let (resources, more, silent) = if asked.of_all {
-        match cluster::list(house, asked.query(), asked.limit).await {
+        match cluster::list(state, asked.query(), asked.limit).await {
             Ok(listed) => listed,
             Err(reply) => return reply,
         }
     } else {
-        match ask(house, asked.query()).await {
+        match ask(state, asked.query()).await {
             Some(Answer::List { resources, more }) => (resources, more, Vec::new()),
             _ => return silent(),
         }
@@ -309,13 +309,13 @@ fn cursor(text: &[u8]) -> Option<(TypeId, ResourceKey)> {
     Some((TypeId(type_id.parse().ok()?), key))
 }
 
-pub(super) async fn resource(house: &Arc<House>, query: Option<&str>) -> Reply {
+pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
     let (type_id, key) = match show_query(query) {
         Ok(asked) => asked,
         Err(error) => return misunderstood(&error),
     };
     let query = Query::Show { type_id, key };
-    let Some(Answer::Show(view)) = ask(house, query).await else {
+    let Some(Answer::Show(view)) = ask(state, query).await else {
         return silent();
     };
     let Some(view) = view else {
@@ -350,7 +350,7 @@ pub(super) fn misunderstood(error: &BadField) -> Reply {
 }
 
 /// Changes what is logged, from now on until it is changed again or the server starts anew.
-pub(super) fn change_log(house: &House, body: &[u8]) -> Reply {
+pub(super) fn change_log(state: &HttpState, body: &[u8]) -> Reply {
     let Ok(filter) = std::str::from_utf8(body) else {
         let error = "the body is no text";
         return Reply::refuse(
@@ -360,12 +360,12 @@ pub(super) fn change_log(house: &House, body: &[u8]) -> Reply {
         );
     };
     let filter = filter.trim();
-    let before = house.logs.filter();
-    match house.logs.change(filter) {
+    let before = state.logs.filter();
+    match state.logs.change(filter) {
         Ok(()) => {
             // It is an order, and as such in the log whatever the filter says.
             tracing::warn!(target: "rm::audit", before, filter, "log filter changed over HTTP");
-            Reply::text(StatusCode::OK, house.logs.filter() + "\n")
+            Reply::text(StatusCode::OK, state.logs.filter() + "\n")
         }
         Err(failure) => {
             let hint = failure.hint.as_deref().unwrap_or_default();

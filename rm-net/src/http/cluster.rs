@@ -10,7 +10,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query, Summary, TOP_MAX};
 use serde::Serialize;
 
-use super::House;
+use super::HttpState;
 use super::answers::{self, on_a_thread};
 use super::query::{BadField, Fields};
 use super::routes::Reply;
@@ -76,11 +76,11 @@ struct Everybody {
 }
 
 impl Everybody {
-    async fn of(house: &House) -> Option<Self> {
-        let Answer::Members(members) = house.node.inspect(Query::Members).await else {
+    async fn of(state: &HttpState) -> Option<Self> {
+        let Answer::Members(members) = state.node.inspect(Query::Members).await else {
             return None;
         };
-        let (servers, silent) = Servers::of_node(&house.node, &members).await;
+        let (servers, silent) = Servers::of_node(&state.node, &members).await;
         Some(Self {
             servers,
             members: *members,
@@ -91,13 +91,13 @@ impl Everybody {
 
 /// Lets `work` ask everybody, on a thread that may be kept busy.
 async fn ask<T: Send + 'static>(
-    house: &Arc<House>,
+    state: &Arc<HttpState>,
     work: impl AsyncFnOnce(Everybody) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Reply> {
     let runtime = tokio::runtime::Handle::current();
-    let asked = on_a_thread(house, move |house| {
+    let asked = on_a_thread(state, move |state| {
         runtime.block_on(async {
-            match Everybody::of(house).await {
+            match Everybody::of(state).await {
                 Some(everybody) => work(everybody).await.map(Some),
                 None => Ok(None),
             }
@@ -113,20 +113,24 @@ async fn ask<T: Send + 'static>(
 /// Resources of all members, in order; whether there are more; and the members that did not answer.
 pub(super) type Listed = (Vec<Summary>, bool, Vec<String>);
 
-pub(super) async fn list(house: &Arc<House>, query: Query, limit: u32) -> Result<Listed, Reply> {
-    let listed = ask(house, async move |mut all: Everybody| {
+pub(super) async fn list(
+    state: &Arc<HttpState>,
+    query: Query,
+    limit: u32,
+) -> Result<Listed, Reply> {
+    let listed = ask(state, async move |mut all: Everybody| {
         let (resources, more) = all.servers.list(&query, limit as usize).await?;
         Ok((resources, more, all.silent))
     });
     listed.await
 }
 
-pub(super) async fn waits(house: &Arc<House>, query: Option<&str>) -> Reply {
+pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
     let (prefix, limit) = match waits_query(query) {
         Ok(asked) => asked,
         Err(error) => return answers::misunderstood(&error),
     };
-    let told = ask(house, async move |mut all: Everybody| {
+    let told = ask(state, async move |mut all: Everybody| {
         let views = all.servers.top(&prefix, limit).await?;
         let mut omitted = 0_u64;
         let mut waits = Vec::new();
@@ -159,12 +163,12 @@ fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32), BadField> {
     Ok((answers::prefix(&fields)?, limit.clamp(1, TOP_MAX)))
 }
 
-pub(super) async fn why(house: &Arc<House>, query: Option<&str>) -> Reply {
+pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
     let (type_id, key) = match answers::show_query(query) {
         Ok(asked) => asked,
         Err(error) => return answers::misunderstood(&error),
     };
-    let told = ask(house, async move |mut all: Everybody| {
+    let told = ask(state, async move |mut all: Everybody| {
         let graph = graph(&mut all, type_id, &key).await?;
         let paths = follow(&mut all.servers, &graph).await?;
         Ok(Why::new(&graph, &paths, all.silent))

@@ -110,7 +110,7 @@ impl Listener {
     /// Answers, until the [`Page`] is dropped.
     pub(crate) fn serve(self, node: &Node, logs: &Arc<Logs>, certificates: Certificates) -> Page {
         let stopping = CancellationToken::new();
-        let house = Arc::new(House {
+        let state = Arc::new(HttpState {
             node: node.clone(),
             address: self.address,
             logs: Arc::clone(logs),
@@ -120,9 +120,9 @@ impl Listener {
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             is_stopping: AtomicBool::new(false),
         });
-        tokio::spawn(accept(self.listener, Arc::clone(&house), stopping.clone()));
+        tokio::spawn(accept(self.listener, Arc::clone(&state), stopping.clone()));
         Page {
-            house,
+            state,
             _stop: stopping.drop_guard(),
         }
     }
@@ -131,26 +131,26 @@ impl Listener {
 /// The HTTP interface while it is served. It ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Page {
-    house: Arc<House>,
+    state: Arc<HttpState>,
     _stop: DropGuard,
 }
 
 impl Page {
     /// The address on which it is served.
     pub(crate) fn address(&self) -> SocketAddr {
-        self.house.address
+        self.state.address
     }
 
     /// The server takes no new work: from now on it says that it is not ready.
     pub(crate) fn note_stopping(&self) {
         // Relaxed: it stands for itself.
-        self.house.is_stopping.store(true, Ordering::Relaxed);
+        self.state.is_stopping.store(true, Ordering::Relaxed);
     }
 }
 
 /// The sources of answers.
 #[derive(Debug)]
-struct House {
+struct HttpState {
     node: Node,
     address: SocketAddr,
     logs: Arc<Logs>,
@@ -161,7 +161,7 @@ struct House {
     is_stopping: AtomicBool,
 }
 
-async fn accept(listener: TcpListener, house: Arc<House>, stopping: CancellationToken) {
+async fn accept(listener: TcpListener, state: Arc<HttpState>, stopping: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let callers = Arc::default();
     loop {
@@ -178,11 +178,11 @@ async fn accept(listener: TcpListener, house: Arc<House>, stopping: Cancellation
                 let Some(caller) = Callers::admit(&callers, peer.ip()) else {
                     continue;
                 };
-                let house = Arc::clone(&house);
+                let state = Arc::clone(&state);
                 tokio::spawn(converse(
                     stream,
                     peer,
-                    house,
+                    state,
                     (room, caller),
                     stopping.clone(),
                 ));
@@ -199,13 +199,13 @@ async fn accept(listener: TcpListener, house: Arc<House>, stopping: Cancellation
 async fn converse(
     stream: TcpStream,
     peer: SocketAddr,
-    house: Arc<House>,
+    state: Arc<HttpState>,
     _room: (OwnedSemaphorePermit, Caller),
     stopping: CancellationToken,
 ) {
     let service = service_fn(move |request| {
-        let house = Arc::clone(&house);
-        async move { Ok::<_, Infallible>(routes::answer(&house, peer, request).await) }
+        let state = Arc::clone(&state);
+        async move { Ok::<_, Infallible>(routes::answer(&state, peer, request).await) }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())

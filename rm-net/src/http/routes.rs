@@ -11,7 +11,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use serde::Serialize;
 
 use super::metrics::Metrics;
-use super::{BODY_BYTES_MAX, House, REQUEST_TIME, answers, cluster, guard};
+use super::{BODY_BYTES_MAX, HttpState, REQUEST_TIME, answers, cluster, guard};
 use crate::cli::output::json;
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -85,12 +85,12 @@ impl Reply {
 
 /// The answer to a request, in time. Cancel safe: nothing but the log filter changes, and that at once.
 pub(super) async fn answer(
-    house: &Arc<House>,
+    state: &Arc<HttpState>,
     peer: SocketAddr,
     request: Request<Incoming>,
 ) -> Response<Full<Bytes>> {
     let is_head = request.method() == Method::HEAD;
-    let reply = tokio::time::timeout(REQUEST_TIME, route(house, peer, request)).await;
+    let reply = tokio::time::timeout(REQUEST_TIME, route(state, peer, request)).await;
     let reply = reply.unwrap_or_else(|_| {
         let error = "the answer was not ready in time";
         Reply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again later")
@@ -114,15 +114,15 @@ pub(super) async fn answer(
     response
 }
 
-async fn route(house: &Arc<House>, peer: SocketAddr, request: Request<Incoming>) -> Reply {
-    if let Err(refused) = guard::check(request.method(), request.headers(), house.address, peer) {
+async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incoming>) -> Reply {
+    if let Err(refused) = guard::check(request.method(), request.headers(), state.address, peer) {
         return Reply::refuse(refused.status, refused.error, refused.hint);
     }
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     let is_reading = matches!(head.method, Method::GET | Method::HEAD);
     if head.method == Method::PUT && path == "/log" {
-        if house.node.has_rules() {
+        if state.node.has_rules() {
             return Reply::refuse(
                 StatusCode::FORBIDDEN,
                 "this server has rules, and HTTP does not tell who asks",
@@ -130,7 +130,7 @@ async fn route(house: &Arc<House>, peer: SocketAddr, request: Request<Incoming>)
             );
         }
         return match Limited::new(body, BODY_BYTES_MAX).collect().await {
-            Ok(body) => answers::change_log(house, &body.to_bytes()),
+            Ok(body) => answers::change_log(state, &body.to_bytes()),
             Err(_) => Reply::refuse(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "the body is too long, or did not come whole",
@@ -152,15 +152,15 @@ async fn route(house: &Arc<House>, peer: SocketAddr, request: Request<Incoming>)
         };
     }
     match path {
-        "/healthz" => answers::health(house).await,
-        "/readyz" => answers::readiness(house).await,
-        "/metrics" => answers::metrics(house).await,
-        "/status" => answers::status(house).await,
-        "/resources" => answers::resources(house, head.uri.query()).await,
-        "/resource" => answers::resource(house, head.uri.query()).await,
-        "/waits" => cluster::waits(house, head.uri.query()).await,
-        "/why" => cluster::why(house, head.uri.query()).await,
-        "/log" => Reply::text(StatusCode::OK, house.logs.filter() + "\n"),
+        "/healthz" => answers::health(state).await,
+        "/readyz" => answers::readiness(state).await,
+        "/metrics" => answers::metrics(state).await,
+        "/status" => answers::status(state).await,
+        "/resources" => answers::resources(state, head.uri.query()).await,
+        "/resource" => answers::resource(state, head.uri.query()).await,
+        "/waits" => cluster::waits(state, head.uri.query()).await,
+        "/why" => cluster::why(state, head.uri.query()).await,
+        "/log" => Reply::text(StatusCode::OK, state.logs.filter() + "\n"),
         _ => Reply::refuse(
             StatusCode::NOT_FOUND,
             "there is nothing here",

@@ -450,7 +450,7 @@ impl NodeBuilder {
         let addresses = listeners.addresses().to_vec();
         let address = listeners.tcp();
         let epoch = store.epoch();
-        context.set_epoch(epoch);
+        context.standing.set_epoch(epoch);
         let role = Role::Root {
             epoch,
             grace: false,

@@ -10,17 +10,17 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rm_core::front::Host as _;
 use rm_core::session::packet::{Body, Packet, RefuseCode};
 use rm_core::session::{EndReason, SessionEffects};
 use rm_core::time::Time;
 
 use super::alarm::Alarm;
 use super::{Handler, NextConnection, Peer, tell};
+use crate::clock::look_at_clock;
 use crate::connection::{Connection, PendingConnection};
-use crate::context::NodeContext;
 use crate::executor::AbortOnDrop;
 use crate::frame::PacketCodec;
+use crate::standing::NodeStanding;
 
 /// So much is read at once: at first, where a peer says little, and at most.
 const READ_BYTES_MIN: usize = 1 << 10;
@@ -66,13 +66,13 @@ enum Close {
 impl Peer {
     /// Hands over another connection for the session. One that was handed over before and not taken yet is closed. Where
     /// the session is over, the other side is told.
-    pub(crate) fn offer(&self, context: &NodeContext, pending: PendingConnection) {
+    pub(crate) fn offer(&self, pending: PendingConnection) {
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         let former = match &mut *next {
             NextConnection::Open(place) => place.replace(Box::new(pending)),
             NextConnection::Closed => {
                 drop(next);
-                return turn_away(context, pending, "it is over");
+                return turn_away(&self.standing, pending, "it is over");
             }
         };
         drop(next);
@@ -96,25 +96,20 @@ impl Peer {
     }
 
     /// Reads, ticks and hands over what comes, over one connection after the other, until the session is over.
-    pub(crate) async fn run(
-        self: &Arc<Self>,
-        context: &Arc<NodeContext>,
-        first: PendingConnection,
-        handler: &mut dyn Handler,
-    ) {
+    pub(crate) async fn run(self: &Arc<Self>, first: PendingConnection, handler: &mut dyn Handler) {
         self.state().connection += 1;
         let mut next = Some(self.install(first));
         while let Some(reading) = next.take() {
-            next = match self.run_connection(context, reading, handler).await {
+            next = match self.run_connection(reading, handler).await {
                 Some(later) => Some(later),
-                None => self.wait_for_connection(context, handler).await,
+                None => self.wait_for_connection(handler).await,
             };
         }
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         let late = std::mem::replace(&mut *next, NextConnection::Closed);
         drop(next);
         if let NextConnection::Open(Some(pending)) = late {
-            turn_away(context, *pending, "it is over");
+            turn_away(&self.standing, *pending, "it is over");
         }
     }
 
@@ -149,13 +144,13 @@ impl Peer {
     }
 
     /// Goes on over a connection that was handed over, if there is one and the session can.
-    fn take_over(&self, context: &Arc<NodeContext>, handler: &mut dyn Handler) -> Option<Reading> {
+    fn take_over(&self, handler: &mut dyn Handler) -> Option<Reading> {
         let pending = self.take_pending()?;
         let mut fx = SessionEffects::new();
         let mut resumed = Ok(());
-        self.input(context, |state| {
+        self.input(|state| {
             let hello = pending.hello.as_ref();
-            resumed = state.session.resume(context.now(), hello, &mut fx);
+            resumed = state.session.resume(look_at_clock(), hello, &mut fx);
             if resumed.is_ok() {
                 // At once: the former one must not get the answer.
                 state.connection += 1;
@@ -164,27 +159,24 @@ impl Peer {
         let reading = match resumed {
             Ok(()) => Some(self.install(pending)),
             Err(why) => {
-                turn_away(context, pending, &format!("it {why}"));
+                turn_away(&self.standing, pending, &format!("it {why}"));
                 None
             }
         };
-        tell(handler)(context.now(), &mut fx);
+        tell(handler)(look_at_clock(), &mut fx);
         reading
     }
 
     /// One connection, until the session needs it no longer or it breaks. Returns a later one that replaced it.
     async fn run_connection(
         self: &Arc<Self>,
-        context: &Arc<NodeContext>,
         mut reading: Reading,
         handler: &mut dyn Handler,
     ) -> Option<Reading> {
         let connection = Arc::clone(&reading.connection);
-        let writer = Arc::clone(self).run_writer(Arc::clone(context), Arc::clone(&connection));
-        let mut writer = AbortOnDrop::new(context.executor.spawn(writer));
-        let close = self
-            .converse(context, &mut reading, &mut writer, handler)
-            .await;
+        let writer = Arc::clone(self).run_writer(Arc::clone(&connection));
+        let mut writer = AbortOnDrop::new(tokio::spawn(writer));
+        let close = self.converse(&mut reading, &mut writer, handler).await;
         match close {
             Close::Replaced(later) => {
                 connection.close();
@@ -194,15 +186,15 @@ impl Peer {
                 tracing::warn!(peer = %self.id, name = self.name, why, "closing the connection");
                 let text = why.clone();
                 handler.on_offence(&text);
-                self.act(context, tell(handler), |session, now, fx| {
+                self.act(tell(handler), |session, now, fx| {
                     session.abandon(now, EndReason::Wronged { why }, fx);
                 });
                 let code = RefuseCode::Protocol;
-                self.say(Body::Refuse { code, text }, context);
+                self.say(Body::Refuse { code, text });
             }
             Close::Over => {
                 if self.is_open() {
-                    self.on_disconnect(context, handler);
+                    self.on_disconnect(handler);
                 }
             }
         }
@@ -211,7 +203,7 @@ impl Peer {
                 () = self.part(&mut writer, &mut reading) => {}
                 () = self.superseded() => {}
             }
-            self.on_disconnect(context, handler);
+            self.on_disconnect(handler);
         }
         drop(writer);
         connection.close();
@@ -223,7 +215,6 @@ impl Peer {
     /// The part of [`run_connection`](Self::run_connection) with packets both ways.
     async fn converse(
         &self,
-        context: &Arc<NodeContext>,
         reading: &mut Reading,
         writer: &mut AbortOnDrop<()>,
         handler: &mut dyn Handler,
@@ -233,7 +224,7 @@ impl Peer {
         let mut changed = pin!(self.changed.notified());
         let mut reads = 0;
         loop {
-            if let Some(close) = self.look_around(context, handler) {
+            if let Some(close) = self.look_around(handler) {
                 return close;
             }
             let Reading {
@@ -243,12 +234,12 @@ impl Peer {
                 room,
                 held,
             } = reading;
-            if let Err(why) = self.on_input(context, (codec, input, held), handler) {
+            if let Err(why) = self.on_input((codec, input, held), handler) {
                 return Close::Offence(why);
             }
             if reads == READS_IN_A_ROW {
                 reads = 0;
-                self.on_tick(context, handler);
+                self.on_tick(handler);
                 tokio::task::yield_now().await;
             }
             if !self.is_open() {
@@ -274,11 +265,11 @@ impl Peer {
                     changed.set(self.changed.notified());
                     alarm.unset();
                 }
-                () = adopted(context, held.as_deref()), if held.is_some() => {}
+                () = adopted(&self.standing, held.as_deref()), if held.is_some() => {}
                 // It ends when the connection does.
                 () = writer.ended() => return Close::Over,
                 // Last: nothing else is ready, so the row of reads is over.
-                () = async { reads = 0; self.tick_due(context, &mut alarm).await } => self.on_tick(context, handler),
+                () = async { reads = 0; self.tick_due(&mut alarm).await } => self.on_tick(handler),
             }
         }
     }
@@ -292,39 +283,33 @@ impl Peer {
 
     /// Looks at what others want of the session, before anything else is handed over. Returns why the connection is to be closed,
     /// if it is.
-    fn look_around(&self, context: &Arc<NodeContext>, handler: &mut dyn Handler) -> Option<Close> {
+    fn look_around(&self, handler: &mut dyn Handler) -> Option<Close> {
         // The debtor has dropped this session.
         if self.is_superseded() {
-            self.on_superseded(context, handler);
+            self.on_superseded(handler);
             return Some(Close::Over);
         }
         if self.is_dismissed() && self.can_resume() {
             let why = "this node lets its debtors go: connect again";
-            self.act(context, tell(handler), |session, now, fx| {
-                session.bye(now, why, fx)
-            });
+            self.act(tell(handler), |session, now, fx| session.bye(now, why, fx));
             return Some(Close::Over);
         }
         if let Some(&full) = self.overrun.get()
             && self.can_resume()
         {
             tracing::warn!(peer = %self.id, name = self.name, "takes nothing: {full}");
-            self.act(context, tell(handler), |session, now, fx| {
+            self.act(tell(handler), |session, now, fx| {
                 session.abandon(now, EndReason::Overrun(full), fx);
             });
             return Some(Close::Over);
         }
-        self.take_over(context, handler).map(Close::Replaced)
+        self.take_over(handler).map(Close::Replaced)
     }
 
     /// The session without a connection, until it has another one; `None`: until it is void.
-    async fn wait_for_connection(
-        &self,
-        context: &Arc<NodeContext>,
-        handler: &mut dyn Handler,
-    ) -> Option<Reading> {
+    async fn wait_for_connection(&self, handler: &mut dyn Handler) -> Option<Reading> {
         while !self.is_void() {
-            match self.look_around(context, handler) {
+            match self.look_around(handler) {
                 Some(Close::Replaced(reading)) => return Some(reading),
                 // Others may want more of it, and have said so at the same time.
                 Some(Close::Over | Close::Offence(_)) => continue,
@@ -336,7 +321,7 @@ impl Peer {
             let mut alarm = Alarm::new();
             tokio::select! {
                 () = self.changed.notified() => {}
-                () = self.tick_due(context, &mut alarm) => self.on_tick(context, handler),
+                () = self.tick_due(&mut alarm) => self.on_tick(handler),
             }
         }
         None
@@ -378,12 +363,12 @@ impl Peer {
     /// Waits until the session has something to do for time.
     ///
     /// The timer stands still while the machine is suspended: then the [watch for that](crate::suspend) wakes the session.
-    async fn tick_due(&self, context: &NodeContext, alarm: &mut Alarm) {
+    async fn tick_due(&self, alarm: &mut Alarm) {
         let (next, is_busy) = {
             let session = &self.state().session;
             (session.next_tick(), session.has_unheard())
         };
-        let now = context.now();
+        let now = look_at_clock();
         let latest = if is_busy { now.after(NAP) } else { Time::MAX };
         let due = next.map_or(latest, |next| next.min(latest));
         alarm.rings(now, due).await;
@@ -391,9 +376,9 @@ impl Peer {
 }
 
 /// Waits until a packet that is held need not be.
-async fn adopted(context: &NodeContext, held: Option<&Packet>) {
+async fn adopted(standing: &NodeStanding, held: Option<&Packet>) {
     if let Some(packet) = held {
-        context.adopted(packet.epoch).await;
+        standing.adopted(packet.epoch).await;
     }
 }
 
@@ -434,17 +419,17 @@ fn read(connection: &Connection, input: &mut BytesMut, room: &mut usize) -> io::
 }
 
 /// Tells whoever connected that there is no session to go on with.
-fn turn_away(context: &NodeContext, pending: PendingConnection, why: &str) {
+fn turn_away(standing: &NodeStanding, pending: PendingConnection, why: &str) {
     // Who called says no more than that: the other side has not answered yet.
     if pending.hello.is_some() {
         let packet = Packet {
-            epoch: context.epoch(),
-            stamp: context.highest_stamp(),
+            epoch: standing.epoch(),
+            stamp: standing.highest_stamp(),
             wall_nanos: 0,
             body: Body::Gone {
                 reason: format!("{why}: open a new one"),
             },
         };
-        context.executor.spawn(pending.turn_away(packet));
+        tokio::spawn(pending.turn_away(packet));
     }
 }

@@ -5,15 +5,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError, TryLockError};
 
 use bytes::Buf;
-use rm_core::front::Host as _;
 use rm_core::session::packet::{Body, Packet};
 use rm_core::session::{Membership, Session};
 use tokio_util::codec::Encoder as _;
 
 use super::Peer;
-use crate::clock::stamp_now;
+use crate::clock::{look_at_clock, stamp_now};
 use crate::connection::{Connection, Output};
-use crate::context::NodeContext;
 
 /// So many bytes are gathered before they are written.
 const WRITE_BYTES: usize = 64 << 10;
@@ -35,7 +33,7 @@ enum Wrote {
 
 impl Peer {
     /// Writes what is queued, as far as the socket takes it; the writer task does the rest.
-    pub(crate) fn flush(&self, context: &NodeContext) {
+    pub(crate) fn flush(&self) {
         // Relaxed: the session's lock orders this with the reader, which stores `false` before it takes that
         // lock to look for what is to be written. If we queued before it looked, it saw that; if after, we
         // see `false`.
@@ -48,53 +46,48 @@ impl Peer {
         if self.state().session.under_way() >= BUSY {
             connection.work.notify_one();
         } else {
-            self.write_or_wake(context, &connection);
+            self.write_or_wake(&connection);
         }
     }
 
     /// Writes what is queued, as far as the socket takes it, however much is under way: for whoever cannot wait for a task.
-    pub(crate) fn write_now(&self, context: &NodeContext) {
+    pub(crate) fn write_now(&self) {
         if let Some(connection) = self.connection() {
-            self.write_or_wake(context, &connection);
+            self.write_or_wake(&connection);
         }
     }
 
     /// Writes what is queued, and waits for a thread that writes at the moment: the process may end after this call.
-    pub(crate) fn write_last(&self, context: &NodeContext) {
+    pub(crate) fn write_last(&self) {
         if let Some(connection) = self.connection() {
             let output = connection.output.lock();
             let output = output.unwrap_or_else(PoisonError::into_inner);
-            if self.write_to(context, &connection, output) != Wrote::All {
+            if self.write_to(&connection, output) != Wrote::All {
                 connection.work.notify_one();
             }
         }
     }
 
     /// Writes as far as the socket takes it; the writer task does the rest.
-    fn write_or_wake(&self, context: &NodeContext, connection: &Connection) {
-        if self.write(context, connection) != Wrote::All {
+    fn write_or_wake(&self, connection: &Connection) {
+        if self.write(connection) != Wrote::All {
             connection.work.notify_one();
         }
     }
 
-    fn write(&self, context: &NodeContext, connection: &Connection) -> Wrote {
+    fn write(&self, connection: &Connection) -> Wrote {
         let output = match connection.output.try_lock() {
             Ok(output) => output,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             // Whoever writes may have looked before we queued: let the task look again.
             Err(TryLockError::WouldBlock) => return Wrote::Blocked,
         };
-        self.write_to(context, connection, output)
+        self.write_to(connection, output)
     }
 
-    fn write_to(
-        &self,
-        context: &NodeContext,
-        connection: &Connection,
-        mut output: MutexGuard<'_, Output>,
-    ) -> Wrote {
+    fn write_to(&self, connection: &Connection, mut output: MutexGuard<'_, Output>) -> Wrote {
         loop {
-            if output.bytes.is_empty() && !self.fill(context, connection.number, &mut output) {
+            if output.bytes.is_empty() && !self.fill(connection.number, &mut output) {
                 // What the stream took, and the socket did not.
                 match connection.stream.try_flush() {
                     Ok(()) => {}
@@ -120,20 +113,20 @@ impl Peer {
     }
 
     /// Gathers what is to be said over the connection of that number. Returns whether there was anything.
-    fn fill(&self, context: &NodeContext, connection: u64, output: &mut Output) -> bool {
+    fn fill(&self, connection: u64, output: &mut Output) -> bool {
         while output.bytes.len() < WRITE_BYTES {
             let mut state = self.state();
             let mut membership = Membership::Suspended;
             if state.session.owes_answer() {
                 // Without the session's lock: it takes locks of the domain.
                 drop(state);
-                membership = context.membership();
+                membership = self.standing.membership();
                 state = self.state();
             }
             if state.connection != connection {
                 break;
             }
-            let next = state.session.transmit(|| context.now(), membership);
+            let next = state.session.transmit(look_at_clock, membership);
             let tells = matches!(state.session, Session::Creditor(_));
             drop(state);
             let next = next.or_else(|| self.aside().pop_front());
@@ -141,29 +134,29 @@ impl Peer {
             let is_first = matches!(next, Some(Body::Welcome(_)));
             if tells
                 && !is_first
-                && let Some(view) = context.view_after(output.told)
+                && let Some(view) = self.standing.view_after(output.told)
             {
                 output.told = view.epoch();
-                self.encode(context, Body::View(view), tells, output);
+                self.encode(Body::View(view), tells, output);
             }
             let Some(body) = next else {
                 break;
             };
-            self.encode(context, body, tells, output);
+            self.encode(body, tells, output);
         }
         !output.bytes.is_empty()
     }
 
-    fn encode(&self, context: &NodeContext, body: Body, tells: bool, output: &mut Output) {
+    fn encode(&self, body: Body, tells: bool, output: &mut Output) {
         let packet = Packet {
             // A creditor speaks under the view that it has told.
             epoch: match &body {
                 // Whoever has not adopted that view yet keeps it until then.
                 Body::Report(report) => output.told.max(report.epoch),
                 _ if tells => output.told,
-                _ => context.epoch(),
+                _ => self.standing.epoch(),
             },
-            stamp: context.highest_stamp(),
+            stamp: self.standing.highest_stamp(),
             wall_nanos: match body {
                 Body::Renew { .. } => stamp_now().as_nanos(),
                 _ => 0,
@@ -177,13 +170,9 @@ impl Peer {
     }
 
     /// Writes until the connection is over.
-    pub(super) async fn run_writer(
-        self: Arc<Self>,
-        context: Arc<NodeContext>,
-        connection: Arc<Connection>,
-    ) {
+    pub(super) async fn run_writer(self: Arc<Self>, connection: Arc<Connection>) {
         loop {
-            match self.write(&context, &connection) {
+            match self.write(&connection) {
                 Wrote::All => connection.work.notified().await,
                 Wrote::Closed => return,
                 Wrote::Blocked => {

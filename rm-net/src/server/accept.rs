@@ -83,8 +83,8 @@ impl NoServer {
         let text = self.why;
         let code = RefuseCode::Stopping;
         let packet = Packet {
-            epoch: self.context.epoch(),
-            stamp: self.context.highest_stamp(),
+            epoch: self.context.standing.epoch(),
+            stamp: self.context.standing.highest_stamp(),
             wall_nanos: 0,
             body: Body::Refuse { code, text },
         };

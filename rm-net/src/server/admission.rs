@@ -85,7 +85,7 @@ impl Server {
                     Ok(Admitted::Resumes(hello, peer)) => {
                         pending.hello = Some(hello);
                         pending.room = Some(permit.for_session());
-                        return peer.offer(&self.context, pending);
+                        return peer.offer(pending);
                     }
                     Err(answer) => answer,
                 }
@@ -132,8 +132,8 @@ impl Server {
     /// What is said where there is no session.
     fn packet(&self, body: Body) -> Packet {
         Packet {
-            epoch: self.context.epoch(),
-            stamp: self.context.highest_stamp(),
+            epoch: self.context.standing.epoch(),
+            stamp: self.context.standing.highest_stamp(),
             wall_nanos: 0,
             body,
         }
@@ -232,11 +232,15 @@ impl Server {
         let is_another = hello.reg != 0 && hello.reg != self.config.reg;
         if hello.session == 0 || (is_another && self.lender.is_some()) {
             // It asks who the members are, or has to know.
-            return Err(self.context.view_after(0).map_or_else(gone, Body::View));
+            return Err(self
+                .context
+                .standing
+                .view_after(0)
+                .map_or_else(gone, Body::View));
         }
         // It may say that an earlier session was dropped: what moved in between must not be taken back for that.
-        if self.context.has_to_adopt(epoch) {
-            let adopted = self.context.adopted(epoch);
+        if self.context.standing.has_to_adopt(epoch) {
+            let adopted = self.context.standing.adopted(epoch);
             if tokio::time::timeout(self.hello_patience, adopted)
                 .await
                 .is_err()

@@ -41,7 +41,7 @@ impl Server {
                     text: why.to_string(),
                 },
             };
-            peer.say(Body::Inspected { id, answer }, &server.context);
+            peer.say(Body::Inspected { id, answer });
         });
     }
 
@@ -183,7 +183,7 @@ impl Server {
             name: self.context.name.clone(),
             software: env!("CARGO_PKG_VERSION").into(),
             coordinator: self.coordinator.clone(),
-            epoch: self.context.epoch().max(view_epoch),
+            epoch: self.context.standing.epoch().max(view_epoch),
             lease: self.config.terms.length(),
             uptime: now.since(self.started),
             grace: self.grace(),

@@ -38,7 +38,7 @@ impl Server {
     pub(crate) fn on_command(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, command: Command) {
         let Ok(permit) = Arc::clone(&peer.commands).try_acquire_owned() else {
             let outcome = refused("an order of this session is under way: wait for its answer");
-            peer.say(Body::Commanded { id, outcome }, &self.context);
+            peer.say(Body::Commanded { id, outcome });
             return;
         };
         if let Err(why) = self.check_order(peer, &command.action) {
@@ -52,7 +52,7 @@ impl Server {
                 );
             }
             let outcome = Outcome::NotAllowed { text };
-            peer.say(Body::Commanded { id, outcome }, &self.context);
+            peer.say(Body::Commanded { id, outcome });
             return;
         }
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
@@ -70,7 +70,7 @@ impl Server {
             let outcome = server.carry_out(command).await;
             let drain = drain.filter(|_| outcome == Outcome::Draining);
             tracing::warn!(target: "rm::audit", from = peer.name, action, ?outcome, "carried out");
-            peer.say(Body::Commanded { id, outcome }, &server.context);
+            peer.say(Body::Commanded { id, outcome });
             // After the answer: a server with nothing lent is gone at once.
             if let Some(within) = drain {
                 server.context.operators.order_drain(within);

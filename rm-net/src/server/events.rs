@@ -22,7 +22,7 @@ pub(super) struct Events<'a> {
 impl Handler for Events<'_> {
     fn on_head(&mut self, now: Time, packet: &Packet) {
         let Self { server, peer } = *self;
-        server.context.observe(packet.stamp);
+        server.context.standing.observe(packet.stamp);
         if packet.wall_nanos != 0 {
             let walls = (Time::from_nanos(packet.wall_nanos), stamp_now());
             if let Some(off) = server.wrong_clocks.note(now, &peer.name, walls) {
@@ -51,6 +51,7 @@ impl Handler for Events<'_> {
 
     fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> Conduct {
         let Self { server, peer } = *self;
+        let _gathering = server.context.gather();
         let effects = fx.drain();
         let mut conduct = Ok(());
         if let Some(domain) = server.context.domain() {

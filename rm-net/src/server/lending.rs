@@ -44,21 +44,21 @@ impl Server {
             return Adopted::Known;
         }
         // First: what is answered from here on is answered under the new epoch.
-        self.context.set_view(view);
+        self.context.standing.set_view(view);
         let adopted = lender.adopt(self.context.now(), view, &|peer| self.frozen(peer));
         if adopted == Adopted::Present {
             *self.adopted() = Some(Arc::clone(view));
         }
         drop(lender);
         self.context.operators.count_view();
-        self.context.set_adopted(view.epoch());
+        self.context.standing.set_adopted(view.epoch());
         let early = std::mem::take(&mut *self.early_reports());
         for (from, report) in early {
             self.on_report(from, report);
         }
         self.listed.notify_waiters();
         for peer in self.context.peers.all() {
-            peer.flush(&self.context);
+            peer.flush();
         }
         self.lender_changed.notify_one();
         adopted
@@ -73,7 +73,7 @@ impl Server {
             Some(Arc::new(next.founded_in(view.founded())))
         });
         if let Some(next) = next {
-            self.context.set_epoch(epoch);
+            self.context.standing.set_epoch(epoch);
             // It cannot be evicted.
             let _ = self.adopt(&next);
         }
@@ -88,10 +88,10 @@ impl Server {
 
     /// The own membership is good until then.
     pub(crate) fn on_good_until(&self, until: Time) {
-        self.context.set_good_until(until);
+        self.context.standing.set_good_until(until);
         // Renewals had to wait for that, and do not wait for the lender as well.
         for peer in self.context.peers.all() {
-            peer.flush(&self.context);
+            peer.flush();
         }
         if let Some(mut lender) = self.lender() {
             lender.on_good_until(self.context.now(), until);
@@ -132,7 +132,7 @@ impl Server {
             if self.check_member(peer).is_err() {
                 continue;
             }
-            peer.say(body.clone(), &self.context);
+            peer.say(body.clone());
         }
     }
 

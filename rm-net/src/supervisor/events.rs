@@ -92,10 +92,7 @@ impl<'a> Events<'a> {
             }
             Extended::Further => {}
             // Resources have let go of this session, and would wait for ever for another one.
-            Extended::TooLate => {
-                let (context, peer) = (Arc::clone(&self.context), Arc::clone(&self.peer));
-                peer.lapse(&context, self);
-            }
+            Extended::TooLate => Arc::clone(&self.peer).lapse(self),
         }
     }
 
@@ -241,9 +238,9 @@ impl<'a> Events<'a> {
 impl Handler for Events<'_> {
     fn on_head(&mut self, _: Time, packet: &Packet) {
         if self.member.is_none() {
-            self.context.set_epoch(packet.epoch);
+            self.context.standing.set_epoch(packet.epoch);
         }
-        self.context.observe(packet.stamp);
+        self.context.standing.observe(packet.stamp);
     }
 
     fn on_aside(&mut self, body: Body) -> Conduct {
@@ -253,8 +250,7 @@ impl Handler for Events<'_> {
         match body {
             Body::Command { id, command } => {
                 let outcome = commands::turn_away(&command);
-                self.peer
-                    .say(Body::Commanded { id, outcome }, &self.context);
+                self.peer.say(Body::Commanded { id, outcome });
             }
             Body::View(view) => self.on_view(view),
             Body::ReportAck {
@@ -284,7 +280,7 @@ impl Handler for Events<'_> {
                     let node = NodeId::of_name(self.endpoint.as_bytes());
                     let answer =
                         domain.inspect(&query, &|_| (self.endpoint.clone(), node), &|_, _| true);
-                    self.peer.say(Body::Inspected { id, answer }, &self.context);
+                    self.peer.say(Body::Inspected { id, answer });
                 }
             },
             Body::Inspected { id, answer } => {
@@ -298,7 +294,9 @@ impl Handler for Events<'_> {
     }
 
     fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> Conduct {
-        let domain = self.context.domain();
+        let context = Arc::clone(&self.context);
+        let _gathering = context.gather();
+        let domain = context.domain();
         let mut conduct = Ok(());
         for effect in fx.drain() {
             self.reconnector.note(&effect);

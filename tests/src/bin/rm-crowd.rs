@@ -17,8 +17,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 
-/// For so long the idle clients are watched.
-const CALM: Duration = Duration::from_secs(10);
 /// So many connect at once: more would fill the queue of a listening socket.
 const CONNECT_AT_ONCE: usize = 64;
 
@@ -28,6 +26,9 @@ struct Options {
     /// How many clients: one run for each number
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000])]
     clients: Vec<usize>,
+    /// The lease, in seconds: clients renew four times in it
+    #[arg(long, default_value_t = 15)]
+    lease: u64,
     /// Be the clients of this server
     #[arg(long, hide = true)]
     endpoint: Option<String>,
@@ -35,13 +36,14 @@ struct Options {
 
 fn main() {
     let options = Options::parse();
+    let lease = Duration::from_secs(options.lease);
     raise_open_files();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .expect("a runtime");
     if let Some(endpoint) = &options.endpoint {
-        runtime.block_on(be_clients(endpoint, options.clients[0]));
+        runtime.block_on(be_clients(endpoint, options.clients[0], lease));
         return;
     }
     println!(
@@ -49,7 +51,7 @@ fn main() {
     );
     println!("|---|---|---|---|---|");
     for clients in options.clients {
-        println!("{}", runtime.block_on(row(clients)));
+        println!("{}", runtime.block_on(row(clients, lease)));
     }
 }
 
@@ -64,16 +66,18 @@ fn raise_open_files() {
 }
 
 /// The server's part.
-async fn row(clients: usize) -> String {
+async fn row(clients: usize, lease: Duration) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let server = Node::builder()
         .name("server")
+        .lease(lease)
         .listen("127.0.0.1:0")
         .data_dir(dir.path());
     let server = server.start().await.expect("started");
     let endpoint = server.local_addr().expect("it listens").to_string();
     let mut child = Command::new(std::env::current_exe().expect("this program"))
         .args(["--clients", &clients.to_string(), "--endpoint", &endpoint])
+        .args(["--lease", &lease.as_secs().to_string()])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -83,18 +87,19 @@ async fn row(clients: usize) -> String {
     let idle = tokio::task::spawn_blocking(move || {
         said.next().expect("connected").expect("a line");
         let before = processor_time();
-        std::thread::sleep(CALM);
+        // A whole number of renewals of each, whenever it has begun.
+        std::thread::sleep(lease);
         let idle = processor_time() - before;
         writeln!(go, "go").expect("it waits");
         (idle, said.next().expect("measured").expect("a line"))
     });
     let (idle, measured) = idle.await.expect("no panic");
     child.wait().expect("ended");
-    format!("| {clients} | {}, {measured} |", share(idle))
+    format!("| {clients} | {}, {measured} |", share(idle, lease))
 }
 
 /// The clients' part: says a line when all are there, waits for one, and says the rest of the row.
-async fn be_clients(endpoint: &str, count: usize) {
+async fn be_clients(endpoint: &str, count: usize, lease: Duration) {
     let mut clients = Vec::with_capacity(count);
     let mut own = Vec::with_capacity(count);
     let mut connecting = JoinSet::new();
@@ -148,7 +153,10 @@ async fn be_clients(endpoint: &str, count: usize) {
     let gaps = served.windows(2).map(|pair| pair[1] - pair[0]);
     let longest = gaps.max().unwrap_or_default();
     let lost = own.iter().filter(|guard| !guard.is_valid()).count();
-    println!("{} | {last:.2?} | {longest:.1?} | {lost}", share(idle));
+    println!(
+        "{} | {last:.2?} | {longest:.1?} | {lost}",
+        share(idle, lease)
+    );
     // The process ends with all of them, at once.
     std::process::exit(0);
 }
@@ -160,6 +168,6 @@ fn processor_time() -> Duration {
 }
 
 /// Of one processor, while nothing happened.
-fn share(used: Duration) -> String {
-    format!("{:.1} %", used.as_secs_f64() / CALM.as_secs_f64() * 100.0)
+fn share(used: Duration, calm: Duration) -> String {
+    format!("{:.1} %", used.as_secs_f64() / calm.as_secs_f64() * 100.0)
 }

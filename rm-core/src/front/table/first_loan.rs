@@ -49,6 +49,7 @@ impl<T: ResourceType> Table<T> {
             owner: first.book,
         })));
         locked.note_known(key, &[from]);
+        self.note_filled(key);
         context.tally.count_grant(first.has_extra);
         context.hot_keys.count::<T>(
             key,
