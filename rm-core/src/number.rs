@@ -9,6 +9,7 @@ use crate::credit::Malformed;
 pub const BYTES_MAX: usize = 10;
 
 /// Appends `number`.
+#[inline]
 pub fn encode(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -21,6 +22,7 @@ pub fn encode(mut number: u64, out: &mut Vec<u8>) {
 ///
 /// # Errors
 /// [`Malformed`] where there is no number, or one above 64 bits, or one in more bytes than it needs.
+#[inline]
 pub fn decode(bytes: &[u8]) -> Result<(u64, &[u8]), Malformed> {
     let mut number = 0_u64;
     for (index, &byte) in bytes.iter().enumerate() {

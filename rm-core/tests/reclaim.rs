@@ -500,3 +500,17 @@ fn a_shard_that_was_found_empty_is_swept_again_once_it_is_used() {
         );
     }
 }
+
+#[test]
+fn the_age_of_a_hold_that_hibernated_again_counts_from_its_release() {
+    let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
+    let lock = net.lock(1, "x");
+    let held = now(&mut net, lock.write()).expect("free");
+    assert!(held.is_valid());
+    sweeps(&mut net);
+    net.advance(5 * MINUTE);
+    sweeps(&mut net);
+    drop(held);
+    sweeps(&mut net);
+    assert!(is_cached(&net, "x"));
+}

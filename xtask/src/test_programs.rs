@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -16,6 +17,9 @@ use crate::workspace::Workspace;
 
 /// The number of programs that run at once. Each has as many threads as there are processors, and tests go by the clock.
 const LANES: usize = 2;
+
+/// A program that runs for so long may hang: what it has said so far names the test.
+const SLOW: Duration = Duration::from_secs(180);
 
 /// A test program that cargo has built.
 #[derive(Debug, PartialEq)]
@@ -87,12 +91,23 @@ impl Program {
     fn run(&self, logs: &Path, report: &mut Report) -> Result<(), String> {
         let log = logs.join(self.path.file_name().unwrap_or_default());
         eprintln!("running, into {}", log.display());
-        let (is_success, tally) = Cargo::test_program(&self.folder, &self.path).logged(&log)?;
+        let show = || {
+            print!(
+                "{}",
+                String::from_utf8_lossy(&fs::read(&log).unwrap_or_default())
+            )
+        };
+        let (is_success, tally) = thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                if ended.recv_timeout(SLOW) == Err(mpsc::RecvTimeoutError::Timeout) {
+                    show();
+                }
+            });
+            Cargo::test_program(&self.folder, &self.path).logged(&log)
+        })?;
         report.tally += tally;
-        print!(
-            "{}",
-            String::from_utf8_lossy(&fs::read(&log).unwrap_or_default())
-        );
+        show();
         let failed = || {
             format!(
                 "tests of {} failed: {}",

@@ -270,6 +270,12 @@ impl DomainContext {
         self.tenure.lock().clone()
     }
 
+    /// Returns whether no membership bounds the time for which this node may lend.
+    pub(super) fn lends_for_ever(&self) -> bool {
+        // Acquire pairs with the release in `set_good_until`.
+        self.good_until.load(Ordering::Acquire) == u64::MAX
+    }
+
     /// Whether nothing may be lent at `now`: this root's membership is not known to be good.
     pub(super) fn is_suspended(&self, now: Time) -> bool {
         // Acquire pairs with the release in `set_good_until`.

@@ -248,7 +248,7 @@ impl Domain {
         self.deliver_at(None, from, item)
     }
 
-    /// The same with the time at which its packet came, where that is known: a first loan needs no other.
+    /// The same with the time at which its packet came, where that is known: a first loan of a lone server needs no other.
     ///
     /// # Errors
     /// As [`deliver`](Self::deliver).

@@ -128,6 +128,10 @@ impl<T: ResourceType> Table<T> {
             round.excess = mine;
             self.reclaim(shard, VISITS_AT_SWEEP, &mut round);
             left -= mine - round.excess;
+            if !self.flush_returns() {
+                // Returns with values are large. The others go home with a later sweep.
+                round.budget = None;
+            }
             let mut shard = shard.lock();
             shard.trim();
             if shard.len() == 0 {
@@ -135,14 +139,20 @@ impl<T: ResourceType> Table<T> {
                 self.filled.fetch_and(!(1 << number), Ordering::Relaxed);
             }
         }
-        // Acquire pairs with the release in `send_home`.
-        if self.has_unflushed.swap(false, Ordering::Acquire) {
-            let creditors = self.context.routes().peers();
-            for peer in creditors {
-                self.context.host.flush(peer);
-            }
-        }
+        self.flush_returns();
         round.is_busy
+    }
+
+    /// Sends the returns that are queued, if there are any. Returns whether more may follow at once.
+    fn flush_returns(&self) -> bool {
+        // Acquire pairs with the release in `send_home`.
+        if !self.has_unflushed.swap(false, Ordering::Acquire) {
+            return true;
+        }
+        let host = &self.context.host;
+        let creditors = self.context.routes().peers();
+        creditors.iter().for_each(|&peer| host.flush(peer));
+        creditors.iter().all(|&peer| host.has_room(peer))
     }
 
     /// Moves the hand over `visits` resources of a shard.
@@ -201,16 +211,24 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Queues the returns. Nobody waits for them, so they cost no packet of their own: they leave with the next one, which
-    /// is mostly the want of the newcomer, or at the end of the next sweep.
+    /// is mostly the want of the newcomer, or with the next sweep. A written value leaves at once.
     fn send_home(&self, homeward: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
         if homeward.is_empty() {
             return;
         }
+        let mut has_value = false;
         for resource in &homeward {
+            has_value |= resource.unreturned_bytes().is_some();
             resource.send_home();
         }
         // Release pairs with the swap of the sweep, which then flushes what was queued above.
         self.has_unflushed.store(true, Ordering::Release);
+        if has_value {
+            let creditors = self.context.routes().peers();
+            creditors
+                .iter()
+                .for_each(|&peer| self.context.host.flush(peer));
+        }
         self.compact_again(shard, homeward.into());
     }
 

@@ -11,7 +11,7 @@
 //! out when they wake, which compares the session that they borrowed over with the present one.
 
 use core::cell::Cell;
-use core::sync::atomic::AtomicU64 as UnmodelledU64;
+use core::sync::atomic::{AtomicBool, AtomicU64 as UnmodelledU64};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ use crate::owner::Owner;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::session::packet::Item;
-use crate::sync::{AtomicBool, AtomicU64, IS_MODELLED, Mutex, Ordering};
+use crate::sync::{AtomicU64, IS_MODELLED, Mutex, Ordering};
 use crate::time::Time;
 
 /// Few enough to walk, many enough that two threads seldom meet.

@@ -114,6 +114,8 @@ impl<T: ResourceType> Resource<T> {
             let fence = inner.owner.restore_hold(inner.slots.vacant(), hold);
             inner.slots.insert(State::Held(fence));
             inner.asked_acquires = 1;
+            // It was in use all the while. Relaxed: the mutex is held.
+            self.used.store(true, Ordering::Relaxed);
         }
         inner
     }

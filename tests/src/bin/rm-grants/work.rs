@@ -78,7 +78,10 @@ impl Work {
     pub(crate) async fn run(self, server: &mut Server, operations: u64) -> Result<Round, String> {
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            let client = Client::connect(&server.address).await;
+            // In a task, so that the library's thread starts on the clients' processors, and stays off the server's.
+            let address = server.address.clone();
+            let client = tokio::spawn(async move { Client::connect(&address).await });
+            let client = client.await.map_err(|error| error.to_string())?;
             clients.push(client.map_err(|error| format!("no session: {error}"))?);
         }
         // What happens once only is not measured.
