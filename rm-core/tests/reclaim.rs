@@ -421,7 +421,7 @@ fn the_value_of_a_lock_outlives_the_rest_of_its_root() {
     drop(held);
     sweeps(&mut net);
     let lock = net.handle(1, "x");
-    let ask = rm_core::front::Ask::new(rm_rwlock::RwCredit::READ);
+    let ask = rm_core::front::Ask::new(RwCredit::READ);
     let held = now(&mut net, rm_core::front::Acquire::new(lock, ask)).expect("free");
     let value = held.value().expect("not lost").expect("it was written");
     assert_eq!(&value.bytes[..], b"seven");

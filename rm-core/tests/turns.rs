@@ -332,3 +332,40 @@ fn new_rules_take_back_what_they_forbid_as_there_is_room() {
     assert_eq!(revoked, LOCKS, "each once");
     assert_eq!(root.next_deadline(), None, "nothing is left to do");
 }
+
+#[test]
+fn idle_credit_goes_home_as_the_session_has_room() {
+    let (client, host) = domain(Role::Debtor);
+    client.on_creditor_up(PRESENT, Arc::new(LeaseDeadline::until(Time::MAX)));
+    for number in 0..LOCKS {
+        let grant = Message::Grant(Grant {
+            loan: LoanId {
+                epoch: 1,
+                counter: 1,
+            },
+            order: order(),
+            version: Version(1),
+            delta: Opaque::of(&READ),
+            steps: Steps::new(),
+            fence: 2,
+            limit: 100,
+            value: None,
+            colour: None,
+        });
+        client
+            .deliver(PRESENT, item(number, grant))
+            .expect("a grant");
+    }
+    client.sweep();
+    host.fake_host.clock.advance(Duration::from_secs(3_600));
+    let sweep = |_| {
+        client.sweep();
+        host.hear().len()
+    };
+    let returns: Vec<_> = (0..LOCKS).map(sweep).collect();
+    assert!(
+        returns.iter().all(|&count| count <= 2 * ROOM),
+        "{returns:?}"
+    );
+    assert_eq!(returns.iter().sum::<usize>(), LOCKS);
+}

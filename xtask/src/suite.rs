@@ -250,7 +250,13 @@ fn alone(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let net = packages.iter().find(|package| package.name == "rm-net");
     let features = &net.ok_or("there is no package rm-net")?.features;
     for feature in features.iter().filter(|name| *name != "default") {
-        clippy(workspace, &bare, &["--features", feature], report)?;
+        // The crates below it were linted above.
+        clippy(
+            workspace,
+            &bare,
+            &["--features", feature, "--no-deps"],
+            report,
+        )?;
     }
     Ok(())
 }

@@ -36,6 +36,9 @@ pub(crate) struct CompactOwner<C> {
 /// The loans of a compact owner, behind one word: most have none beside that of [`Source::Lent`].
 type Loans<C> = Option<Box<SmallVec<[CompactLoan<C>; 1]>>>;
 
+/// A compact owner, and its hold.
+type WithHold<C> = (CompactOwner<C>, CompactHold<C>);
+
 /// The single hold of a compact owner. Its fencing token is the last that was given.
 #[derive(Debug)]
 pub(crate) struct CompactHold<C> {
@@ -184,10 +187,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// The book of a debtor in which nothing happens but that `token` holds, without group or promise; and that hold.
-    pub(crate) fn compact_held(
-        &self,
-        token: Token,
-    ) -> Option<(CompactOwner<T::Credit>, CompactHold<T::Credit>)> {
+    pub(crate) fn compact_held(&self, token: Token) -> Option<WithHold<T::Credit>> {
         let hold = self.holds.get(token)?;
         let is_plain = hold.ties().is_none() && hold.fence == self.last_token(&hold.credit);
         if !is_plain || self.holds.len_max() > 1 || self.is_root() {
