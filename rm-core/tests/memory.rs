@@ -10,14 +10,14 @@ use std::task::{Context, Poll, Waker};
 use cap::Cap;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
-use rm_core::front::{Domain, DomainSettings, LeaseDeadline, Role};
+use rm_core::front::{Acquire, Ask, Domain, DomainSettings, LeaseDeadline, Role};
 use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Version};
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType;
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
-use rm_rwlock::{RwCredit, RwLock, RwLockType};
+use rm_rwlock::{RwCredit, RwLockType};
 
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
@@ -134,7 +134,9 @@ fn bytes_each_held(domain: &Domain) -> [u64; 2] {
     let each = || (ALLOCATOR.allocated() - before) as u64 / RESOURCES;
     let mut cx = Context::from_waker(Waker::noop());
     let hold = |number| {
-        let mut asking = pin!(RwLock::new(domain, key(number).to_string()).read_owned());
+        // Not by `RwLock`, whose guards note where they were taken in a build with debug assertions.
+        let lock = domain.resource::<RwLockType>(&key(number)).expect("room");
+        let mut asking = pin!(Acquire::new(lock, Ask::new(RwCredit::READ)));
         assert!(asking.as_mut().poll(&mut cx).is_pending());
         domain
             .deliver(PEER, grant(number))

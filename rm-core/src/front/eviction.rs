@@ -93,6 +93,11 @@ pub(super) struct Round {
 }
 
 impl Age {
+    /// The hand found it held, and nothing else.
+    pub(super) const fn on_held(&mut self, now: Tick) {
+        self.used_at = now;
+    }
+
     /// Counts a use that was found.
     pub(super) fn on_use(&mut self, found: Found, now: Tick) {
         self.used_at = now;

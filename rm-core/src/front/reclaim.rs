@@ -257,7 +257,10 @@ impl<T: ResourceType> Table<T> {
         let is_free = Arc::strong_count(resource) == 1;
         // One that nobody keeps any more is woken by the visit, and is compacted or vanishes.
         if let Some(hibernated) = resource.hibernated().filter(|_| !is_free) {
-            return if hibernated.has_spare && hibernated.held_since.is_none() {
+            return if hibernated.held_since.is_some() {
+                resource.visit_held(round.now);
+                Verdict::Stay
+            } else if hibernated.has_spare {
                 hibernated.age.verdict::<T>(round, hibernated.debtors)
             } else {
                 Verdict::Stay
@@ -268,6 +271,7 @@ impl<T: ResourceType> Table<T> {
                 return Verdict::Vanish;
             }
             if found.is_only_held && !is_free {
+                age.on_held(round.now);
                 return Verdict::Hibernate;
             }
             if found.used != Use::No {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use super::{Inner, Resource};
 use crate::front::debtors::Concern;
-use crate::front::eviction::Age;
+use crate::front::eviction::{Age, Tick};
 use crate::front::routes::Link;
 use crate::front::slots::{Slots, State};
 use crate::front::totals::Totals;
@@ -114,8 +114,6 @@ impl<T: ResourceType> Resource<T> {
             let fence = inner.owner.restore_hold(inner.slots.vacant(), hold);
             inner.slots.insert(State::Held(fence));
             inner.asked_acquires = 1;
-            // It was in use all the while. Relaxed: the mutex is held.
-            self.used.store(true, Ordering::Relaxed);
         }
         inner
     }
@@ -169,6 +167,15 @@ impl<T: ResourceType> Resource<T> {
                 held_since: hibernated.hold.as_ref().map(|hold| hold.since),
                 creditor: hibernated.owner.creditor(),
             }),
+        }
+    }
+
+    /// A visit of the reclaimer to a hibernated book that is held: it is in use, and so does not age.
+    pub(in crate::front) fn visit_held(&self, now: Tick) {
+        if let Book::Hibernated(hibernated) = &mut *self.inner.lock() {
+            hibernated.age.on_held(now);
+            // Relaxed: the mutex is held by whoever sets it.
+            self.used.store(false, Ordering::Relaxed);
         }
     }
 
