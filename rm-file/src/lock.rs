@@ -13,7 +13,7 @@ use crate::error::{FileLockError, Holder};
 use crate::guard::FileGuard;
 use crate::queue::{self, Head};
 use crate::system::{self, Mode};
-use crate::waiters::Waiter;
+use crate::waiters::{self, Waiter};
 
 /// A lock on a file, between all processes and threads of this host.
 ///
@@ -166,6 +166,9 @@ impl FileRequest {
 
     /// Tries once.
     fn begin(&self) -> Result<Begun, FileLockError> {
+        if self.timeout == Some(Duration::ZERO) {
+            waiters::let_leave(&self.lock.path);
+        }
         if !queue::is_waited_for(&self.lock.path)
             && let Some(guard) = self.lock.try_take(self.mode)?
         {

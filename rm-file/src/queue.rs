@@ -24,9 +24,14 @@ pub(crate) struct Head {
 impl Head {
     /// Waits, in the kernel, until it is the caller's turn to wait for the file `of`.
     pub(crate) fn wait(of: &Path) -> Self {
+        Self::wait_telling(of, || {})
+    }
+
+    /// The same. `on_behind` is called before it waits for somebody else.
+    pub(crate) fn wait_telling(of: &Path, on_behind: impl Fn()) -> Self {
         let path = beside(of);
         let file = loop {
-            let Some(file) = stand(&path) else {
+            let Some(file) = stand(&path, &on_behind) else {
                 break None;
             };
             // Who was at the head before may have removed it meanwhile: then others stand at another one.
@@ -83,10 +88,13 @@ fn remove(file: &File, path: &Path) {
 }
 
 /// Marks the caller as waiting, and waits for the head. `None`: the file cannot be made or locked.
-fn stand(path: &Path) -> Option<File> {
+fn stand(path: &Path, on_behind: impl Fn()) -> Option<File> {
     let (file, _) = system::open(path).ok()?;
     system::mark(&file).ok()?;
-    system::lock_order(&file).ok()?;
+    if !system::try_lock_order(&file).ok()? {
+        on_behind();
+        system::lock_order(&file).ok()?;
+    }
     Some(file)
 }
 

@@ -21,7 +21,20 @@ use crate::queue::Head;
 const PAUSES: (Duration, Duration) = (Duration::from_micros(50), Duration::from_millis(10));
 
 /// Those who wait, by file. A file is here while its thread runs.
-static FILES: Mutex<BTreeMap<PathBuf, VecDeque<Arc<Slot>>>> = Mutex::new(BTreeMap::new());
+static FILES: Mutex<BTreeMap<PathBuf, Waiting>> = Mutex::new(BTreeMap::new());
+/// A thread has left the queue of its file, or has found others before it there.
+static SETTLED: Condvar = Condvar::new();
+
+/// A newcomer waits no longer than this for a thread that is about to leave the queue.
+const LEAVING_MAX: Duration = Duration::from_millis(250);
+
+/// The requests of this process for one file.
+#[derive(Default)]
+struct Waiting {
+    slots: VecDeque<Arc<Slot>>,
+    /// Their thread waits in the kernel, behind somebody else.
+    is_behind: bool,
+}
 
 /// The times at which requests end.
 static DEADLINES: Mutex<Deadlines> = Mutex::new(Deadlines {
@@ -81,7 +94,8 @@ impl Waiter {
             start("rm-file", move || serve(&of)).map_err(|error| slot.failed(error))?;
         }
         let waiting = files.entry(path).or_default();
-        waiting.push_back(Arc::clone(&slot));
+        waiting.slots.push_back(Arc::clone(&slot));
+        SETTLED.notify_all();
         drop(files);
         Ok(Self { slot, ends: None })
     }
@@ -166,6 +180,10 @@ impl Drop for Waiter {
 }
 
 impl Slot {
+    fn waits(&self) -> bool {
+        matches!(*lock(&self.state), State::Waits | State::Polled(_))
+    }
+
     fn failed(&self, error: io::Error) -> FileLockError {
         self.request.lock.failed(error)
     }
@@ -197,12 +215,17 @@ impl Slot {
 
 /// Serves those who wait for that file, until nobody does.
 fn serve(path: &Path) {
-    while first(path).is_some() {
-        let head = Head::wait(path);
+    let set_behind = |is_behind| {
+        if let Some(waiting) = lock(&FILES).get_mut(path) {
+            waiting.is_behind = is_behind;
+        }
+        SETTLED.notify_all();
+    };
+    while !ends(path) {
+        let head = Head::wait_telling(path, || set_behind(true));
+        set_behind(false);
         let begun = Instant::now();
-        loop {
-            // Who comes from here on has a thread of its own.
-            let Some(slot) = first(path) else { return };
+        while let Some(slot) = first(path) {
             let FileRequest { lock, mode, .. } = &slot.request;
             if let Some(outcome) = lock.try_take(*mode).transpose() {
                 // First: whoever is told, and then tries the file again, is behind nobody.
@@ -220,18 +243,45 @@ fn pause_after(waited: Duration) -> Duration {
     (waited / 16).clamp(PAUSES.0, PAUSES.1)
 }
 
-/// The first who still waits for that file. `None`: nobody does, and its thread is to end.
+/// The first who still waits for that file.
 fn first(path: &Path) -> Option<Arc<Slot>> {
     let mut files = lock(&FILES);
-    let waiting = files.get_mut(path)?;
+    let waiting = &mut files.get_mut(path)?.slots;
     while let Some(slot) = waiting.front() {
-        if matches!(*lock(&slot.state), State::Waits | State::Polled(_)) {
+        if slot.waits() {
             return Some(Arc::clone(slot));
         }
         waiting.pop_front();
     }
-    files.remove(path);
     None
+}
+
+/// Returns whether the thread of that file is to end, as nobody waits. Who comes after that has a thread of its own.
+fn ends(path: &Path) -> bool {
+    let mut files = lock(&FILES);
+    let ends = files.get(path).is_none_or(Waiting::is_over);
+    if ends {
+        files.remove(path);
+        SETTLED.notify_all();
+    }
+    ends
+}
+
+/// Waits for the thread of that file to leave the queue, if it stands there for nobody any more: a newcomer would take it
+/// for somebody who waits.
+pub(crate) fn let_leave(path: &Path) {
+    let leaves = |waiting: &Waiting| !waiting.is_behind && waiting.is_over();
+    drop(
+        SETTLED.wait_timeout_while(lock(&FILES), LEAVING_MAX, |files| {
+            files.get(path).is_some_and(leaves)
+        }),
+    );
+}
+
+impl Waiting {
+    fn is_over(&self) -> bool {
+        !self.slots.iter().any(|slot| slot.waits())
+    }
 }
 
 /// Requests that end at a time, each with a number of its own.

@@ -378,3 +378,24 @@ fn a_folder_that_is_missing_is_said_to_be_that() {
         "{text}"
     );
 }
+
+#[test]
+fn a_request_that_was_withdrawn_is_not_in_the_way_of_the_next() {
+    let (_folder, path) = file();
+    let lock = FileLock::new(&path);
+    for round in 0..200 {
+        let guard = lock.write().blocking().expect("free");
+        let mut waiting = Box::pin(lock.read().into_future());
+        assert!(
+            waiting
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
+        while !path.with_extension("wait").exists() {
+            thread::yield_now();
+        }
+        drop((waiting, guard));
+        assert!(!is_busy(&lock, Mode::Write), "round {round}");
+    }
+}
