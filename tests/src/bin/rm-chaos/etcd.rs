@@ -8,11 +8,14 @@ use std::path::{Path, PathBuf};
 /// What it prints when it answers.
 pub(crate) const READY: &str = "ready to serve";
 
-/// Where the program is.
+/// The program: the one that `RM_ETCD` names, or else the one on the path.
 ///
 /// # Errors
 /// Where it is not installed, and what to do.
 pub(crate) fn program() -> Result<PathBuf, String> {
+    if let Some(named) = std::env::var_os("RM_ETCD") {
+        return Ok(named.into());
+    }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join("etcd"));
     found.into_iter().find(|program| program.is_file()).ok_or_else(|| {
