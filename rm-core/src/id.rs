@@ -234,19 +234,19 @@ pub struct Note {
     /// The name of the node where it was made.
     pub node: String,
     /// Behind a pointer, as few have any of it.
-    rare: Option<Box<Rare>>,
+    rare: Option<Box<NoteExtras>>,
 }
 
 /// Parts of a note that few requests have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Rare {
+struct NoteExtras {
     /// Where it belongs in a distributed trace.
     trace: Option<TraceContext>,
     /// The birth of its transaction of locks.
     transaction: Option<Order>,
 }
 
-impl Rare {
+impl NoteExtras {
     fn of(trace: Option<TraceContext>, transaction: Option<Order>) -> Option<Box<Self>> {
         let has_any = trace.is_some() || transaction.is_some();
         has_any.then(|| Box::new(Self { trace, transaction }))
@@ -272,7 +272,7 @@ impl Note {
             label: cut(label).into(),
             mode: cut(mode).into(),
             node: cut(node).into(),
-            rare: Rare::of(trace, None),
+            rare: NoteExtras::of(trace, None),
         })
     }
 
@@ -287,7 +287,7 @@ impl Note {
             label: shortened(label),
             mode: shortened(mode),
             node: shortened(node),
-            rare: Rare::of(trace, None),
+            rare: NoteExtras::of(trace, None),
         })
     }
 
@@ -295,7 +295,7 @@ impl Note {
     #[must_use]
     pub fn part_of(mut self: Arc<Self>, transaction: Order) -> Arc<Self> {
         let trace = self.trace();
-        Arc::make_mut(&mut self).rare = Rare::of(trace, Some(transaction));
+        Arc::make_mut(&mut self).rare = NoteExtras::of(trace, Some(transaction));
         self
     }
 

@@ -23,7 +23,7 @@ pub const SOCKET: &str = "/run/rm/dlm.sock";
 pub const SOCKET_VARIABLE: &str = "RM_DLM_SOCKET";
 
 /// A part of a packet.
-trait Part: Sized {
+trait PacketPart: Sized {
     fn write(&self, out: &mut Vec<u8>);
     /// Takes it from the front.
     fn read(bytes: &mut &[u8]) -> Option<Self>;
@@ -38,7 +38,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 
 macro_rules! numbers {
     ($($number:ty)*) => {$(
-        impl Part for $number {
+        impl PacketPart for $number {
             fn write(&self, out: &mut Vec<u8>) {
                 out.extend(self.to_ne_bytes());
             }
@@ -60,13 +60,13 @@ macro_rules! structs {
             $($(#[$field_about])* pub $field: $type,)*
         }
 
-        impl Part for $name {
+        impl PacketPart for $name {
             fn write(&self, out: &mut Vec<u8>) {
                 $(self.$field.write(out);)*
             }
 
             fn read(bytes: &mut &[u8]) -> Option<Self> {
-                Some(Self { $($field: Part::read(bytes)?,)* })
+                Some(Self { $($field: PacketPart::read(bytes)?,)* })
             }
         }
     )*};
@@ -124,7 +124,7 @@ impl<const N: usize> core::fmt::Debug for Bytes<N> {
     }
 }
 
-impl<const N: usize> Part for Bytes<N> {
+impl<const N: usize> PacketPart for Bytes<N> {
     fn write(&self, out: &mut Vec<u8>) {
         out.push(self.len);
         out.extend(self.bytes);
@@ -268,7 +268,7 @@ macro_rules! requests {
             pub fn decode(packet: &[u8]) -> Option<Self> {
                 let (number, mut rest) = packet.split_first()?;
                 let request = match number {
-                    $($number => Self::$name(Part::read(&mut rest)?),)*
+                    $($number => Self::$name(PacketPart::read(&mut rest)?),)*
                     _ => return None,
                 };
                 rest.is_empty().then_some(request)

@@ -12,16 +12,16 @@ use crate::system::{self, Mode};
 /// A file that is locked until the last [share](Self::share) of this is dropped, or the process dies.
 #[derive(Debug)]
 #[must_use = "the lock is free once this is dropped"]
-pub struct FileGuard(Arc<Locked>);
+pub struct FileGuard(Arc<LockedFile>);
 
 #[derive(Debug)]
-struct Locked {
+struct LockedFile {
     file: File,
     path: PathBuf,
     mode: Mode,
 }
 
-impl Drop for Locked {
+impl Drop for LockedFile {
     fn drop(&mut self) {
         // Closing would not do: a forked process has a copy.
         system::unlock(&self.file);
@@ -30,7 +30,7 @@ impl Drop for Locked {
 
 impl FileGuard {
     pub(crate) fn new(file: File, path: PathBuf, mode: Mode) -> Self {
-        Self(Arc::new(Locked { file, path, mode }))
+        Self(Arc::new(LockedFile { file, path, mode }))
     }
 
     /// The mode in which it is locked.

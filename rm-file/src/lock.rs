@@ -13,7 +13,7 @@ use crate::error::{FileLockError, Holder};
 use crate::guard::FileGuard;
 use crate::queue::{self, Head};
 use crate::system::{self, Mode};
-use crate::waiters::{self, Waiter};
+use crate::waiters::{self, FileWaiter};
 
 /// A lock on a file, between all processes and threads of this host.
 ///
@@ -151,13 +151,13 @@ impl FileRequest {
     /// locked.
     pub fn blocking(self) -> Result<FileGuard, FileLockError> {
         match self.begin()? {
-            Begun::Done(done) => done,
-            Begun::Waits(Some(timeout)) => {
+            FirstAttempt::Done(done) => done,
+            FirstAttempt::Waits(Some(timeout)) => {
                 let by = Instant::now().checked_add(timeout);
-                let waiter = Waiter::new(self.clone())?;
+                let waiter = FileWaiter::new(self.clone())?;
                 waiter.block(by).unwrap_or_else(|| Err(self.is_late()))
             }
-            Begun::Waits(None) => {
+            FirstAttempt::Waits(None) => {
                 let _head = Head::wait(&self.lock.path);
                 self.lock.take(self.mode)
             }
@@ -165,22 +165,22 @@ impl FileRequest {
     }
 
     /// Tries once.
-    fn begin(&self) -> Result<Begun, FileLockError> {
+    fn begin(&self) -> Result<FirstAttempt, FileLockError> {
         if self.timeout == Some(Duration::ZERO) {
             waiters::let_leave(&self.lock.path);
         }
         if !queue::is_waited_for(&self.lock.path)
             && let Some(guard) = self.lock.try_take(self.mode)?
         {
-            return Ok(Begun::Done(Ok(guard)));
+            return Ok(FirstAttempt::Done(Ok(guard)));
         }
         if self.timeout == Some(Duration::ZERO) {
-            return Ok(Begun::Done(Err(FileLockError::Busy {
+            return Ok(FirstAttempt::Done(Err(FileLockError::Busy {
                 path: self.lock.path.to_path_buf(),
                 holders: self.holders(),
             })));
         }
-        Ok(Begun::Waits(self.timeout))
+        Ok(FirstAttempt::Waits(self.timeout))
     }
 
     fn is_late(&self) -> FileLockError {
@@ -197,7 +197,7 @@ impl FileRequest {
     }
 }
 
-enum Begun {
+enum FirstAttempt {
     Done(Result<FileGuard, FileLockError>),
     Waits(Option<Duration>),
 }
@@ -221,7 +221,7 @@ impl IntoFuture for FileRequest {
 #[must_use = "futures do nothing unless polled"]
 pub struct Pending {
     request: FileRequest,
-    waiter: Option<Waiter>,
+    waiter: Option<FileWaiter>,
 }
 
 impl Future for Pending {
@@ -231,9 +231,9 @@ impl Future for Pending {
         let this = &mut *self;
         if this.waiter.is_none() {
             match this.request.begin()? {
-                Begun::Done(done) => return Poll::Ready(done),
-                Begun::Waits(timeout) => {
-                    let mut waiter = Waiter::new(this.request.clone())?;
+                FirstAttempt::Done(done) => return Poll::Ready(done),
+                FirstAttempt::Waits(timeout) => {
+                    let mut waiter = FileWaiter::new(this.request.clone())?;
                     if let Some(by) = timeout.and_then(|it| Instant::now().checked_add(it)) {
                         waiter.end_at(by)?;
                     }

@@ -21,7 +21,7 @@ use crate::queue::Head;
 const PAUSES: (Duration, Duration) = (Duration::from_micros(50), Duration::from_millis(10));
 
 /// Those who wait, by file. A file is here while its thread runs.
-static FILES: Mutex<BTreeMap<PathBuf, Waiting>> = Mutex::new(BTreeMap::new());
+static FILES: Mutex<BTreeMap<PathBuf, FileQueue>> = Mutex::new(BTreeMap::new());
 /// A thread has left the queue of its file, or has found others before it there.
 static SETTLED: Condvar = Condvar::new();
 
@@ -30,8 +30,8 @@ const LEAVING_MAX: Duration = Duration::from_millis(250);
 
 /// The requests of this process for one file.
 #[derive(Default)]
-struct Waiting {
-    slots: VecDeque<Arc<Slot>>,
+struct FileQueue {
+    slots: VecDeque<Arc<FileSlot>>,
     /// Their thread waits in the kernel, behind somebody else.
     is_behind: bool,
 }
@@ -48,21 +48,21 @@ type Done = Result<FileGuard, FileLockError>;
 
 /// A request that waits. It is withdrawn when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Waiter {
-    slot: Arc<Slot>,
+pub(crate) struct FileWaiter {
+    slot: Arc<FileSlot>,
     /// Its place among the [deadlines](DEADLINES), if it has a time.
     ends: Option<(Instant, u64)>,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct FileSlot {
     request: FileRequest,
-    state: Mutex<State>,
+    state: Mutex<FileSlotState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-enum State {
+enum FileSlotState {
     #[default]
     Waits,
     /// In a task, which is to be woken.
@@ -76,12 +76,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Waiter {
+impl FileWaiter {
     /// # Errors
     /// Where the system gives no thread.
     pub(crate) fn new(request: FileRequest) -> Result<Self, FileLockError> {
         let path = request.lock.path().to_path_buf();
-        let slot = Arc::new(Slot {
+        let slot = Arc::new(FileSlot {
             request,
             state: Mutex::default(),
             changed: Condvar::new(),
@@ -104,8 +104,8 @@ impl Waiter {
     pub(crate) fn block(self, by: Option<Instant>) -> Option<Done> {
         let mut state = lock(&self.slot.state);
         loop {
-            if let State::Done(done) = std::mem::take(&mut *state) {
-                *state = State::Over;
+            if let FileSlotState::Done(done) = std::mem::take(&mut *state) {
+                *state = FileSlotState::Over;
                 return Some(done);
             }
             let left = by.map(|by| by.saturating_duration_since(Instant::now()));
@@ -124,16 +124,16 @@ impl Waiter {
         let mut state = lock(&self.slot.state);
         let former = std::mem::take(&mut *state);
         match former {
-            State::Done(done) => {
-                *state = State::Over;
+            FileSlotState::Done(done) => {
+                *state = FileSlotState::Over;
                 Poll::Ready(Some(done))
             }
-            State::Over => {
-                *state = State::Over;
+            FileSlotState::Over => {
+                *state = FileSlotState::Over;
                 Poll::Ready(None)
             }
-            State::Waits | State::Polled(_) => {
-                *state = State::Polled(waker);
+            FileSlotState::Waits | FileSlotState::Polled(_) => {
+                *state = FileSlotState::Polled(waker);
                 // Dropping a waker may drop a task, with what that waits for.
                 drop(state);
                 Poll::Pending
@@ -161,9 +161,9 @@ impl Waiter {
     }
 }
 
-impl Drop for Waiter {
+impl Drop for FileWaiter {
     fn drop(&mut self) {
-        let state = std::mem::replace(&mut *lock(&self.slot.state), State::Over);
+        let state = std::mem::replace(&mut *lock(&self.slot.state), FileSlotState::Over);
         // Its thread is in the way of others until it knows.
         self.slot.changed.notify_all();
         // What came too late is free again: not under the lock, since that takes calls of the system.
@@ -179,9 +179,12 @@ impl Drop for Waiter {
     }
 }
 
-impl Slot {
+impl FileSlot {
     fn waits(&self) -> bool {
-        matches!(*lock(&self.state), State::Waits | State::Polled(_))
+        matches!(
+            *lock(&self.state),
+            FileSlotState::Waits | FileSlotState::Polled(_)
+        )
     }
 
     fn failed(&self, error: io::Error) -> FileLockError {
@@ -191,15 +194,15 @@ impl Slot {
     /// Sleeps for that time, or until nobody wants it any more.
     fn rest(&self, time: Duration) {
         let state = lock(&self.state);
-        if matches!(*state, State::Waits | State::Polled(_)) {
+        if matches!(*state, FileSlotState::Waits | FileSlotState::Polled(_)) {
             drop(self.changed.wait_timeout(state, time));
         }
     }
 
     /// Sets its outcome. Where nobody wants that any more, it is given back.
-    fn end(&self, outcome: State) {
+    fn end(&self, outcome: FileSlotState) {
         let mut state = lock(&self.state);
-        if matches!(*state, State::Over | State::Done(_)) {
+        if matches!(*state, FileSlotState::Over | FileSlotState::Done(_)) {
             drop(state);
             drop(outcome);
             return;
@@ -207,7 +210,7 @@ impl Slot {
         let former = std::mem::replace(&mut *state, outcome);
         drop(state);
         self.changed.notify_all();
-        if let State::Polled(waker) = former {
+        if let FileSlotState::Polled(waker) = former {
             waker.wake();
         }
     }
@@ -230,7 +233,7 @@ fn serve(path: &Path) {
             if let Some(outcome) = lock.try_take(*mode).transpose() {
                 // First: whoever is told, and then tries the file again, is behind nobody.
                 drop(head);
-                slot.end(State::Done(outcome));
+                slot.end(FileSlotState::Done(outcome));
                 break;
             }
             slot.rest(pause_after(begun.elapsed()));
@@ -244,7 +247,7 @@ fn pause_after(waited: Duration) -> Duration {
 }
 
 /// The first who still waits for that file.
-fn first(path: &Path) -> Option<Arc<Slot>> {
+fn first(path: &Path) -> Option<Arc<FileSlot>> {
     let mut files = lock(&FILES);
     let waiting = &mut files.get_mut(path)?.slots;
     while let Some(slot) = waiting.front() {
@@ -259,7 +262,7 @@ fn first(path: &Path) -> Option<Arc<Slot>> {
 /// Returns whether the thread of that file is to end, as nobody waits. Who comes after that has a thread of its own.
 fn ends(path: &Path) -> bool {
     let mut files = lock(&FILES);
-    let ends = files.get(path).is_none_or(Waiting::is_over);
+    let ends = files.get(path).is_none_or(FileQueue::is_over);
     if ends {
         files.remove(path);
         SETTLED.notify_all();
@@ -270,7 +273,7 @@ fn ends(path: &Path) -> bool {
 /// Waits for the thread of that file to leave the queue, if it stands there for nobody any more: a newcomer would take it
 /// for somebody who waits.
 pub(crate) fn let_leave(path: &Path) {
-    let leaves = |waiting: &Waiting| !waiting.is_behind && waiting.is_over();
+    let leaves = |waiting: &FileQueue| !waiting.is_behind && waiting.is_over();
     drop(
         SETTLED.wait_timeout_while(lock(&FILES), LEAVING_MAX, |files| {
             files.get(path).is_some_and(leaves)
@@ -278,7 +281,7 @@ pub(crate) fn let_leave(path: &Path) {
     );
 }
 
-impl Waiting {
+impl FileQueue {
     fn is_over(&self) -> bool {
         !self.slots.iter().any(|slot| slot.waits())
     }
@@ -286,7 +289,7 @@ impl Waiting {
 
 /// Requests that end at a time, each with a number of its own.
 struct Deadlines {
-    all: BTreeMap<(Instant, u64), Weak<Slot>>,
+    all: BTreeMap<(Instant, u64), Weak<FileSlot>>,
     count: u64,
     has_thread: bool,
 }
@@ -300,7 +303,7 @@ fn keep_time() {
             let slot = next.remove().upgrade();
             drop(deadlines);
             if let Some(slot) = slot {
-                slot.end(State::Over);
+                slot.end(FileSlotState::Over);
             }
             deadlines = lock(&DEADLINES);
         } else {

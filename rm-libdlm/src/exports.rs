@@ -18,7 +18,7 @@ use rustix::io::Errno;
 
 use crate::block::{Lksb, NO_BLOCK, StatusBlock, address};
 use crate::packet::{Callback, Leave, Lock, NAME_MAX, Name, Purge, Request, Unlock};
-use crate::space::{self, Begun, EINPROG, EUNLOCK, Space};
+use crate::space::{self, EINPROG, EUNLOCK, OpenSpace, PendingStatus};
 
 /// The flags that the library looks at itself.
 const CANCEL: u32 = 0x2;
@@ -58,7 +58,7 @@ fn handle(opened: Result<usize, Errno>) -> *mut c_void {
     }
 }
 
-fn find(handle: *mut c_void) -> Result<Arc<Space>, Errno> {
+fn find(handle: *mut c_void) -> Result<Arc<OpenSpace>, Errno> {
     space::find(handle.addr())
 }
 
@@ -91,13 +91,13 @@ unsafe fn name_of<'a>(name: *const c_char) -> Result<&'a [u8], Errno> {
 
 /// The manner of a function: it waits for the outcome of its call, or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wait {
+enum CallMode {
     Yes,
     No,
 }
 
 /// Waits until the status of a call is another than these, and returns as the library does that this is.
-fn wait(space: &Space, block: StatusBlock, while_it_is: &[c_int]) -> Result<(), Errno> {
+fn wait(space: &OpenSpace, block: StatusBlock, while_it_is: &[c_int]) -> Result<(), Errno> {
     let status = || {
         let _blocks = space.blocks();
         block.status()
@@ -119,7 +119,7 @@ unsafe fn lock(
     lksb: *mut c_void,
     (name, len): (*const c_void, c_uint),
     mut call: Lock,
-    waits: Wait,
+    waits: CallMode,
 ) -> Result<(), Errno> {
     let space = find(handle)?;
     if lksb.is_null() {
@@ -145,7 +145,7 @@ unsafe fn lock(
         call.value = value.unwrap_or_default();
     }
     let blocks = space.blocks();
-    let begun = Begun::with(block);
+    let begun = PendingStatus::with(block);
     let made = space.call(&Request::Lock(call));
     let number = made.inspect_err(|&error| begun.refused(error))?;
     block.set_lock(u32::try_from(number).unwrap_or_default());
@@ -156,8 +156,8 @@ unsafe fn lock(
     // The outcome may come now, and the program may free the block then.
     drop(blocks);
     match waits {
-        Wait::Yes => wait(&space, block, &[EINPROG]),
-        Wait::No => Ok(()),
+        CallMode::Yes => wait(&space, block, &[EINPROG]),
+        CallMode::No => Ok(()),
     }
 }
 
@@ -167,7 +167,7 @@ unsafe fn unlock(
     flags: u32,
     lksb: *mut c_void,
     argument: *mut c_void,
-    waits: Wait,
+    waits: CallMode,
 ) -> Result<(), Errno> {
     let space = find(handle)?;
     if number == 0 {
@@ -176,7 +176,7 @@ unsafe fn unlock(
     let is_plain = flags & (CANCEL | FORCEUNLOCK) == 0;
     let mut own = Lksb::of(number);
     // Who waits needs a block. One that ends another call leaves the outcome to the block of that.
-    let lksb = if lksb.is_null() && is_plain && waits == Wait::Yes {
+    let lksb = if lksb.is_null() && is_plain && waits == CallMode::Yes {
         (&raw mut own).cast()
     } else {
         lksb
@@ -203,7 +203,7 @@ unsafe fn unlock(
         value: value.unwrap_or_default(),
     };
     let blocks = space.blocks();
-    let begun = Begun::with(block);
+    let begun = PendingStatus::with(block);
     let made = space.call(&Request::Unlock(call));
     let follows = made.inspect_err(|&error| begun.refused(error))?;
     if follows == 0 {
@@ -213,11 +213,11 @@ unsafe fn unlock(
     }
     drop(blocks);
     match waits {
-        Wait::Yes if lksb.is_null() => Ok(()),
-        Wait::Yes if flags & CANCEL != 0 => wait(&space, block, &[EINPROG]),
+        CallMode::Yes if lksb.is_null() => Ok(()),
+        CallMode::Yes if flags & CANCEL != 0 => wait(&space, block, &[EINPROG]),
         // A grant of which nobody has read may come first.
-        Wait::Yes => wait(&space, block, &[EINPROG, 0]),
-        Wait::No => Ok(()),
+        CallMode::Yes => wait(&space, block, &[EINPROG, 0]),
+        CallMode::No => Ok(()),
     }
 }
 
@@ -259,7 +259,7 @@ pub unsafe extern "C" fn dlm_ls_lock(
 ) -> c_int {
     let call = call(mode, flags, astaddr, astarg, bastaddr);
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(unsafe { lock(ls, lksb, (name, namelen), call, Wait::No) })
+    answer(unsafe { lock(ls, lksb, (name, namelen), call, CallMode::No) })
 }
 
 /// Asks for a lock, in the name of a transaction and for a time.
@@ -288,7 +288,7 @@ pub unsafe extern "C" fn dlm_ls_lockx(
         call.transaction = unsafe { xid.read_unaligned() };
     }
     // SAFETY: as above.
-    answer(unsafe { lock(ls, lksb, (name, namelen), call, Wait::No) })
+    answer(unsafe { lock(ls, lksb, (name, namelen), call, CallMode::No) })
 }
 
 /// Asks for a lock, and waits for the outcome.
@@ -307,7 +307,7 @@ pub unsafe extern "C" fn dlm_ls_lock_wait(
 ) -> c_int {
     let call = call(mode, flags, ptr::null(), bastarg, bastaddr);
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(unsafe { lock(ls, lksb, (name, namelen), call, Wait::Yes) })
+    answer(unsafe { lock(ls, lksb, (name, namelen), call, CallMode::Yes) })
 }
 
 /// Releases a lock, or withdraws what is being asked for.
@@ -320,7 +320,7 @@ pub unsafe extern "C" fn dlm_ls_unlock(
     astarg: *mut c_void,
 ) -> c_int {
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(unsafe { unlock(ls, lkid, flags, lksb, astarg, Wait::No) })
+    answer(unsafe { unlock(ls, lkid, flags, lksb, astarg, CallMode::No) })
 }
 
 /// Releases a lock, and waits for the outcome.
@@ -332,7 +332,7 @@ pub unsafe extern "C" fn dlm_ls_unlock_wait(
     lksb: *mut c_void,
 ) -> c_int {
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(unsafe { unlock(ls, lkid, flags, lksb, ptr::null_mut(), Wait::Yes) })
+    answer(unsafe { unlock(ls, lkid, flags, lksb, ptr::null_mut(), CallMode::Yes) })
 }
 
 /// Withdraws a request that the program has found in a deadlock.
@@ -469,7 +469,8 @@ pub unsafe extern "C" fn dlm_lock(
     let call = call(mode, flags, astaddr, astarg, bastaddr);
     // SAFETY: the caller keeps to `libdlm.h`.
     answer(
-        default_handle().and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call, Wait::No) }),
+        default_handle()
+            .and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call, CallMode::No) }),
     )
 }
 
@@ -489,7 +490,8 @@ pub unsafe extern "C" fn dlm_lock_wait(
     let call = call(mode, flags, ptr::null(), bastarg, bastaddr);
     // SAFETY: the caller keeps to `libdlm.h`.
     answer(
-        default_handle().and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call, Wait::Yes) }),
+        default_handle()
+            .and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call, CallMode::Yes) }),
     )
 }
 
@@ -570,7 +572,8 @@ pub unsafe extern "C" fn lock_resource(
     );
     // SAFETY: all that the call points to lasts until it is over. After that the daemon knows the block of a lock only to tell of
     // calls that name another.
-    let asked = default_handle().and_then(|ls| unsafe { lock(ls, lksb, name, call, Wait::Yes) });
+    let asked =
+        default_handle().and_then(|ls| unsafe { lock(ls, lksb, name, call, CallMode::Yes) });
     answer(asked.and_then(|()| block.result(0)).inspect(|()| {
         // SAFETY: as above.
         unsafe { lockid.write_unaligned(block.lock().cast_signed()) }
@@ -592,7 +595,7 @@ pub extern "C" fn unlock_resource(lockid: c_int) -> c_int {
             0,
             lksb,
             ptr::null_mut(),
-            Wait::Yes,
+            CallMode::Yes,
         )
     };
     answer(asked.and_then(|()| block.result(EUNLOCK)))

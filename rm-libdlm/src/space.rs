@@ -31,17 +31,17 @@ static OPEN: Mutex<Handles> = Mutex::new(Handles {
 #[derive(Debug)]
 struct Handles {
     last: usize,
-    spaces: BTreeMap<usize, Arc<Space>>,
+    spaces: BTreeMap<usize, Arc<OpenSpace>>,
 }
 
 /// An open lockspace.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct OpenSpace {
     calls: Mutex<OwnedFd>,
     notices: OwnedFd,
     /// Whoever reads or writes status blocks has it, and keeps it through a call: so no outcome comes in between.
     blocks: Mutex<()>,
-    turn: Mutex<Turn>,
+    turn: Mutex<ReadTurn>,
     /// Somebody has read a notice: it may be that of another.
     changed: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -49,7 +49,7 @@ pub(crate) struct Space {
 
 /// The turn to read notices, which one thread has at a time.
 #[derive(Debug, Default)]
-struct Turn {
+struct ReadTurn {
     is_taken: bool,
     /// The thread that the program wanted for it. Then no other takes the turn, so that routines run one after the other.
     dispatcher: Option<ThreadId>,
@@ -57,7 +57,7 @@ struct Turn {
     is_over: bool,
 }
 
-impl Turn {
+impl ReadTurn {
     /// Whether this thread may read.
     fn is_free(&self) -> bool {
         let own = thread::current().id();
@@ -67,7 +67,7 @@ impl Turn {
 
 /// The manner of a reader: it waits for a notice, or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wait {
+enum ReadMode {
     Yes,
     No,
 }
@@ -77,13 +77,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The open lockspace that a handle stands for.
-pub(crate) fn find(handle: usize) -> Result<Arc<Space>, Errno> {
+pub(crate) fn find(handle: usize) -> Result<Arc<OpenSpace>, Errno> {
     let open = lock(&OPEN);
     open.spaces.get(&handle).cloned().ok_or(Errno::NOTCONN)
 }
 
 /// The open lockspace whose notices come by that descriptor.
-pub(crate) fn find_by_notices(fd: RawFd) -> Result<Arc<Space>, Errno> {
+pub(crate) fn find_by_notices(fd: RawFd) -> Result<Arc<OpenSpace>, Errno> {
     let open = lock(&OPEN);
     let mut spaces = open.spaces.values();
     let found = spaces.find(|space| space.notices.as_raw_fd() == fd);
@@ -106,7 +106,7 @@ pub(crate) fn open(name: &[u8], how: u32) -> Result<usize, Errno> {
     };
     let number = call(&calls, &Request::Open(open))?;
     call(&notices, &Request::Attach(number))?;
-    let space = Arc::new(Space {
+    let space = Arc::new(OpenSpace {
         calls: Mutex::new(calls),
         notices,
         blocks: Mutex::default(),
@@ -191,7 +191,7 @@ fn status(code: Option<Code>) -> c_int {
     known.raw_os_error()
 }
 
-impl Space {
+impl OpenSpace {
     /// Makes a call, and returns its result.
     pub(crate) fn call(&self, request: &Request) -> Result<u64, Errno> {
         call(&lock(&self.calls), request)
@@ -215,7 +215,7 @@ impl Space {
                 return Err(Errno::NOTCONN);
             }
             if turn.is_free() {
-                self.take_notice(turn, Wait::Yes)?;
+                self.take_notice(turn, ReadMode::Yes)?;
                 turn = lock(&self.turn);
             } else {
                 let changed = self.changed.wait(turn);
@@ -235,7 +235,7 @@ impl Space {
             if !turn.is_free() {
                 return Ok(());
             }
-            match self.take_notice(turn, Wait::No) {
+            match self.take_notice(turn, ReadMode::No) {
                 Err(Errno::AGAIN) => return Ok(()),
                 taken => taken?,
             }
@@ -260,7 +260,7 @@ impl Space {
     }
 
     /// Takes one notice, and runs its routine without any lock.
-    fn take_notice(&self, mut turn: MutexGuard<'_, Turn>, wait: Wait) -> Result<(), Errno> {
+    fn take_notice(&self, mut turn: MutexGuard<'_, ReadTurn>, wait: ReadMode) -> Result<(), Errno> {
         turn.is_taken = true;
         drop(turn);
         let notice = self.read(wait);
@@ -278,16 +278,16 @@ impl Space {
         Ok(())
     }
 
-    fn read(&self, wait: Wait) -> Result<Notice, Errno> {
+    fn read(&self, wait: ReadMode) -> Result<Notice, Errno> {
         let flags = match wait {
-            Wait::Yes => RecvFlags::empty(),
-            Wait::No => RecvFlags::DONTWAIT,
+            ReadMode::Yes => RecvFlags::empty(),
+            ReadMode::No => RecvFlags::DONTWAIT,
         };
         let mut room = [0; PACKET_MAX];
         let len = loop {
             match receive(&self.notices, &mut room, flags) {
                 // The program has the descriptor, and may have made it one that does not wait.
-                Err(Errno::AGAIN) if wait == Wait::Yes => self.wait_for_notice()?,
+                Err(Errno::AGAIN) if wait == ReadMode::Yes => self.wait_for_notice()?,
                 received => break received?,
             }
         };
@@ -305,12 +305,12 @@ impl Space {
 
 /// The status block of a call that is being made.
 #[derive(Debug)]
-pub(crate) struct Begun {
+pub(crate) struct PendingStatus {
     block: StatusBlock,
     pub(crate) before: c_int,
 }
 
-impl Begun {
+impl PendingStatus {
     pub(crate) fn with(block: StatusBlock) -> Self {
         let before = block.status();
         block.set_status(EINPROG);

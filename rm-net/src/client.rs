@@ -23,11 +23,11 @@ use crate::objects::operation::OperationRequest;
 use crate::objects::{
     BadObject, CommitError, Fate, Object, ObjectClient, Snapshot, Transaction, TransactionId,
 };
-use crate::supervisor::Phase;
+use crate::supervisor::ClientPhase;
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
 use crate::transport::{Address, Transport};
-use crate::types::Types;
+use crate::types::TypeList;
 
 /// Connecting gives up after so long, unless configured.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +61,7 @@ pub struct Client {
     domain: Domain,
     context: Arc<NodeContext>,
     cluster: Arc<ClusterSessions>,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<ClientPhase>,
     #[cfg(feature = "txn")]
     objects: Arc<ObjectClient>,
 }
@@ -73,7 +73,7 @@ pub struct ClientBuilder {
     endpoints: Vec<String>,
     transport: Transport,
     connect_timeout: Duration,
-    types: Types,
+    types: TypeList,
     value_bytes_max: Option<usize>,
     threads: Threads,
 }
@@ -97,7 +97,7 @@ impl Client {
             endpoints: Vec::new(),
             transport: Transport::default(),
             connect_timeout: CONNECT_TIMEOUT,
-            types: Types::default(),
+            types: TypeList::default(),
             value_bytes_max: None,
             threads: Threads::Own,
         }
@@ -215,8 +215,8 @@ impl Client {
         };
         let id = match (root, &*self.phase.borrow()) {
             (Some(root), _) => self.cluster.peer(root).ok_or(InspectError::Unavailable)?,
-            (None, Phase::Connected { peer, .. }) => *peer,
-            (None, Phase::Connecting { .. } | Phase::Closed) => {
+            (None, ClientPhase::Connected { peer, .. }) => *peer,
+            (None, ClientPhase::Connecting { .. } | ClientPhase::Closed) => {
                 return Err(InspectError::Unavailable);
             }
         };
@@ -234,15 +234,15 @@ impl Client {
     /// Returns whether there is a session with the server at the moment.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        matches!(*self.phase.borrow(), Phase::Connected { .. })
+        matches!(*self.phase.borrow(), ClientPhase::Connected { .. })
     }
 
     /// The lease length of the server, once it said it.
     #[must_use]
     pub fn lease(&self) -> Option<Duration> {
         match *self.phase.borrow() {
-            Phase::Connected { lease, .. } => Some(lease),
-            Phase::Connecting { .. } | Phase::Closed => None,
+            ClientPhase::Connected { lease, .. } => Some(lease),
+            ClientPhase::Connecting { .. } | ClientPhase::Closed => None,
         }
     }
 
@@ -409,7 +409,7 @@ impl ClientBuilder {
             #[cfg(feature = "txn")]
             objects,
         };
-        let ready = phase.wait_for(Phase::is_decided);
+        let ready = phase.wait_for(ClientPhase::is_decided);
         let outcome = match client
             .context
             .executor
@@ -417,11 +417,11 @@ impl ClientBuilder {
             .await
         {
             Some(Ok(phase)) => phase.clone(),
-            Some(Err(_)) => Phase::Closed,
+            Some(Err(_)) => ClientPhase::Closed,
             None => client.phase.borrow().clone(),
         };
         match outcome {
-            Phase::Connected { .. } => {
+            ClientPhase::Connected { .. } => {
                 let cluster = Arc::clone(&client.cluster);
                 let looked = client
                     .context
@@ -430,12 +430,14 @@ impl ClientBuilder {
                     .await;
                 looked.unwrap_or(Ok(())).map(|()| client)
             }
-            Phase::Connecting {
+            ClientPhase::Connecting {
                 refused: Some(error),
                 ..
             } => Err(error),
-            Phase::Connecting { last, .. } => Err(ConnectError::Unreachable { endpoints, last }),
-            Phase::Closed => Err(ConnectError::Closed),
+            ClientPhase::Connecting { last, .. } => {
+                Err(ConnectError::Unreachable { endpoints, last })
+            }
+            ClientPhase::Closed => Err(ConnectError::Closed),
         }
     }
 }

@@ -29,7 +29,7 @@ use crate::error::ConnectError;
 use crate::frame::PacketCodec;
 use crate::reconnect::{ATTEMPT, jittered};
 use crate::server::Server;
-use crate::supervisor::{Phase, Supervisor};
+use crate::supervisor::{ClientPhase, Supervisor};
 use crate::transport::Transport;
 
 /// Without any session for so long, the addresses are asked for a view: all members may be others by now, or the only one in a
@@ -57,9 +57,9 @@ pub(crate) struct ClusterSessions {
     /// The newest view that was heard of.
     newest: watch::Sender<Option<Arc<View>>>,
     /// How the borrower stands.
-    phase: watch::Sender<Phase>,
+    phase: watch::Sender<ClientPhase>,
     /// How each session stands.
-    sessions: Mutex<BTreeMap<RootId, Phase>>,
+    sessions: Mutex<BTreeMap<RootId, ClientPhase>>,
     /// With whom there are sessions, and what ends each when that one is a member no more.
     members: Mutex<BTreeMap<RootId, CancellationToken>>,
     /// What a node in the middle lends by.
@@ -77,10 +77,10 @@ impl ClusterSessions {
         transport: Transport,
         endpoints: Vec<String>,
         below: Option<Arc<Server>>,
-    ) -> (Arc<Self>, watch::Receiver<Phase>) {
+    ) -> (Arc<Self>, watch::Receiver<ClientPhase>) {
         let last = "no connection yet".into();
         let refused = None;
-        let (phase, receiver) = watch::channel(Phase::Connecting { last, refused });
+        let (phase, receiver) = watch::channel(ClientPhase::Connecting { last, refused });
         let cluster = Self {
             context,
             transport,
@@ -96,7 +96,7 @@ impl ClusterSessions {
         (Arc::new(cluster), receiver)
     }
 
-    fn sessions(&self) -> MutexGuard<'_, BTreeMap<RootId, Phase>> {
+    fn sessions(&self) -> MutexGuard<'_, BTreeMap<RootId, ClientPhase>> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -127,7 +127,7 @@ impl ClusterSessions {
     }
 
     /// The session with that member stands so.
-    pub(crate) fn note(&self, root: RootId, left: &CancellationToken, phase: Phase) {
+    pub(crate) fn note(&self, root: RootId, left: &CancellationToken, phase: ClientPhase) {
         let mut sessions = self.sessions();
         // Who leaves does so before its session is taken out.
         if left.is_cancelled() {
@@ -146,7 +146,7 @@ impl ClusterSessions {
         let mut sessions = self.sessions();
         sessions.remove(&root);
         let last = "the members of the view are being connected to".into();
-        let phase = overall(&sessions).unwrap_or(Phase::Connecting {
+        let phase = overall(&sessions).unwrap_or(ClientPhase::Connecting {
             last,
             refused: None,
         });
@@ -170,7 +170,7 @@ impl ClusterSessions {
     /// The session with that member.
     pub(crate) fn peer(&self, root: RootId) -> Option<PeerId> {
         match self.sessions().get(&root) {
-            Some(Phase::Connected { peer, .. }) => Some(*peer),
+            Some(ClientPhase::Connected { peer, .. }) => Some(*peer),
             _ => None,
         }
     }
@@ -297,7 +297,7 @@ impl ClusterSessions {
     /// Waits until there has been no session for that pause, and doubles it. Cancel safe.
     async fn lost(&self, pause: &mut Duration) {
         let mut phase = self.phase.subscribe();
-        let is_connected = |phase: &Phase| matches!(phase, Phase::Connected { .. });
+        let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
         loop {
             if is_connected(&phase.borrow()) {
                 *pause = ASK_AFTER_MIN;
@@ -408,14 +408,14 @@ struct EndOfSessions<'a>(&'a ClusterSessions);
 
 impl Drop for EndOfSessions<'_> {
     fn drop(&mut self) {
-        self.0.phase.send_replace(Phase::Closed);
+        self.0.phase.send_replace(ClientPhase::Closed);
         self.0.context.ended.cancel();
     }
 }
 
 /// The phase of a borrower whose sessions stand so: connected if any is.
-fn overall(sessions: &BTreeMap<RootId, Phase>) -> Option<Phase> {
-    let connected = |phase: &&Phase| matches!(phase, Phase::Connected { .. });
+fn overall(sessions: &BTreeMap<RootId, ClientPhase>) -> Option<ClientPhase> {
+    let connected = |phase: &&ClientPhase| matches!(phase, ClientPhase::Connected { .. });
     let best = sessions.values().find(connected);
     best.or_else(|| sessions.values().next()).cloned()
 }

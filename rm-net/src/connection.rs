@@ -80,7 +80,7 @@ pub(crate) async fn say_and_close(stream: Stream, packet: Packet) {
 }
 
 /// The bytes that wait for the socket to take them.
-pub(crate) struct Output {
+pub(crate) struct WriteBuffer {
     pub(crate) codec: PacketCodec,
     pub(crate) bytes: BytesMut,
     /// The epoch of the view that the other side was told over this connection.
@@ -94,7 +94,7 @@ pub(crate) struct Connection {
     /// Which of the session's, from 1.
     pub(crate) number: u64,
     pub(crate) stream: Stream,
-    pub(crate) output: Mutex<Output>,
+    pub(crate) output: Mutex<WriteBuffer>,
     /// There is something to write.
     pub(crate) work: Notify,
     /// Kept as long as the stream is open.
@@ -113,7 +113,7 @@ impl Connection {
             _call: call,
             number,
             stream,
-            output: Mutex::new(Output {
+            output: Mutex::new(WriteBuffer {
                 codec,
                 bytes: BytesMut::new(),
                 told: 0,

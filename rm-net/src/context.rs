@@ -44,14 +44,14 @@ pub(crate) const BEFORE_RESTART: &str = "(before the restart)";
 const BUDGET_MAX: usize = 1_024;
 
 /// The peers that are to be written to when this thread has worked off a packet.
-struct Gathered {
+struct DeferredFlushes {
     /// The context whose packet it is: others may be flushed meanwhile, and those are at once.
     context: Party,
     peers: SmallVec<[PeerId; 8]>,
 }
 
 thread_local! {
-    static GATHERED: RefCell<Option<Gathered>> = const { RefCell::new(None) };
+    static GATHERED: RefCell<Option<DeferredFlushes>> = const { RefCell::new(None) };
 }
 
 /// The host of one domain. Its tasks hold it, and the domain only weakly: a domain that nobody uses ends them.
@@ -188,7 +188,7 @@ impl NodeContext {
             let mut gathered = gathered.borrow_mut();
             let gathered = gathered.as_mut();
             let gathered = gathered.filter(|gathered| gathered.context == self.party);
-            let Some(Gathered { peers, .. }) = gathered else {
+            let Some(DeferredFlushes { peers, .. }) = gathered else {
                 return false;
             };
             if peers.last() != Some(&to) {
@@ -249,12 +249,12 @@ impl NodeContext {
 pub(crate) struct Gathering<'a> {
     context: &'a NodeContext,
     /// What the thread was gathering for another context.
-    former: Option<Gathered>,
+    former: Option<DeferredFlushes>,
 }
 
 impl<'a> Gathering<'a> {
     fn start(context: &'a NodeContext) -> Self {
-        let gathered = Gathered {
+        let gathered = DeferredFlushes {
             context: context.party,
             peers: SmallVec::new(),
         };

@@ -7,7 +7,7 @@ use rm_core::front::{Domain, DomainSettings, Role};
 use rm_core::owner::Settings;
 
 use crate::context::NodeContext;
-use crate::types::Types;
+use crate::types::TypeList;
 
 /// A request whose time is over waits so long, at most, for the server to say who was in the way.
 const ANSWER_LIMIT: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ pub(crate) fn start(
     context: &Arc<NodeContext>,
     settings: DomainSettings,
     role: Role,
-    types: &Types,
+    types: &TypeList,
 ) -> Domain {
     let host: Arc<NodeContext> = Arc::clone(context);
     let domain = types.equip(Domain::new(settings, role, host));

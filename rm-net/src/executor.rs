@@ -31,9 +31,9 @@ use crate::context::NodeContext;
 use crate::suspend::SuspendWatch;
 
 /// The thread of clients.
-static CLIENTS: Own = Own::new();
+static CLIENTS: LazyExecutor = LazyExecutor::new();
 /// The threads of nodes that listen.
-static SERVERS: Own = Own::new();
+static SERVERS: LazyExecutor = LazyExecutor::new();
 
 /// The runtime in which the tasks of a client or node run.
 #[derive(Clone, Debug)]
@@ -182,15 +182,15 @@ impl<T> Drop for AbortOnDrop<T> {
 }
 
 /// Threads of the library's own, once they were needed.
-struct Own(Mutex<Option<Started>>);
+struct LazyExecutor(Mutex<Option<StartedExecutor>>);
 
-struct Started {
+struct StartedExecutor {
     /// A process that was forked off has none of its parent's threads.
     process: u32,
     executor: Executor,
 }
 
-impl Own {
+impl LazyExecutor {
     const fn new() -> Self {
         Self(Mutex::new(None))
     }
@@ -202,7 +202,7 @@ impl Own {
             return Ok(started.executor.clone());
         }
         let executor = Executor::on(start()?);
-        *started = Some(Started {
+        *started = Some(StartedExecutor {
             process,
             executor: executor.clone(),
         });

@@ -64,7 +64,7 @@ pub struct FencedFile {
 
 /// The progress of a write. Each step is on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum WriteStep {
     Admitted,
     ContentStaged,
     MarkStaged,
@@ -73,7 +73,7 @@ enum Step {
 }
 
 /// A hook that is told of each step; an error ends the write there, as if the process had died.
-type Hook<'a> = &'a mut dyn FnMut(Step) -> io::Result<()>;
+type Hook<'a> = &'a mut dyn FnMut(WriteStep) -> io::Result<()>;
 
 impl FencedFile {
     /// The file at that path, which need not exist yet; its directory must. Touches nothing.
@@ -168,23 +168,23 @@ impl FencedFile {
         content: Option<&[u8]>,
         reached: Hook<'_>,
     ) -> io::Result<()> {
-        reached(Step::Admitted)?;
+        reached(WriteStep::Admitted)?;
         if let Some(content) = content {
             stage(&self.content, content)?;
-            reached(Step::ContentStaged)?;
+            reached(WriteStep::ContentStaged)?;
         }
         if mark != former {
             stage(&self.mark, format!("{}\n", mark.highest()).as_bytes())?;
-            reached(Step::MarkStaged)?;
+            reached(WriteStep::MarkStaged)?;
             fs::rename(staged(&self.mark), &self.mark)?;
         }
         // In any case: the same hold may have raised it before, and died, or failed to get it to disk.
         self.sync_names()?;
-        reached(Step::MarkRaised)?;
+        reached(WriteStep::MarkRaised)?;
         if content.is_some() {
             fs::rename(staged(&self.content), &self.content)?;
             self.sync_names()?;
-            reached(Step::Replaced)?;
+            reached(WriteStep::Replaced)?;
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl FencedFile {
         File::open(&self.dir)?.sync_all()
     }
 
-    fn lock(&self) -> Result<Locked, FencedFileError> {
+    fn lock(&self) -> Result<FlockGuard, FencedFileError> {
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -201,7 +201,7 @@ impl FencedFile {
             .open(&self.lock)
             .map_err(at(&self.lock))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Locked(file)),
+            Ok(()) => Ok(FlockGuard(file)),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(FencedFileError::Busy {
                 path: self.content.clone(),
                 lock: self.lock.clone(),
@@ -225,9 +225,9 @@ impl FencedFile {
 }
 
 /// The lock, until dropped.
-struct Locked(File);
+struct FlockGuard(File);
 
-impl Drop for Locked {
+impl Drop for FlockGuard {
     /// Closing the file would not do: a process that another thread is just starting has a copy of it until it runs its
     /// program, and the lock would last as long.
     fn drop(&mut self) {

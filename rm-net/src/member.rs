@@ -34,9 +34,9 @@ use crate::domain::{DomainLimits, start};
 #[cfg(feature = "http")]
 use crate::error::InspectError;
 use crate::maintenance;
-use crate::server::{Limits, NoServer, Place, Server, why_no_member};
+use crate::server::{NoServer, Server, ServerLimits, TreePosition, why_no_member};
 use crate::store::Anchor;
-use crate::types::Types;
+use crate::types::TypeList;
 
 /// What is not told is looked at this often.
 const LOOK: Duration = Duration::from_millis(500);
@@ -46,14 +46,14 @@ const ANSWER: Duration = Duration::from_secs(2);
 
 /// The settings of a lender, for each of its registrations.
 #[derive(Debug)]
-pub(crate) struct Plan {
+pub(crate) struct LenderPlan {
     pub(crate) name: String,
     pub(crate) terms: LeaseTerms,
-    pub(crate) types: Types,
+    pub(crate) types: TypeList,
     pub(crate) window: Window,
     pub(crate) domain_limits: DomainLimits,
     pub(crate) try_limit: Duration,
-    pub(crate) limits: Limits,
+    pub(crate) limits: ServerLimits,
     /// What coordinates the cluster, for people.
     pub(crate) coordinator: String,
     /// The data directory: whoever has it knows that its former process is dead.
@@ -62,7 +62,7 @@ pub(crate) struct Plan {
 
 /// One registration of the lender, and the domain and server that end with it.
 #[derive(Clone, Debug)]
-pub(crate) struct Registration {
+pub(crate) struct RegisteredLender {
     me: RootId,
     /// Nobody else keeps it alive.
     pub(crate) domain: Domain,
@@ -71,17 +71,17 @@ pub(crate) struct Registration {
 
 /// A node as a member of a cluster.
 #[derive(Debug)]
-pub(crate) struct Member {
-    plan: Plan,
+pub(crate) struct ClusterMember {
+    plan: LenderPlan,
     cluster: Arc<ClusterSessions>,
     coordinator: EtcdHandle,
     states: watch::Receiver<State>,
-    registration: Mutex<Option<Registration>>,
+    registration: Mutex<Option<RegisteredLender>>,
 }
 
-impl Member {
+impl ClusterMember {
     pub(crate) fn new(
-        plan: Plan,
+        plan: LenderPlan,
         cluster: Arc<ClusterSessions>,
         coordinator: EtcdHandle,
         states: watch::Receiver<State>,
@@ -96,7 +96,7 @@ impl Member {
     }
 
     /// The lender, while it is registered.
-    pub(crate) fn registration(&self) -> Option<Registration> {
+    pub(crate) fn registration(&self) -> Option<RegisteredLender> {
         let registration = self.registration.lock();
         registration.unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -187,7 +187,7 @@ impl Member {
 
     /// Does what nobody tells: renews numbers that run out, and reports a former process of which this one knows that it is dead.
     async fn maintain(&self, state: &State) {
-        let needs_epoch = |registration: Registration| {
+        let needs_epoch = |registration: RegisteredLender| {
             registration.domain.needs_epoch() || registration.server.needs_epoch()
         };
         if self.registration().is_some_and(needs_epoch) {
@@ -223,7 +223,7 @@ impl Member {
             claimed: plan.terms.length(),
             window: plan.window,
         };
-        let place = Place::Member {
+        let place = TreePosition::Member {
             lender: Box::new(Lender::new(me, &domain)),
             coordinator: plan.coordinator.clone(),
         };
@@ -234,7 +234,7 @@ impl Member {
         let maintained = Arc::clone(&server);
         maintenance::run(&context, move || maintained.periodic_maintenance());
         self.cluster.set_lender(Some(Arc::clone(&server)));
-        let registration = Registration { me, domain, server };
+        let registration = RegisteredLender { me, domain, server };
         *self
             .registration
             .lock()

@@ -18,11 +18,11 @@ use crate::executor::{Executor, Threads};
 use crate::locks::lock_constructors;
 use crate::maintenance;
 #[cfg(feature = "etcd")]
-use crate::member::Member;
+use crate::member::ClusterMember;
 use crate::server::Server;
-use crate::supervisor::Phase;
+use crate::supervisor::ClientPhase;
 use crate::transport::Address;
-use crate::types::Types;
+use crate::types::TypeList;
 
 mod builder;
 mod operating;
@@ -59,10 +59,10 @@ pub struct Node {
     address: Option<SocketAddr>,
     addresses: Vec<Address>,
     /// How it stands with its creditors, if it has any.
-    phase: Option<watch::Receiver<Phase>>,
+    phase: Option<watch::Receiver<ClientPhase>>,
     /// What it is in its cluster, if it is a member of one. Then the domain is its borrower's.
     #[cfg(feature = "etcd")]
-    member: Option<Arc<Member>>,
+    member: Option<Arc<ClusterMember>>,
 }
 
 /// The report of how a node stopped.
@@ -97,7 +97,7 @@ impl Node {
         Self::builder().standalone()
     }
 
-    fn alone(types: &Types, name: &str, threads: Threads) -> Self {
+    fn alone(types: &TypeList, name: &str, threads: Threads) -> Self {
         let context = NodeContext::new(name, Executor::for_standalone(threads));
         context.standing.set_epoch(1);
         let role = Role::Root {
@@ -198,7 +198,7 @@ impl Node {
     #[must_use]
     pub fn is_connected(&self) -> bool {
         let phase = self.phase.as_ref();
-        phase.is_none_or(|phase| matches!(*phase.borrow(), Phase::Connected { .. }))
+        phase.is_none_or(|phase| matches!(*phase.borrow(), ClientPhase::Connected { .. }))
     }
 
     /// From now on requests of clients are left unanswered: they wait, as long as they may, for the server that is started in place
@@ -328,7 +328,7 @@ impl Node {
 
     /// A member that stops: the others learn of it at once, and its own holds go back.
     #[cfg(feature = "etcd")]
-    async fn stop_member(&self, member: Arc<Member>) -> StopReport {
+    async fn stop_member(&self, member: Arc<ClusterMember>) -> StopReport {
         let loans = member
             .registration()
             .map_or(0, |registration| registration.domain.totals().loans);

@@ -72,7 +72,7 @@ pub struct Operator {
 }
 
 /// The subject of a packet that the server sent.
-enum Heard {
+enum ServerReply {
     Answer(u64, Answer),
     Outcome(u64, Outcome),
     Session,
@@ -205,10 +205,10 @@ impl Operator {
         let answered = async {
             loop {
                 match self.step().await {
-                    Ok(Heard::Answer(of, Answer::NotAllowed { text })) if of == id => {
+                    Ok(ServerReply::Answer(of, Answer::NotAllowed { text })) if of == id => {
                         return Err(InspectError::NotAllowed { text });
                     }
-                    Ok(Heard::Answer(of, answer)) if of == id => return Ok(answer),
+                    Ok(ServerReply::Answer(of, answer)) if of == id => return Ok(answer),
                     Ok(_) => {}
                     Err(_) => return Err(InspectError::Unavailable),
                 }
@@ -229,10 +229,10 @@ impl Operator {
         let answered = async {
             loop {
                 match self.step().await {
-                    Ok(Heard::Outcome(of, Outcome::NotAllowed { text })) if of == id => {
+                    Ok(ServerReply::Outcome(of, Outcome::NotAllowed { text })) if of == id => {
                         return Err(InspectError::NotAllowed { text });
                     }
-                    Ok(Heard::Outcome(of, outcome)) if of == id => return Ok(outcome),
+                    Ok(ServerReply::Outcome(of, outcome)) if of == id => return Ok(outcome),
                     Ok(_) => {}
                     Err(_) => return Err(InspectError::Unavailable),
                 }
@@ -262,7 +262,7 @@ impl Operator {
     }
 
     /// Says what there is to say, then waits for a packet, or until time has something to do. Cancel safe.
-    async fn step(&mut self) -> io::Result<Heard> {
+    async fn step(&mut self) -> io::Result<ServerReply> {
         self.write().await?;
         if !self.session.is_open() {
             return Err(io::ErrorKind::ConnectionAborted.into());
@@ -283,7 +283,7 @@ impl Operator {
                 () = due => {
                     let mut fx = SessionEffects::new();
                     self.session.on_tick(BootClock::new().now(), &mut fx);
-                    return Ok(Heard::Session);
+                    return Ok(ServerReply::Session);
                 }
             }
         }
@@ -295,11 +295,11 @@ impl Operator {
         self.session.on_disconnect(now, &mut fx);
     }
 
-    fn on_packet(&mut self, packet: Packet) -> Heard {
+    fn on_packet(&mut self, packet: Packet) -> ServerReply {
         self.epoch = packet.epoch;
         match packet.body {
-            Body::Inspected { id, answer } => return Heard::Answer(id, answer),
-            Body::Commanded { id, outcome } => return Heard::Outcome(id, outcome),
+            Body::Inspected { id, answer } => return ServerReply::Answer(id, answer),
+            Body::Commanded { id, outcome } => return ServerReply::Outcome(id, outcome),
             body => {
                 let mut fx = SessionEffects::new();
                 self.session
@@ -312,7 +312,7 @@ impl Operator {
                 }
             }
         }
-        Heard::Session
+        ServerReply::Session
     }
 
     async fn write(&mut self) -> io::Result<()> {

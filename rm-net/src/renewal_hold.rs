@@ -54,21 +54,21 @@ impl RenewalHold {
     ///
     /// A session that comes later is not among them, and need not be: whoever promised before renewals were withheld had
     /// put its session in the table before, and the table is looked at after.
-    pub(crate) fn let_debtors_go(&self) -> Departure {
+    pub(crate) fn let_debtors_go(&self) -> DismissedDebtors {
         self.withhold();
         let mut debtors = self.context.peers.all();
         debtors.retain(|peer| peer.is_creditor());
         debtors.iter().for_each(|peer| peer.dismiss());
-        Departure { debtors }
+        DismissedDebtors { debtors }
     }
 }
 
 /// Debtors that were told to go.
-pub(crate) struct Departure {
+pub(crate) struct DismissedDebtors {
     debtors: Vec<Arc<Peer>>,
 }
 
-impl Departure {
+impl DismissedDebtors {
     /// Whether none of them trusts anything any more.
     pub(crate) fn is_over(&self) -> bool {
         self.debtors.iter().all(|peer| peer.over.is_cancelled())

@@ -16,16 +16,16 @@ use rm_core::time::Time;
 use rm_core::view::{RootId, View};
 use tokio::sync::{Notify, Semaphore};
 
-use self::events::Events;
+use self::events::ServerHandler;
 use self::quiet::Quiet;
-use self::refusals::Refusals;
+use self::refusals::RefusalLog;
 #[cfg(feature = "cli")]
 pub(crate) use self::wrong_clocks::WARNING as WRONG_CLOCK;
 use self::wrong_clocks::WrongClocks;
 use crate::connection::PendingConnection;
 use crate::context::NodeContext;
 use crate::peer::Peer;
-use crate::store::{Notes, Store};
+use crate::store::{LoanNotes, Store};
 use crate::transport::Listeners;
 
 mod accept;
@@ -57,7 +57,7 @@ const GOODBYE: Duration = Duration::from_millis(300);
 
 /// The place in the tree of a node that listens.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum TreePosition {
     /// It is a member of a cluster, which has a root for each resource.
     #[cfg(feature = "etcd")]
     Member {
@@ -75,7 +75,7 @@ pub(crate) enum Place {
 
 /// Limits of a server, where they are others than those by default.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Limits {
+pub(crate) struct ServerLimits {
     /// Whoever connects has so long to say hello.
     pub(crate) hello_patience: Option<Duration>,
     /// Wants of all sessions that wait at once.
@@ -104,15 +104,15 @@ pub(crate) struct Server {
     /// Wants of all sessions that wait at once; more are refused.
     wants_max: u64,
     /// Whom no handshake was made with.
-    refusals: Refusals,
+    refusals: RefusalLog,
     /// Whom the rules do not admit: apart, so that those who are nobody cannot hide them.
-    unadmitted: Refusals,
+    unadmitted: RefusalLog,
     /// Sessions that are refused later than that.
-    denied: Refusals,
+    denied: RefusalLog,
     /// Clients for which too few files may be open.
-    crowded: Refusals,
+    crowded: RefusalLog,
     /// Orders that are refused. Those that are carried out are always logged.
-    unordered: Refusals,
+    unordered: RefusalLog,
     /// What it is to the others.
     role: NodeRole,
     /// What coordinates the cluster, for people.
@@ -123,7 +123,7 @@ pub(crate) struct Server {
     /// Whoever admits a session, and whoever notes on disk that there is none, has this lock, so that the
     /// note on disk is there before the first session and goes only when there is none. It may be held
     /// while the disk is slow: so only blocking tasks take it, and before that of the sessions.
-    notes: Mutex<Notes>,
+    notes: Mutex<LoanNotes>,
     /// Held for moments only.
     sessions: Mutex<CreditorSessions>,
     /// All credit is home and none is lent any more: no session trusts anything, now or later.
@@ -144,16 +144,16 @@ impl Server {
     pub(crate) fn new(
         context: Arc<NodeContext>,
         config: CreditorConfig,
-        place: Place,
-        limits: Limits,
+        place: TreePosition,
+        limits: ServerLimits,
     ) -> Arc<Self> {
         let started = context.now();
         let mut creditor = None;
         let mut data_dir = None;
         let (role, notes, lender, coordinator) = match place {
-            Place::Root { store, lender } => {
+            TreePosition::Root { store, lender } => {
                 data_dir = Some(store.dir().to_owned());
-                let notes = Notes::Disk(*store);
+                let notes = LoanNotes::Disk(*store);
                 (
                     NodeRole::Standalone,
                     notes,
@@ -162,14 +162,19 @@ impl Server {
                 )
             }
             #[cfg(feature = "etcd")]
-            Place::Member {
+            TreePosition::Member {
                 lender,
                 coordinator,
-            } => (NodeRole::Member, Notes::Needless, Some(lender), coordinator),
-            Place::Middle { creditor: above } => {
+            } => (
+                NodeRole::Member,
+                LoanNotes::Needless,
+                Some(lender),
+                coordinator,
+            ),
+            TreePosition::Middle { creditor: above } => {
                 let coordinator = format!("borrows from {above}");
                 creditor = Some(above);
-                (NodeRole::Relay, Notes::Needless, None, coordinator)
+                (NodeRole::Relay, LoanNotes::Needless, None, coordinator)
             }
         };
         let sessions = CreditorSessions::new(config.reg, 2 * SESSIONS_MAX);
@@ -185,11 +190,11 @@ impl Server {
             idle: limits.idle,
             hello_patience: limits.hello_patience.unwrap_or(HELLO_PATIENCE),
             wants_max: limits.wants_max.unwrap_or(wants::WANTS_MAX),
-            refusals: Refusals::default(),
-            unadmitted: Refusals::default(),
-            denied: Refusals::default(),
-            crowded: Refusals::default(),
-            unordered: Refusals::default(),
+            refusals: RefusalLog::default(),
+            unadmitted: RefusalLog::default(),
+            denied: RefusalLog::default(),
+            crowded: RefusalLog::default(),
+            unordered: RefusalLog::default(),
             role,
             coordinator,
             creditor,
@@ -205,7 +210,7 @@ impl Server {
         })
     }
 
-    fn notes(&self) -> MutexGuard<'_, Notes> {
+    fn notes(&self) -> MutexGuard<'_, LoanNotes> {
         self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -270,7 +275,7 @@ impl Server {
             peer.supersede();
         }
         self.on_debtor_connected(&peer);
-        let mut events = Events {
+        let mut events = ServerHandler {
             server: &self,
             peer: &peer,
         };

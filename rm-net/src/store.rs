@@ -86,7 +86,7 @@ pub(crate) struct Anchor {
 
 #[cfg(feature = "etcd")]
 #[derive(Serialize, Deserialize)]
-struct Registration {
+struct RegistrationFile {
     format: u32,
     reg: u64,
 }
@@ -103,7 +103,7 @@ impl Anchor {
         let path = dir.join(MEMBER);
         let former = match fs::read(&path) {
             Ok(bytes) => {
-                let parsed = serde_json::from_slice::<Registration>(&bytes);
+                let parsed = serde_json::from_slice::<RegistrationFile>(&bytes);
                 let known = parsed.ok().filter(|known| known.format == FORMAT);
                 // It only saves time: what cannot be read is as good as nothing.
                 known.map(|known| known.reg)
@@ -127,7 +127,7 @@ impl Anchor {
 
     /// This process has that registration. May wait for the disk.
     pub(crate) fn note(&self, reg: u64) -> io::Result<()> {
-        let known = Registration {
+        let known = RegistrationFile {
             format: FORMAT,
             reg,
         };
@@ -146,7 +146,7 @@ impl Anchor {
 pub(crate) struct Store {
     dir: PathBuf,
     /// What is acted upon.
-    state: State,
+    state: StateFile,
     /// It is what is on disk, synced. If not, the last write failed, and nobody knows how far it got.
     is_on_disk: bool,
     /// The directory was that of a server before.
@@ -160,7 +160,7 @@ pub(crate) struct Store {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct State {
+struct StateFile {
     format: u32,
     epoch: u32,
     lease_ms: u64,
@@ -198,7 +198,7 @@ impl Store {
         };
         let longest = trusted.unwrap_or_default().max(lease);
         let lease_ms = millis(longest);
-        let state = State {
+        let state = StateFile {
             format: FORMAT,
             epoch,
             lease_ms,
@@ -239,7 +239,7 @@ impl Store {
 
     /// From now on somebody may trust something. Synced when it returns.
     pub(crate) fn set_lent(&mut self) -> io::Result<()> {
-        self.replace(State {
+        self.replace(StateFile {
             lent: true,
             ..self.state.clone()
         })
@@ -247,7 +247,7 @@ impl Store {
 
     /// Nobody trusts anything any more, of this life or the one before.
     pub(crate) fn set_all_back(&mut self) -> io::Result<()> {
-        self.replace(State {
+        self.replace(StateFile {
             lent: false,
             lease_ms: millis(self.lease),
             ..self.state.clone()
@@ -258,7 +258,7 @@ impl Store {
     pub(crate) fn next_epoch(&mut self) -> io::Result<u32> {
         let next = self.state.epoch.checked_add(1);
         let epoch = next.ok_or_else(|| io::Error::other("there is no later epoch"))?;
-        self.replace(State {
+        self.replace(StateFile {
             epoch,
             ..self.state.clone()
         })?;
@@ -267,7 +267,7 @@ impl Store {
     }
 
     /// Acts upon `state` from now on, if it can be written.
-    fn replace(&mut self, state: State) -> io::Result<()> {
+    fn replace(&mut self, state: StateFile) -> io::Result<()> {
         if self.is_on_disk && self.state == state {
             return Ok(());
         }
@@ -283,7 +283,7 @@ impl Store {
         Ok(())
     }
 
-    fn write(&self, state: &State) -> io::Result<()> {
+    fn write(&self, state: &StateFile) -> io::Result<()> {
         let fresh = self.dir.join(FRESH);
         let mut file = File::create(&fresh)?;
         let mut text = serde_json::to_vec(state)?;
@@ -298,7 +298,7 @@ impl Store {
 /// The notes of what is lent.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a node has one")]
-pub(crate) enum Notes {
+pub(crate) enum LoanNotes {
     Disk(Store),
     /// In the middle of a tree.
     Needless,
@@ -306,7 +306,7 @@ pub(crate) enum Notes {
     Closed,
 }
 
-impl Notes {
+impl LoanNotes {
     /// Before anybody may trust anything.
     pub(crate) fn set_lent(&mut self) -> io::Result<()> {
         match self {
@@ -372,7 +372,7 @@ fn millis(lease: Duration) -> u64 {
     u64::try_from(lease.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-fn read(path: &Path) -> Result<Option<State>, StartError> {
+fn read(path: &Path) -> Result<Option<StateFile>, StartError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -383,7 +383,7 @@ fn read(path: &Path) -> Result<Option<State>, StartError> {
             });
         }
     };
-    let state: State =
+    let state: StateFile =
         serde_json::from_slice(&text).map_err(|error| damaged(path, error.to_string()))?;
     if state.format != FORMAT {
         let what = format!(

@@ -21,13 +21,13 @@ use rm_core::view::RootId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::events::Events;
+use self::events::ClientHandler;
 use crate::cluster_sessions::ClusterSessions;
 use crate::context::NodeContext;
 use crate::error::ConnectError;
 use crate::peer::Peer;
 use crate::reconnect::{ATTEMPT, Opening, Reconnector};
-use crate::renewal_hold::{Departure, RenewalHold};
+use crate::renewal_hold::{DismissedDebtors, RenewalHold};
 use crate::server::Server;
 use crate::transport::Stream;
 
@@ -50,7 +50,7 @@ const LAST_CALL: Duration = Duration::from_secs(5);
 
 /// The phase of a client.
 #[derive(Clone, Debug)]
-pub(crate) enum Phase {
+pub(crate) enum ClientPhase {
     /// It is over.
     Closed,
     /// There is a session, and its lease was acknowledged.
@@ -64,7 +64,7 @@ pub(crate) enum Phase {
     },
 }
 
-impl Phase {
+impl ClientPhase {
     /// Whether there is no use in waiting for another one.
     pub(crate) fn is_decided(&self) -> bool {
         match self {
@@ -91,7 +91,7 @@ enum SessionOutcome {
 pub(crate) struct Supervisor {
     context: Arc<NodeContext>,
     endpoints: Vec<String>,
-    phase: watch::Sender<Phase>,
+    phase: watch::Sender<ClientPhase>,
     /// Sessions so far.
     sessions: u64,
     /// The creditor of the last session, and its run.
@@ -119,7 +119,7 @@ impl Supervisor {
     pub(crate) fn first(
         cluster: &Arc<ClusterSessions>,
         endpoints: Vec<String>,
-        phase: watch::Sender<Phase>,
+        phase: watch::Sender<ClientPhase>,
     ) -> Self {
         Self {
             context: Arc::clone(cluster.context()),
@@ -186,7 +186,7 @@ impl Supervisor {
             if turn % self.endpoints.len() == 0
                 && let Some(refused) = refused.take()
             {
-                self.set(Phase::Connecting {
+                self.set(ClientPhase::Connecting {
                     last: refused.to_string(),
                     refused: Some(refused),
                 });
@@ -206,18 +206,18 @@ impl Supervisor {
     }
 
     /// How it stands, for whoever asks.
-    fn set(&self, phase: Phase) -> Phase {
+    fn set(&self, phase: ClientPhase) -> ClientPhase {
         set(&self.phase, &self.cluster, self.member.as_ref(), phase)
     }
 
     fn note(&self, last: String) {
         let text = last.clone();
-        let former = self.set(Phase::Connecting {
+        let former = self.set(ClientPhase::Connecting {
             last,
             refused: None,
         });
         // Once for each time that something else goes wrong: it is tried many times a minute.
-        if !matches!(former, Phase::Connecting { last, .. } if last == text) {
+        if !matches!(former, ClientPhase::Connecting { last, .. } if last == text) {
             tracing::info!(endpoints = ?self.endpoints, why = text, "no connection");
         }
     }
@@ -236,7 +236,7 @@ impl Supervisor {
             transport: self.cluster.transport().clone(),
         };
         let reconnector = Reconnector::new(&self.context, opening);
-        let mut events = Events::new(self, &reconnector, endpoint);
+        let mut events = ClientHandler::new(self, &reconnector, endpoint);
         let left = events.left.subscribe();
         let (over, is_over) = watch::channel(false);
         let runner = async {
@@ -271,7 +271,7 @@ impl Supervisor {
     }
 
     /// The first session turned out to be that with a member, and so are all that follow.
-    fn become_member(&mut self, events: &Events<'_>) {
+    fn become_member(&mut self, events: &ClientHandler<'_>) {
         if self.member.is_none() && events.member.is_some() {
             self.member.clone_from(&events.member);
             self.phase = events.phase.clone();
@@ -288,9 +288,9 @@ impl Supervisor {
         reconnector: &Reconnector,
         mut is_over: watch::Receiver<bool>,
         left: watch::Receiver<Option<CancellationToken>>,
-    ) -> Option<Departure> {
+    ) -> Option<DismissedDebtors> {
         let mut told: Option<Instant> = None;
-        let mut departure: Option<Departure> = None;
+        let mut departure: Option<DismissedDebtors> = None;
         loop {
             tokio::select! {
                 _ = is_over.wait_for(|over| *over) => return departure,
@@ -380,11 +380,11 @@ async fn look_again(reconnector: &Reconnector, is_ending: bool) {
 
 /// How a session stands, for whoever asks.
 fn set(
-    own: &watch::Sender<Phase>,
+    own: &watch::Sender<ClientPhase>,
     cluster: &ClusterSessions,
     member: Option<&SupervisedMember>,
-    phase: Phase,
-) -> Phase {
+    phase: ClientPhase,
+) -> ClientPhase {
     if let Some(SupervisedMember { root, left }) = member {
         cluster.note(*root, left, phase.clone());
     }
@@ -392,10 +392,10 @@ fn set(
 }
 
 /// How the sessions with one member stand.
-fn own_phase() -> watch::Sender<Phase> {
+fn own_phase() -> watch::Sender<ClientPhase> {
     let last = "no connection yet".into();
     let refused = None;
-    watch::Sender::new(Phase::Connecting { last, refused })
+    watch::Sender::new(ClientPhase::Connecting { last, refused })
 }
 
 /// Waits until the member whose session it is has left, if it is one's.

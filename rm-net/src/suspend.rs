@@ -30,12 +30,12 @@ struct Contexts {
 
 /// Both clocks at one moment.
 #[derive(Clone, Copy, Debug)]
-struct Clocks {
+struct ClockPair {
     leases: Time,
     timers: Instant,
 }
 
-impl Clocks {
+impl ClockPair {
     fn read() -> Self {
         Self {
             leases: look_at_clock(),
@@ -84,10 +84,10 @@ impl SuspendWatch {
     }
 
     async fn run(self: Arc<Self>) {
-        let mut before = Clocks::read();
+        let mut before = ClockPair::read();
         while self.is_needed() {
             tokio::time::sleep(INTERVAL).await;
-            let now = Clocks::read();
+            let now = ClockPair::read();
             if now.have_parted_since(&before) {
                 self.wake();
             }
@@ -112,8 +112,8 @@ mod tests {
 
     #[test]
     fn the_machine_was_suspended_where_timers_have_missed_time() {
-        let before = Clocks::read();
-        let after = |leases, timers| Clocks {
+        let before = ClockPair::read();
+        let after = |leases, timers| ClockPair {
             leases: before.leases.after(Duration::from_secs(leases)),
             timers: before.timers + Duration::from_secs(timers),
         };

@@ -47,12 +47,12 @@ pub fn describe() {
 /// The totals that a context has told the recorder.
 #[derive(Debug, Default)]
 pub(crate) struct Telemetry {
-    told: Mutex<Told>,
+    told: Mutex<PublishedCounts>,
 }
 
 /// Counts that the recorder knows: it is told what came to them since.
 #[derive(Debug, Default)]
-struct Told {
+struct PublishedCounts {
     cached: BTreeMap<&'static str, u64>,
     totals: Totals,
     jeopardies: u64,
@@ -111,7 +111,7 @@ pub(crate) fn publish(parts: &[(&NodeContext, &Domain)]) {
 }
 
 impl Telemetry {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Told> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, PublishedCounts> {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -124,8 +124,8 @@ fn since(told: &mut u64, now: u64) -> u64 {
     new
 }
 
-fn count(told: &mut Told, now: &Totals, jeopardies: u64) {
-    let Told {
+fn count(told: &mut PublishedCounts, now: &Totals, jeopardies: u64) {
+    let PublishedCounts {
         totals: before,
         jeopardies: jeopardies_before,
         ..

@@ -22,11 +22,11 @@ type Register = Arc<dyn Fn(Domain) -> Domain + Send + Sync>;
 
 /// A list of resource types, each to be registered with a domain.
 #[derive(Clone)]
-pub(crate) struct Types {
+pub(crate) struct TypeList {
     by_id: BTreeMap<TypeId, (&'static str, Register)>,
 }
 
-impl Types {
+impl TypeList {
     /// One more.
     ///
     /// # Panics
@@ -68,7 +68,7 @@ impl Types {
     }
 }
 
-impl Default for Types {
+impl Default for TypeList {
     /// Those that this project brings.
     fn default() -> Self {
         let own: &[(TypeId, &str, Own)] = &[
@@ -98,7 +98,7 @@ impl Default for Types {
     }
 }
 
-impl fmt::Debug for Types {
+impl fmt::Debug for TypeList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = self.by_id.iter().map(|(id, (name, _))| (id.0, name));
         f.debug_map().entries(names).finish()

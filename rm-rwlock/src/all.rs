@@ -137,14 +137,14 @@ pub struct LockAll {
     asking: Option<(Vec<u8>, AnyRequest)>,
     /// In the order in which they are taken.
     left: vec::IntoIter<Named>,
-    stage: Stage,
+    stage: AllState,
 }
 
 /// The future of a [`LockAll`], which is the request itself.
 pub type LockingAll = LockAll;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum AllState {
     New,
     Asked,
     Done,
@@ -169,7 +169,7 @@ impl LockAll {
             taken: Vec::new(),
             asking: None,
             left: names.into_iter(),
-            stage: Stage::New,
+            stage: AllState::New,
         }
     }
 
@@ -206,7 +206,7 @@ impl LockAll {
 
     /// The first poll: its time begins to run.
     fn start(&mut self) -> Result<(), LockAllError> {
-        if core::mem::replace(&mut self.stage, Stage::Asked) != Stage::New {
+        if core::mem::replace(&mut self.stage, AllState::Asked) != AllState::New {
             return Ok(());
         }
         let names = self.left.len();
@@ -282,11 +282,11 @@ impl Future for LockAll {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         assert!(
-            self.stage != Stage::Done,
+            self.stage != AllState::Done,
             "a finished future is not polled again"
         );
         let outcome = ready!(self.poll_all(cx));
-        self.stage = Stage::Done;
+        self.stage = AllState::Done;
         // All or none: nothing is held after a failure, however long the future is kept.
         self.taken.clear();
         Poll::Ready(outcome)

@@ -55,7 +55,7 @@ impl Default for RwLock {
 }
 
 fn start() -> std::io::Result<Domain> {
-    let clock = Arc::new(Clock {
+    let clock = Arc::new(LocalClock {
         started: Instant::now(),
         is_rearmed: Mutex::new(false),
         rearmed: Condvar::new(),
@@ -76,13 +76,13 @@ fn start() -> std::io::Result<Domain> {
 }
 
 /// The time of the process, and who waits for it to pass.
-struct Clock {
+struct LocalClock {
     started: Instant,
     is_rearmed: Mutex<bool>,
     rearmed: Condvar,
 }
 
-impl Clock {
+impl LocalClock {
     /// Runs as long as the process.
     fn keep(&self, domain: &Domain) {
         let mut sweep_at = self.now().after(SWEEP);
@@ -105,7 +105,7 @@ impl Clock {
     }
 }
 
-impl Host for Clock {
+impl Host for LocalClock {
     fn now(&self) -> Time {
         Time::ZERO.after(self.started.elapsed())
     }

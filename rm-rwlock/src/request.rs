@@ -68,7 +68,7 @@ use crate::nesting::Site;
 #[derive(Debug)]
 #[must_use = "a request does nothing unless awaited"]
 pub struct Request<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
-    state: State<M, R>,
+    state: LockRequestState<M, R>,
     site: Site,
 }
 
@@ -92,18 +92,18 @@ pub type Acquiring<M, R> = Request<M, R>;
 /// more.
 #[derive(Debug)]
 #[repr(u8)]
-enum State<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
+enum LockRequestState<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
     /// Boxed, so that a request that is served at once is small.
     Asked(Box<Acquire<RwLockType, R>>),
     Done,
     /// Boxed, as few name a transaction.
-    Member(Box<(New<M, R>, Transaction)>),
-    New(New<M, R>),
+    Member(Box<(NewLockRequest<M, R>, Transaction)>),
+    New(NewLockRequest<M, R>),
 }
 
 /// A request that was not made yet.
 #[derive(Debug)]
-struct New<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
+struct NewLockRequest<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
     resource: Result<R, Box<AcquireError>>,
     wait: WaitLimit<Instant>,
     options: Option<Box<Options>>,
@@ -128,7 +128,7 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
         site: Site,
     ) -> Self {
         Self {
-            state: State::New(New {
+            state: LockRequestState::New(NewLockRequest {
                 resource,
                 wait,
                 options: None,
@@ -183,8 +183,10 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
         // Who is found in a deadlock need not be warned of it.
         self.site = self.site.silent();
         self.state = match self.state {
-            State::New(new) => State::Member(Box::new((new, of.clone()))),
-            State::Member(member) => State::Member(Box::new((member.0, of.clone()))),
+            LockRequestState::New(new) => LockRequestState::Member(Box::new((new, of.clone()))),
+            LockRequestState::Member(member) => {
+                LockRequestState::Member(Box::new((member.0, of.clone())))
+            }
             asked => asked,
         };
         self
@@ -224,9 +226,9 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
     #[track_caller]
     pub(crate) fn assert_may_block(&self) {
         let new = match &self.state {
-            State::New(new) => new,
-            State::Member(member) => &member.0,
-            State::Asked(_) | State::Done => return,
+            LockRequestState::New(new) => new,
+            LockRequestState::Member(member) => &member.0,
+            LockRequestState::Asked(_) | LockRequestState::Done => return,
         };
         if let Ok(resource) = &new.resource {
             resource.assert_may_block();
@@ -252,11 +254,11 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
     fn start(&mut self, cx: &mut Context<'_>) -> Poll<Result<Guard<M, R>, AcquireError>> {
         // Each arm takes its part. A state that is handed on or dropped as a whole is first copied to the stack, on the cached
         // path too.
-        let new = match mem::replace(&mut self.state, State::Done) {
-            State::New(new) => new,
-            State::Member(member) => return self.start_member(member.0, member.1, cx),
-            State::Asked(_acquire) => unreachable!("a request is made once"),
-            State::Done => panic!("a finished future is not polled again"),
+        let new = match mem::replace(&mut self.state, LockRequestState::Done) {
+            LockRequestState::New(new) => new,
+            LockRequestState::Member(member) => return self.start_member(member.0, member.1, cx),
+            LockRequestState::Asked(_acquire) => unreachable!("a request is made once"),
+            LockRequestState::Done => panic!("a finished future is not polled again"),
         };
         match new.pass_or_ask(cx) {
             Ok(held) => Poll::Ready(Ok(self.site.granted(held, cx))),
@@ -269,7 +271,7 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
     #[inline(never)]
     fn start_member(
         &mut self,
-        new: New<M, R>,
+        new: NewLockRequest<M, R>,
         transaction: Transaction,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Guard<M, R>, AcquireError>> {
@@ -279,23 +281,23 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
     #[inline(never)]
     fn ask(
         &mut self,
-        asked: Asked<R>,
+        asked: StartedRequest<R>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Guard<M, R>, AcquireError>> {
         let mut acquire = match asked {
-            Asked::Lock(acquire) => acquire,
-            Asked::Later(acquire) => {
-                self.state = State::Asked(Box::new(acquire));
+            StartedRequest::Lock(acquire) => acquire,
+            StartedRequest::Later(acquire) => {
+                self.state = LockRequestState::Asked(Box::new(acquire));
                 return Poll::Pending;
             }
-            Asked::Refused(error) => return Poll::Ready(Err(*error)),
+            StartedRequest::Refused(error) => return Poll::Ready(Err(*error)),
         };
         match acquire.poll_past_gate(cx) {
             Poll::Ready(outcome) => Poll::Ready(outcome.map(|held| self.site.granted(held, cx))),
             Poll::Pending => {
                 self.site
                     .waits(M::MODE, acquire.resource().map(|lock| &**lock), cx);
-                self.state = State::Asked(Box::new(acquire));
+                self.state = LockRequestState::Asked(Box::new(acquire));
                 Poll::Pending
             }
         }
@@ -303,19 +305,19 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
 }
 
 /// A request that was not served at once.
-enum Asked<R: Deref<Target = Resource<RwLockType>>> {
+enum StartedRequest<R: Deref<Target = Resource<RwLockType>>> {
     Lock(Acquire<RwLockType, R>),
     /// The same, when others of the thread had their turn: the task is woken then.
     Later(Acquire<RwLockType, R>),
     Refused(Box<AcquireError>),
 }
 
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> New<M, R> {
+impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> NewLockRequest<M, R> {
     /// Takes at once what is cached and nobody waits for; else makes the request to the lock. It is made at the first poll, since
     /// then its time begins to run.
     #[inline(always)]
-    fn pass_or_ask(self, cx: &mut Context<'_>) -> Result<Held<RwLockType, R>, Asked<R>> {
-        let mut resource = self.resource.map_err(Asked::Refused)?;
+    fn pass_or_ask(self, cx: &mut Context<'_>) -> Result<Held<RwLockType, R>, StartedRequest<R>> {
+        let mut resource = self.resource.map_err(StartedRequest::Refused)?;
         let mut has_turn = true;
         if self.options.is_none()
             && let Some(path) = M::FAST_PATH
@@ -337,30 +339,30 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> New<M, R> {
         let acquire = Acquire::new(resource, ask);
         // Asked a second time at once, the runtime takes the task for one that blocks its thread, and lets it go on.
         Err(if has_turn {
-            Asked::Lock(acquire)
+            StartedRequest::Lock(acquire)
         } else {
-            Asked::Later(acquire)
+            StartedRequest::Later(acquire)
         })
     }
 
     /// As part of a transaction it has a hold of its own, and so does not pass the gate.
     #[cold]
-    fn ask_in(self, transaction: &Transaction) -> Asked<R> {
+    fn ask_in(self, transaction: &Transaction) -> StartedRequest<R> {
         match self.resource {
             Ok(resource) => {
                 let ask =
                     Ask::new(M::ask(resource.capital())).patience(self.wait.patience(Instant::now));
                 let options = self.options;
                 let acquire = Acquire::new(resource, Ask { options, ..ask });
-                Asked::Lock(acquire.transaction(transaction))
+                StartedRequest::Lock(acquire.transaction(transaction))
             }
-            Err(error) => Asked::Refused(error),
+            Err(error) => StartedRequest::Refused(error),
         }
     }
 }
 
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> State<M, R> {
-    const fn new_mut(&mut self) -> Option<&mut New<M, R>> {
+impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> LockRequestState<M, R> {
+    const fn new_mut(&mut self) -> Option<&mut NewLockRequest<M, R>> {
         match self {
             Self::New(new) => Some(new),
             Self::Member(member) => Some(&mut member.0),
@@ -375,14 +377,14 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Future for Request<M, R> 
     #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { state, site } = &mut *self;
-        let State::Asked(acquire) = state else {
+        let LockRequestState::Asked(acquire) = state else {
             return self.start(cx);
         };
         let Poll::Ready(outcome) = Pin::new(&mut **acquire).poll(cx) else {
             site.waits(M::MODE, acquire.resource().map(|lock| &**lock), cx);
             return Poll::Pending;
         };
-        *state = State::Done;
+        *state = LockRequestState::Done;
         Poll::Ready(outcome.map(|held| site.granted(held, cx)))
     }
 }

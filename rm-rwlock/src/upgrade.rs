@@ -121,14 +121,14 @@ where
 #[derive(Debug)]
 #[must_use = "an upgrade does nothing unless awaited, and has the guard: dropping it releases the lock"]
 pub struct Upgrade<R: Deref<Target = Resource<RwLockType>>> {
-    state: State<R>,
+    state: UpgradeState<R>,
 }
 
 /// The future of an [`Upgrade`], which is the upgrade itself.
 pub type Upgrading<R> = Upgrade<R>;
 
 #[derive(Debug)]
-enum State<R: Deref<Target = Resource<RwLockType>>> {
+enum UpgradeState<R: Deref<Target = Resource<RwLockType>>> {
     Asked(Convert<RwLockType, R, Held<RwLockType, R>>),
     Done,
     New(Guard<Upgradable, R>, WaitLimit<Instant>),
@@ -137,7 +137,7 @@ enum State<R: Deref<Target = Resource<RwLockType>>> {
 impl<R: Deref<Target = Resource<RwLockType>>> Upgrade<R> {
     const fn new(guard: Guard<Upgradable, R>, wait: WaitLimit<Instant>) -> Self {
         Self {
-            state: State::New(guard, wait),
+            state: UpgradeState::New(guard, wait),
         }
     }
 
@@ -158,14 +158,14 @@ impl<R: Deref<Target = Resource<RwLockType>>> Upgrade<R> {
 
     pub(crate) const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
         match &mut self.state {
-            State::New(_, wait) => Some(wait),
-            State::Asked(_) | State::Done => None,
+            UpgradeState::New(_, wait) => Some(wait),
+            UpgradeState::Asked(_) | UpgradeState::Done => None,
         }
     }
 
     #[track_caller]
     pub(crate) fn assert_may_block(&self) {
-        if let State::New(guard, _) = &self.state {
+        if let UpgradeState::New(guard, _) = &self.state {
             guard.resource().assert_may_block();
         }
     }
@@ -175,10 +175,10 @@ impl<R: Deref<Target = Resource<RwLockType>>> Future for Upgrade<R> {
     type Output = Result<Guard<Write, R>, UpgradeError<R>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut convert = match mem::replace(&mut self.state, State::Done) {
-            State::Asked(convert) => convert,
-            State::Done => panic!("a finished future is not polled again"),
-            State::New(guard, wait) => {
+        let mut convert = match mem::replace(&mut self.state, UpgradeState::Done) {
+            UpgradeState::Asked(convert) => convert,
+            UpgradeState::Done => panic!("a finished future is not polled again"),
+            UpgradeState::New(guard, wait) => {
                 let held = guard.into_held();
                 let to = LockMode::Write.ask(held.resource().capital());
                 // Its time begins to run now.
@@ -186,7 +186,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> Future for Upgrade<R> {
             }
         };
         let Poll::Ready(outcome) = Pin::new(&mut convert).poll(cx) else {
-            self.state = State::Asked(convert);
+            self.state = UpgradeState::Asked(convert);
             return Poll::Pending;
         };
         let held = convert.into_held();

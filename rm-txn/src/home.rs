@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::id::{Attempt, HomeId, Key, PartId, TransactionId, Version};
-use crate::locks::{Locks, Mode, Wanted};
+use crate::locks::{Locks, ObjectMode, Wanted};
 use crate::message::{Effect, Message, Say};
 use crate::refusals::Refusals;
 use crate::storage::{Checked, CommitRecord, PartState as StoredState, Records, Storage};
@@ -29,7 +29,7 @@ pub struct Home {
     next: Attempt,
     /// The highest version that an object here ever had.
     version: Version,
-    locks: Locks<Owner>,
+    locks: Locks<Locker>,
     /// The transactions that it coordinates, until they are decided.
     running: BTreeMap<TransactionId, Running>,
     /// Those that are committed, and not done everywhere.
@@ -122,12 +122,12 @@ pub enum Reminder {
 
 /// Whoever locks objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-enum Owner {
+enum Locker {
     Part(PartId),
     Read(u64),
 }
 
-impl Owner {
+impl Locker {
     /// The transaction, if it is one.
     const fn transaction(self) -> Option<TransactionId> {
         match self {
@@ -138,12 +138,12 @@ impl Owner {
 }
 
 /// One input to a home: what it writes, and what it wants done.
-struct Turn<'a, S> {
+struct HomeTransition<'a, S> {
     home: &'a mut Home,
     storage: &'a mut S,
     effects: &'a mut Vec<Effect>,
     /// Those who got their last lock in this turn, and have yet to use it.
-    granted: Vec<Owner>,
+    granted: Vec<Locker>,
 }
 
 impl Home {
@@ -181,7 +181,7 @@ impl Home {
             };
             if let Some(part) = part {
                 let wanted = part.wanted(|key| storage.version(key));
-                let is_free = home.locks.ask(Owner::Part(id), wanted);
+                let is_free = home.locks.ask(Locker::Part(id), wanted);
                 debug_assert!(is_free, "all of them had their locks at once");
             }
             if state == GuestState::Done {
@@ -237,7 +237,7 @@ impl Home {
 
     /// Takes one input. What is written for it goes to `storage`, and what is to be done after that to `effects`.
     pub fn input<S: Storage>(&mut self, input: Input, storage: &mut S, effects: &mut Vec<Effect>) {
-        let mut turn = Turn {
+        let mut turn = HomeTransition {
             home: self,
             storage,
             effects,
@@ -247,7 +247,7 @@ impl Home {
             Input::Run(request) => turn.run(request),
             Input::Withdraw(transaction) => turn.withdraw(transaction),
             Input::Read { token, keys } => turn.read(token, &keys),
-            Input::Unread(token) => turn.release(Owner::Read(token)),
+            Input::Unread(token) => turn.release(Locker::Read(token)),
             Input::Message { from, message } => turn.on_message(from, message),
             Input::Checked {
                 id,
@@ -305,19 +305,19 @@ impl Home {
     }
 }
 
-impl<S: Storage> Turn<'_, S> {
+impl<S: Storage> HomeTransition<'_, S> {
     fn send(&mut self, to: HomeId, transaction: TransactionId, attempt: Attempt, say: Say) {
         let effect = self.home.send(to, transaction, attempt, say);
         self.effects.push(effect);
     }
 
-    fn ask(&mut self, owner: Owner, wanted: Wanted) {
+    fn ask(&mut self, owner: Locker, wanted: Wanted) {
         if self.home.locks.ask(owner, wanted) {
             self.granted.push(owner);
         }
     }
 
-    fn release(&mut self, owner: Owner) {
+    fn release(&mut self, owner: Locker) {
         self.granted.retain(|other| *other != owner);
         self.granted.extend(self.home.locks.release(owner));
     }
@@ -326,23 +326,26 @@ impl<S: Storage> Turn<'_, S> {
     fn use_locks(&mut self) {
         while let Some(owner) = self.granted.pop() {
             match owner {
-                Owner::Read(token) => {
+                Locker::Read(token) => {
                     let wanted = self.home.locks.wanted_by(owner).cloned();
                     let keys = wanted.iter().flat_map(|wanted| wanted.iter());
                     let seen = keys.map(|(key, _)| self.look_at(key)).collect();
                     self.effects.push(Effect::Values { token, seen });
                     self.release(owner);
                 }
-                Owner::Part(id) if id.coordinator == self.home.id => self.on_own_locks(id),
-                Owner::Part(id) => self.on_guest_locks(id),
+                Locker::Part(id) if id.coordinator == self.home.id => self.on_own_locks(id),
+                Locker::Part(id) => self.on_guest_locks(id),
             }
         }
     }
 
     fn read(&mut self, token: u64, keys: &[Key]) {
         let keys: BTreeSet<_> = keys.iter().cloned().collect();
-        let wanted = keys.into_iter().map(|key| (key, Mode::Shared)).collect();
-        self.ask(Owner::Read(token), wanted);
+        let wanted = keys
+            .into_iter()
+            .map(|key| (key, ObjectMode::Shared))
+            .collect();
+        self.ask(Locker::Read(token), wanted);
     }
 
     fn look_at(&self, key: &Key) -> Seen {
@@ -367,7 +370,7 @@ impl<S: Storage> Turn<'_, S> {
         (id, attempt): (PartId, Attempt),
         part: &Part,
     ) -> Option<Result<(), Refusal>> {
-        let locks = self.home.locks.wanted_by(Owner::Part(id));
+        let locks = self.home.locks.wanted_by(Locker::Part(id));
         let locks = locks.expect("whoever is checked has its locks");
         let home = self.home.id;
         if let Err(refusal) = part.check(home, locks, |key| self.storage.version(key)) {

@@ -12,28 +12,28 @@ use crate::id::Key;
 
 /// The way in which an object is locked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) enum Mode {
+pub(crate) enum ObjectMode {
     Shared,
     Exclusive,
 }
 
 /// The locks that somebody wants: each key once, in their order.
-pub(crate) type Wanted = Arc<[(Key, Mode)]>;
+pub(crate) type Wanted = Arc<[(Key, ObjectMode)]>;
 
 /// The table. `O` names whoever asks.
 #[derive(Clone, Debug)]
 pub(crate) struct Locks<O> {
-    objects: BTreeMap<Key, Object<O>>,
+    objects: BTreeMap<Key, ObjectLock<O>>,
     requests: BTreeMap<O, LockRequest>,
     /// The place of the next request in all queues.
     next_place: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Object<O> {
+struct ObjectLock<O> {
     holders: BTreeSet<O>,
-    mode: Mode,
-    queue: BTreeMap<u64, (O, Mode)>,
+    mode: ObjectMode,
+    queue: BTreeMap<u64, (O, ObjectMode)>,
 }
 
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ struct LockRequest {
 
 /// Whoever is in the way of a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Obstacles<O> {
+pub(crate) struct ObjectBlockers<O> {
     /// Those that have an object of it.
     pub(crate) holders: BTreeSet<O>,
     /// Whether somebody waits for an object of it.
@@ -65,17 +65,17 @@ impl<O> Default for Locks<O> {
     }
 }
 
-impl<O: Copy + Ord> Object<O> {
-    fn admits(&self, mode: Mode) -> bool {
-        self.holders.is_empty() || (mode == Mode::Shared && self.mode == Mode::Shared)
+impl<O: Copy + Ord> ObjectLock<O> {
+    fn admits(&self, mode: ObjectMode) -> bool {
+        self.holders.is_empty() || (mode == ObjectMode::Shared && self.mode == ObjectMode::Shared)
     }
 
     /// Whether somebody who asks now gets it at once.
-    fn is_free_for(&self, mode: Mode) -> bool {
+    fn is_free_for(&self, mode: ObjectMode) -> bool {
         self.queue.is_empty() && self.admits(mode)
     }
 
-    fn give(&mut self, owner: O, mode: Mode) {
+    fn give(&mut self, owner: O, mode: ObjectMode) {
         self.holders.insert(owner);
         self.mode = mode;
     }
@@ -84,7 +84,9 @@ impl<O: Copy + Ord> Object<O> {
     fn give_next(&mut self, given: &mut Vec<O>) {
         while let Some(next) = self.queue.first_entry() {
             let (owner, mode) = *next.get();
-            if !(self.holders.is_empty() || (mode == Mode::Shared && self.mode == Mode::Shared)) {
+            if !(self.holders.is_empty()
+                || (mode == ObjectMode::Shared && self.mode == ObjectMode::Shared))
+            {
                 return;
             }
             next.remove();
@@ -102,11 +104,14 @@ impl<O: Copy + Ord> Locks<O> {
         self.next_place += 1;
         let mut missing = 0;
         for (key, mode) in &*wanted {
-            let object = self.objects.entry(key.clone()).or_insert_with(|| Object {
-                holders: BTreeSet::new(),
-                mode: Mode::Shared,
-                queue: BTreeMap::new(),
-            });
+            let object = self
+                .objects
+                .entry(key.clone())
+                .or_insert_with(|| ObjectLock {
+                    holders: BTreeSet::new(),
+                    mode: ObjectMode::Shared,
+                    queue: BTreeMap::new(),
+                });
             if object.is_free_for(*mode) {
                 object.give(owner, *mode);
             } else {
@@ -152,8 +157,8 @@ impl<O: Copy + Ord> Locks<O> {
     }
 
     /// Returns whoever is in the way of a request that came now.
-    pub(crate) fn obstacles(&self, wanted: &Wanted) -> Obstacles<O> {
-        let mut obstacles = Obstacles {
+    pub(crate) fn obstacles(&self, wanted: &Wanted) -> ObjectBlockers<O> {
+        let mut obstacles = ObjectBlockers {
             holders: BTreeSet::new(),
             is_queued: false,
             first: None,
@@ -200,7 +205,7 @@ impl<O: Hash> Hash for Locks<O> {
 mod tests {
     use super::*;
 
-    fn wanted(locks: &[(&str, Mode)]) -> Wanted {
+    fn wanted(locks: &[(&str, ObjectMode)]) -> Wanted {
         let key = |name: &str| Key::new(name.as_bytes()).expect("a key");
         locks
             .iter()
@@ -211,11 +216,11 @@ mod tests {
     #[test]
     fn readers_share_and_a_writer_is_alone_in_the_order_of_asking() {
         let mut locks = Locks::default();
-        assert!(locks.ask(1, wanted(&[("a", Mode::Shared)])));
-        assert!(locks.ask(2, wanted(&[("a", Mode::Shared)])));
-        assert!(!locks.ask(3, wanted(&[("a", Mode::Exclusive)])));
+        assert!(locks.ask(1, wanted(&[("a", ObjectMode::Shared)])));
+        assert!(locks.ask(2, wanted(&[("a", ObjectMode::Shared)])));
+        assert!(!locks.ask(3, wanted(&[("a", ObjectMode::Exclusive)])));
         assert!(
-            !locks.ask(4, wanted(&[("a", Mode::Shared)])),
+            !locks.ask(4, wanted(&[("a", ObjectMode::Shared)])),
             "it passes no writer"
         );
         assert_eq!(locks.release(1), []);
@@ -228,7 +233,7 @@ mod tests {
     #[test]
     fn who_waits_for_one_object_has_its_place_at_the_others() {
         let mut locks = Locks::default();
-        let both = [("a", Mode::Exclusive), ("b", Mode::Exclusive)];
+        let both = [("a", ObjectMode::Exclusive), ("b", ObjectMode::Exclusive)];
         assert!(locks.ask(1, wanted(&both[..1])));
         assert!(!locks.ask(2, wanted(&both)));
         assert!(
@@ -242,17 +247,17 @@ mod tests {
     #[test]
     fn a_writer_that_gives_up_lets_the_readers_behind_it_pass() {
         let mut locks = Locks::default();
-        assert!(locks.ask(1, wanted(&[("a", Mode::Shared)])));
-        assert!(!locks.ask(2, wanted(&[("a", Mode::Exclusive)])));
-        assert!(!locks.ask(3, wanted(&[("a", Mode::Shared)])));
+        assert!(locks.ask(1, wanted(&[("a", ObjectMode::Shared)])));
+        assert!(!locks.ask(2, wanted(&[("a", ObjectMode::Exclusive)])));
+        assert!(!locks.ask(3, wanted(&[("a", ObjectMode::Shared)])));
         assert_eq!(locks.release(2), [3]);
     }
 
     #[test]
     fn obstacles_are_those_who_have_an_object_and_whether_somebody_waits() {
         let mut locks = Locks::default();
-        let write = wanted(&[("a", Mode::Exclusive)]);
-        assert!(locks.ask(1, wanted(&[("a", Mode::Shared)])));
+        let write = wanted(&[("a", ObjectMode::Exclusive)]);
+        assert!(locks.ask(1, wanted(&[("a", ObjectMode::Shared)])));
         let found = locks.obstacles(&write);
         assert_eq!(
             (found.holders, found.is_queued),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::id::{HomeId, Key, TransactionId, Version};
-use crate::locks::{Mode, Wanted};
+use crate::locks::{ObjectMode, Wanted};
 
 /// The value of an object: any bytes.
 pub type Value = Arc<[u8]>;
@@ -95,9 +95,9 @@ impl Part {
                 operation => operation.is_write(),
             };
             let mode = if is_write {
-                Mode::Exclusive
+                ObjectMode::Exclusive
             } else {
-                Mode::Shared
+                ObjectMode::Shared
             };
             let known = modes.entry(key.clone()).or_insert(mode);
             *known = mode.max(*known);
@@ -132,7 +132,7 @@ impl Part {
                 }
                 // The mark stood when it asked for the lock, and was deleted since: it would write what others read.
                 Operation::Fence(token) if is_writer(*token) && *token > now => {
-                    let lock = (key, Mode::Exclusive);
+                    let lock = (key, ObjectMode::Exclusive);
                     if locks.binary_search(&lock).is_err() {
                         let (key, version) = (lock.0, now);
                         return Err(Refusal::Changed { home, key, version });

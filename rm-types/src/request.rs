@@ -61,21 +61,21 @@ pub mod sealed {
 /// Cancel safe: dropping it withdraws the request.
 #[must_use = "a request does nothing unless awaited"]
 pub struct Request<T: Kind, R: Deref<Target = Resource<T>>, O> {
-    progress: Progress<T, R>,
+    progress: RequestState<T, R>,
     outcome: PhantomData<fn() -> O>,
 }
 
 /// The future of a [`Request`], which is the request itself.
 pub type Acquiring<T, R, O> = Request<T, R, O>;
 
-enum Progress<T: Kind, R: Deref<Target = Resource<T>>> {
+enum RequestState<T: Kind, R: Deref<Target = Resource<T>>> {
     Asked(Acquire<T, R>, T::Level),
     Done,
-    New(New<T, R>),
+    New(NewRequest<T, R>),
 }
 
 /// A request that was not made yet.
-struct New<T: Kind, R> {
+struct NewRequest<T: Kind, R> {
     wanted: Result<(R, T::Level), AcquireError>,
     wait: WaitLimit<Instant>,
     options: Option<Box<Options>>,
@@ -87,7 +87,7 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O>
     #[doc(hidden)]
     pub fn new(wanted: Result<(R, T::Level), AcquireError>, patience: Patience) -> Self {
         Self {
-            progress: Progress::New(New {
+            progress: RequestState::New(NewRequest {
                 wanted,
                 wait: patience.into(),
                 options: None,
@@ -160,7 +160,7 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O>
 
     #[track_caller]
     fn assert_may_block(&self) {
-        if let Progress::New(New {
+        if let RequestState::New(NewRequest {
             wanted: Ok((resource, _)),
             ..
         }) = &self.progress
@@ -171,8 +171,8 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O>
 
     const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
         match &mut self.progress {
-            Progress::New(new) => Some(&mut new.wait),
-            Progress::Asked(..) | Progress::Done => None,
+            RequestState::New(new) => Some(&mut new.wait),
+            RequestState::Asked(..) | RequestState::Done => None,
         }
     }
 
@@ -180,15 +180,15 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O>
         self.with(|new| set(new.options.get_or_insert_default()))
     }
 
-    fn with(mut self, set: impl FnOnce(&mut New<T, R>)) -> Self {
-        if let Progress::New(new) = &mut self.progress {
+    fn with(mut self, set: impl FnOnce(&mut NewRequest<T, R>)) -> Self {
+        if let RequestState::New(new) = &mut self.progress {
             set(new);
         }
         self
     }
 }
 
-impl<T: Kind, R: Deref<Target = Resource<T>>> New<T, R> {
+impl<T: Kind, R: Deref<Target = Resource<T>>> NewRequest<T, R> {
     /// The request to the resource. Its time begins to run now.
     fn ask(self) -> Result<(Acquire<T, R>, T::Level), AcquireError> {
         let (resource, level) = self.wanted?;
@@ -212,13 +212,13 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Future for Reque
     type Output = Result<O, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (mut acquire, level) = match mem::replace(&mut self.progress, Progress::Done) {
-            Progress::Asked(acquire, level) => (acquire, level),
-            Progress::Done => panic!("a finished future is not polled again"),
-            Progress::New(new) => new.ask()?,
+        let (mut acquire, level) = match mem::replace(&mut self.progress, RequestState::Done) {
+            RequestState::Asked(acquire, level) => (acquire, level),
+            RequestState::Done => panic!("a finished future is not polled again"),
+            RequestState::New(new) => new.ask()?,
         };
         let Poll::Ready(held) = Pin::new(&mut acquire).poll(cx) else {
-            self.progress = Progress::Asked(acquire, level);
+            self.progress = RequestState::Asked(acquire, level);
             return Poll::Pending;
         };
         Poll::Ready(held.and_then(|held| O::granted(held, level)))
@@ -273,9 +273,9 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Future
 impl<T: Kind, R: Deref<Target = Resource<T>>, O> fmt::Debug for Request<T, R, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.progress {
-            Progress::Asked(acquire, _) => acquire.fmt(f),
-            Progress::Done => f.write_str("Done"),
-            Progress::New(new) => f
+            RequestState::Asked(acquire, _) => acquire.fmt(f),
+            RequestState::Done => f.write_str("Done"),
+            RequestState::New(new) => f
                 .debug_struct("Request")
                 .field("wanted", &new.wanted.as_ref().map(|(_, level)| level))
                 .field("wait", &new.wait)

@@ -43,7 +43,7 @@ pub struct Patrol {
     second: u64,
     passed: u32,
     /// The places where first looks have been, by who looks and the number of the look.
-    seen: BTreeMap<(Order, u64), Seen>,
+    seen: BTreeMap<(Order, u64), LookTrail>,
     /// The same looks, oldest first.
     ages: VecDeque<(Order, u64)>,
     /// Second looks of this node that are under way, oldest first.
@@ -52,7 +52,7 @@ pub struct Patrol {
 
 /// The way of one look at a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Seen {
+struct LookTrail {
     /// The requests with which it has gone on.
     requests: SmallVec<[Order; 2]>,
     /// Hashes of the questions that it has asked of neighbours.
@@ -108,7 +108,7 @@ impl Patrol {
         asked.len() < QUESTIONS_MAX && asked.insert(question)
     }
 
-    fn seen_by(&mut self, look: &Look) -> &mut Seen {
+    fn seen_by(&mut self, look: &Look) -> &mut LookTrail {
         let looker = look.looker().unwrap_or(look.at().request);
         let name = (looker, look.number);
         if !self.seen.contains_key(&name) {

@@ -40,12 +40,12 @@ pub(crate) enum Stance {
     /// This one is, and does not know yet what is lent.
     Gathering,
     /// This one is, and of a resource without a book it knows this.
-    Active(Absent),
+    Active(MissingBook),
 }
 
 /// The state of a resource without a book, as far as it is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Absent {
+pub(crate) enum MissingBook {
     /// Nothing of it is lent.
     Free,
     /// Nothing of it is lent, but it may have a value that is lost.
@@ -66,26 +66,26 @@ struct Past {
 struct Activation {
     view: Arc<View>,
     /// Of resources that nobody told of.
-    lost: Absent,
+    lost: MissingBook,
     /// Whether there can be any.
     may_be_lost: bool,
     /// The report of each member on its past, this one included.
-    told: Vec<Told>,
+    told: Vec<MemberHistory>,
 }
 
 /// The past of one member, as that member told it.
 #[derive(Clone, Debug)]
-struct Told {
+struct MemberHistory {
     by: RootId,
     /// The views, and where it was active in one, what it knew of resources without a book.
-    past: Vec<(Arc<View>, Option<Absent>)>,
+    past: Vec<(Arc<View>, Option<MissingBook>)>,
 }
 
 /// The word of one member about one resource.
-struct Word {
+struct Testimony {
     /// The newest view in which it was active as its root.
     version: u32,
-    absent: Absent,
+    absent: MissingBook,
     /// The roots since then.
     given: Vec<RootId>,
 }
@@ -143,7 +143,7 @@ impl History {
             past.retain(|past| past.view.epoch() < view.epoch());
         }
         let told: Vec<_> = (told.into_iter())
-            .map(|(by, arrived, past)| Told::new(by, arrived, past, pseudo_debtors))
+            .map(|(by, arrived, past)| MemberHistory::new(by, arrived, past, pseudo_debtors))
             .collect();
         let lease = view.lease().length().max(former_lease);
         let until = now.after(LeaseTerms::wait(lease));
@@ -151,9 +151,9 @@ impl History {
         let activation = Activation {
             may_be_lost: since.is_none(),
             lost: if since == Some(Since::Founding) {
-                Absent::Free
+                MissingBook::Free
             } else {
-                Absent::Unknown(pseudo_debtors.add(Lessee::Unknown, until), until)
+                MissingBook::Unknown(pseudo_debtors.add(Lessee::Unknown, until), until)
             },
             told,
             view,
@@ -166,10 +166,10 @@ impl History {
         let mut past = self.past.iter_mut();
         let past = past.find(|past| past.view.epoch() == epoch)?;
         let activation = Arc::make_mut(past.activation.as_mut()?);
-        let Absent::Unknown(peer, until) = activation.lost else {
+        let MissingBook::Unknown(peer, until) = activation.lost else {
             return None;
         };
-        activation.lost = Absent::Unknown(peer, until.min(now));
+        activation.lost = MissingBook::Unknown(peer, until.min(now));
         Some(peer)
     }
 
@@ -177,14 +177,16 @@ impl History {
     pub(crate) fn has_lost(&self, now: Time, epoch: u32) -> bool {
         let past = self.past.iter().find(|past| past.view.epoch() == epoch);
         let activation = past.and_then(|past| past.activation.as_ref());
-        activation.is_some_and(|it| matches!(it.lost, Absent::Unknown(_, until) if now < until))
+        activation
+            .is_some_and(|it| matches!(it.lost, MissingBook::Unknown(_, until) if now < until))
     }
 
     /// True for the pseudo debtor of a view with which no book was lost: no loan is in its name.
     pub(crate) fn is_idle(&self, pseudo_debtor: PeerId) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
         activations.any(|it| {
-            !it.may_be_lost && matches!(it.lost, Absent::Unknown(peer, _) if peer == pseudo_debtor)
+            !it.may_be_lost
+                && matches!(it.lost, MissingBook::Unknown(peer, _) if peer == pseudo_debtor)
         })
     }
 
@@ -242,7 +244,7 @@ impl History {
             None if is_mine => Stance::Gathering,
             None => Stance::NotMine,
             Some(opened) => Stance::Active(match opened.absent(type_id, key) {
-                Absent::Unknown(_, until) if now >= until => Absent::Doubtful,
+                MissingBook::Unknown(_, until) if now >= until => MissingBook::Doubtful,
                 absent => absent,
             }),
         }
@@ -285,7 +287,7 @@ impl History {
 
 impl Activation {
     /// The state of a resource that has no book, as far as it is known.
-    fn absent(&self, type_id: TypeId, key: &ResourceKey) -> Absent {
+    fn absent(&self, type_id: TypeId, key: &ResourceKey) -> MissingBook {
         let words = self.told.iter().filter_map(|told| told.word(type_id, key));
         match words.max_by_key(|word| word.version) {
             Some(word) if word.given.iter().all(|&id| self.view.has(id)) => word.absent,
@@ -297,7 +299,7 @@ impl Activation {
     fn has_doubts(&self) -> bool {
         let told = self.told.iter().flat_map(|told| &told.past);
         let mut told = told.filter_map(|(_, absent)| *absent);
-        let is_doubt = |absent| absent != Absent::Free;
+        let is_doubt = |absent| absent != MissingBook::Free;
         told.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
     }
 
@@ -307,15 +309,15 @@ impl Activation {
         let told = told.filter_map(|(_, absent)| *absent);
         let until = told.chain(self.may_be_lost.then_some(self.lost));
         let until = until.map(|absent| match absent {
-            Absent::Free | Absent::Doubtful => Time::ZERO,
-            Absent::Unknown(_, until) => until,
+            MissingBook::Free | MissingBook::Doubtful => Time::ZERO,
+            MissingBook::Unknown(_, until) => until,
         });
         let until = until.max().unwrap_or(Time::ZERO);
         LeaseTerms::remaining(until.since(now))
     }
 }
 
-impl Told {
+impl MemberHistory {
     fn new(
         by: RootId,
         arrived: Time,
@@ -325,10 +327,10 @@ impl Told {
         let past = past.into_iter().map(|past| {
             let absent = past.remaining.map(|remaining| {
                 if remaining.is_zero() {
-                    return Absent::Free;
+                    return MissingBook::Free;
                 }
                 let until = arrived.after(LeaseTerms::wait(remaining));
-                Absent::Unknown(pseudo_debtors.add(Lessee::Unknown, until), until)
+                MissingBook::Unknown(pseudo_debtors.add(Lessee::Unknown, until), until)
             });
             (past.view, absent)
         });
@@ -337,8 +339,8 @@ impl Told {
     }
 
     /// Its word on one resource, if it was ever active as its root.
-    fn word(&self, type_id: TypeId, key: &ResourceKey) -> Option<Word> {
-        let mut word: Option<Word> = None;
+    fn word(&self, type_id: TypeId, key: &ResourceKey) -> Option<Testimony> {
+        let mut word: Option<Testimony> = None;
         let mut is_active = false;
         for (view, absent) in &self.past {
             let root = view.root_id(type_id, key);
@@ -355,7 +357,7 @@ impl Told {
             };
             if let Some(absent) = present {
                 is_active = true;
-                word = Some(Word {
+                word = Some(Testimony {
                     version: view.epoch(),
                     absent,
                     given: Vec::new(),
@@ -380,7 +382,7 @@ enum Since {
 ///
 /// A view counts for that if all of its members have told, and those of each later one that anybody adopted. One that
 /// nobody adopted was never active: its members, who include those of the first, would all have had to adopt it.
-fn known_since(told: &[Told], present: &View) -> Option<Since> {
+fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     if present.is_founding() {
         return Some(Since::Founding);
     }

@@ -64,7 +64,7 @@ pub(super) struct Lists {
     /// Own debtors, and how many sessions each has.
     present: BTreeMap<Party, usize>,
     /// The own list as it is told; `None`: nobody was told anything in this view.
-    told: Option<Told>,
+    told: Option<AnnouncedList>,
     kept: BTreeMap<RootId, Kept>,
     /// Those of the view before.
     former: BTreeMap<RootId, Kept>,
@@ -72,7 +72,7 @@ pub(super) struct Lists {
 
 /// The own list as it is told.
 #[derive(Clone, Debug)]
-struct Told {
+struct AnnouncedList {
     /// The number of the first change that is kept.
     base: u64,
     changes: VecDeque<BorrowerChange>,
@@ -109,7 +109,7 @@ impl Kept {
     }
 }
 
-impl Told {
+impl AnnouncedList {
     fn end(&self) -> u64 {
         self.base + self.changes.len() as u64
     }
@@ -141,7 +141,7 @@ impl Lists {
             is_gone: false,
         });
         let changes: VecDeque<_> = present.collect();
-        self.told = Some(Told {
+        self.told = Some(AnnouncedList {
             base: 0,
             initial: changes.len() as u64,
             changes,

@@ -17,7 +17,7 @@ mod reporting;
 
 pub use borrowers::Borrowers;
 pub use history::PAST_MAX;
-pub(crate) use history::{Absent, History, Stance};
+pub(crate) use history::{History, MissingBook, Stance};
 pub use lender::{Adopted, Frozen, Lender};
 pub use lists::{BorrowerChange, BorrowerChanges, KeptBorrowers, RUNS_MAX};
 pub use pseudo_debtors::is_pseudo_debtor;

@@ -20,7 +20,7 @@ pub const AGAIN: Duration = Duration::from_millis(500);
 
 /// The reports that one member is still to be sent.
 #[derive(Clone, Debug)]
-struct Outgoing {
+struct UnsentReports {
     parts: Vec<Report>,
     /// The first that is not acknowledged.
     next: usize,
@@ -32,7 +32,7 @@ struct Outgoing {
 
 /// The reports that one member has sent so far.
 #[derive(Clone, Debug, Default)]
-struct Incoming {
+struct ReceivedReports {
     parts: u32,
     is_complete: bool,
     past: Vec<ReportedPast>,
@@ -48,8 +48,8 @@ pub(crate) struct Reporting {
     epoch: u32,
     /// A part that is not acknowledged is said again after so long.
     again: Duration,
-    outgoing: BTreeMap<RootId, Outgoing>,
-    incoming: BTreeMap<RootId, Incoming>,
+    outgoing: BTreeMap<RootId, UnsentReports>,
+    incoming: BTreeMap<RootId, ReceivedReports>,
 }
 
 /// The outcome of a report that came in.
@@ -76,8 +76,8 @@ impl Reporting {
         self.incoming.clear();
         self.outgoing.clear();
         for (to, parts) in reports {
-            self.incoming.insert(to, Incoming::default());
-            let outgoing = Outgoing {
+            self.incoming.insert(to, ReceivedReports::default());
+            let outgoing = UnsentReports {
                 parts,
                 next: 0,
                 said: None,
@@ -207,7 +207,7 @@ impl Reporting {
     }
 }
 
-impl Outgoing {
+impl UnsentReports {
     fn next_say(&self, again: Duration) -> Option<Time> {
         let is_done = self.next == self.parts.len();
         let due = self.said.map_or(Time::ZERO, |said| said.after(again));

@@ -17,7 +17,7 @@ use super::store::{Record, RecordKey, Snapshot};
 
 /// One registration, as it was last seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct LastHeartbeat {
     pub(super) key: RecordKey,
     pub(super) record: Record,
     /// The revision that wrote it last.
@@ -32,7 +32,7 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Liveness {
     /// By `reg`.
-    entries: BTreeMap<u64, Entry>,
+    entries: BTreeMap<u64, LastHeartbeat>,
     /// Members of the view whose record is gone, and since when that is known.
     gone: BTreeMap<u64, Time>,
 }
@@ -49,7 +49,7 @@ impl Liveness {
             if known.is_some_and(|entry| entry.modified == stored.modified) {
                 continue;
             }
-            let entry = Entry {
+            let entry = LastHeartbeat {
                 key: key.clone(),
                 record: stored.value.clone(),
                 modified: stored.modified,
@@ -79,11 +79,11 @@ impl Liveness {
     }
 
     /// The registrations, by `reg`.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &Entry)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &LastHeartbeat)> {
         self.entries.iter().map(|(&reg, entry)| (reg, entry))
     }
 
-    pub(super) fn entry(&self, reg: u64) -> Option<&Entry> {
+    pub(super) fn entry(&self, reg: u64) -> Option<&LastHeartbeat> {
         self.entries.get(&reg)
     }
 

@@ -113,7 +113,7 @@ pub enum Refusal {
 
 /// The standing of a node: outside, on its way in, a member, or gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum MembershipPhase {
     /// It is not registered, and registers at that time.
     Out { register_at: Time },
     /// A registration is under way.
@@ -163,7 +163,7 @@ pub struct Coordination {
     record: Record,
     /// It must be written, whenever the next heartbeat is due.
     has_news: bool,
-    standing: Standing,
+    standing: MembershipPhase,
     is_connected: bool,
     /// The largest registration that this node had.
     last_reg: u64,
@@ -197,7 +197,7 @@ impl Coordination {
             attempt: 0,
             record,
             has_news: false,
-            standing: Standing::Out { register_at: now },
+            standing: MembershipPhase::Out { register_at: now },
             is_connected: false,
             last_reg: 0,
             liveness: Liveness::default(),
@@ -220,7 +220,7 @@ impl Coordination {
     #[must_use]
     pub fn good_until(&self) -> Option<Time> {
         match self.standing {
-            Standing::In(life) if life.is_member && self.may_be_member() => life.good_until,
+            MembershipPhase::In(life) if life.is_member && self.may_be_member() => life.good_until,
             _ => None,
         }
     }
@@ -229,8 +229,10 @@ impl Coordination {
     #[must_use]
     pub fn reg(&self) -> Option<u64> {
         match self.standing {
-            Standing::In(life) => Some(life.reg),
-            Standing::Out { .. } | Standing::Registering | Standing::Left => None,
+            MembershipPhase::In(life) => Some(life.reg),
+            MembershipPhase::Out { .. } | MembershipPhase::Registering | MembershipPhase::Left => {
+                None
+            }
         }
     }
 
@@ -243,7 +245,7 @@ impl Coordination {
     /// Returns whether it has left: no view has it, and it will not register again.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        self.standing == Standing::Left
+        self.standing == MembershipPhase::Left
     }
 
     /// The reason why it can be no member.
@@ -273,9 +275,9 @@ impl Coordination {
             return Time::MAX;
         }
         match self.standing {
-            Standing::Out { register_at } => register_at,
-            Standing::Registering | Standing::Left => Time::MAX,
-            Standing::In(life) => {
+            MembershipPhase::Out { register_at } => register_at,
+            MembershipPhase::Registering | MembershipPhase::Left => Time::MAX,
+            MembershipPhase::In(life) => {
                 let beat = if life.beating.is_some() || self.is_known_to_leave(life.reg) {
                     Time::MAX
                 } else {
@@ -302,12 +304,14 @@ impl Coordination {
             return None;
         }
         match self.standing {
-            Standing::Out { register_at } if now >= register_at => Some(self.register()),
-            Standing::In(life) => {
+            MembershipPhase::Out { register_at } if now >= register_at => Some(self.register()),
+            MembershipPhase::In(life) => {
                 let beat = self.beat(now, life);
                 beat.or_else(|| self.propose(now, first_epoch))
             }
-            Standing::Out { .. } | Standing::Registering | Standing::Left => None,
+            MembershipPhase::Out { .. } | MembershipPhase::Registering | MembershipPhase::Left => {
+                None
+            }
         }
     }
 
@@ -317,7 +321,7 @@ impl Coordination {
         self.is_connected = true;
         self.revision = 0;
         self.liveness.start_anew(now);
-        if let Standing::In(life) = &mut self.standing {
+        if let MembershipPhase::In(life) = &mut self.standing {
             life.beat_at = now;
         }
     }
@@ -331,12 +335,12 @@ impl Coordination {
     /// Takes in the outcome of a registration.
     pub fn on_registered(&mut self, now: Time, answer: Answer) {
         self.look(now);
-        if self.standing != Standing::Registering {
+        if self.standing != MembershipPhase::Registering {
             return;
         }
         let Answer::Done { revision: reg } = answer else {
             let register_at = now.after(self.retry());
-            self.standing = Standing::Out { register_at };
+            self.standing = MembershipPhase::Out { register_at };
             return;
         };
         if reg <= self.last_reg {
@@ -344,14 +348,14 @@ impl Coordination {
             self.refusal = Some(Refusal::WentBack { had, got: reg });
             self.useless = Some(self.key());
             let register_at = now.after(self.retry());
-            self.standing = Standing::Out { register_at };
+            self.standing = MembershipPhase::Out { register_at };
             return;
         }
         if let Some(Refusal::WentBack { .. }) = self.refusal {
             self.refusal = None;
         }
         self.last_reg = reg;
-        self.standing = Standing::In(Registration {
+        self.standing = MembershipPhase::In(Registration {
             reg,
             is_member: false,
             good_until: None,
@@ -365,7 +369,7 @@ impl Coordination {
     pub fn on_heartbeat(&mut self, now: Time, beat: Beat, answer: Answer) {
         self.look(now);
         let (terms, retry) = (self.record.lease, self.retry());
-        let Standing::In(life) = &mut self.standing else {
+        let MembershipPhase::In(life) = &mut self.standing else {
             return;
         };
         if life.reg != beat.reg {
@@ -418,7 +422,7 @@ impl Coordination {
         }
         let view = self.stored.as_ref().map(|stored| &stored.value);
         self.liveness.update(now, snapshot, view);
-        let Standing::In(life) = self.standing else {
+        let MembershipPhase::In(life) = self.standing else {
             return;
         };
         // An answer may overtake the news of what it did.
@@ -442,7 +446,7 @@ impl Coordination {
 
     /// Go, in good order: stay a member, but be the root of nothing. Where it is no member, it leaves.
     pub fn drain(&mut self, now: Time) {
-        let is_member = matches!(self.standing, Standing::In(life) if life.is_member);
+        let is_member = matches!(self.standing, MembershipPhase::In(life) if life.is_member);
         if !is_member {
             self.leave(now);
         } else if self.record.state == RecordState::Full {
@@ -455,8 +459,8 @@ impl Coordination {
     pub fn leave(&mut self, now: Time) {
         self.look(now);
         self.set_state(RecordState::Left);
-        if !matches!(self.standing, Standing::In(_)) {
-            self.standing = Standing::Left;
+        if !matches!(self.standing, MembershipPhase::In(_)) {
+            self.standing = MembershipPhase::Left;
         }
     }
 
@@ -517,7 +521,7 @@ impl Coordination {
 
     fn register(&mut self) -> Command {
         self.attempt = self.attempt.saturating_add(1);
-        self.standing = Standing::Registering;
+        self.standing = MembershipPhase::Registering;
         self.has_news = false;
         let key = self.key();
         let useless = self.useless.take().map(Change::Delete);
@@ -544,7 +548,7 @@ impl Coordination {
         self.has_news = false;
         life.beating = Some(now);
         life.beat_at = now.after(self.every());
-        self.standing = Standing::In(life);
+        self.standing = MembershipPhase::In(life);
         let (reg, key) = (life.reg, self.key());
         let beat = Beat { reg, sent: now };
         let transaction = Transaction {
@@ -573,7 +577,7 @@ impl Coordination {
             return true;
         }
         self.view = Some(stored.value.clone());
-        if let Standing::In(life) = &mut self.standing {
+        if let MembershipPhase::In(life) = &mut self.standing {
             let (was_member, reg) = (life.is_member, life.reg);
             life.is_member = stored.value.members().iter().any(|it| it.reg == reg);
             if was_member && !life.is_member {
@@ -586,8 +590,8 @@ impl Coordination {
     /// Its life is over: a view without it, or no record any more. Who was about to go has nothing left to hand over.
     fn fall_out(&mut self, now: Time) {
         self.standing = match self.record.state {
-            RecordState::Full => Standing::Out { register_at: now },
-            RecordState::Leaving | RecordState::Left => Standing::Left,
+            RecordState::Full => MembershipPhase::Out { register_at: now },
+            RecordState::Leaving | RecordState::Left => MembershipPhase::Left,
         };
     }
 }

@@ -13,16 +13,16 @@ use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{MEMBERS_MAX, Member, View};
 
-use super::liveness::Entry;
+use super::liveness::LastHeartbeat;
 use super::store::{Change, Compare, Key, RecordState, Transaction};
-use super::{Command, Coordination, EPOCH_EVERY, Standing};
+use super::{Command, Coordination, EPOCH_EVERY, MembershipPhase};
 
 /// The most comparisons of one transaction: etcd's limit.
 pub(super) const COMPARES_MAX: usize = 128;
 
 /// The changes that the next view brings.
 #[derive(Debug)]
-struct Plan {
+struct ViewChange {
     members: Vec<Member>,
     evicted: Vec<u64>,
 }
@@ -72,17 +72,19 @@ impl Coordination {
     fn hears(&self, now: Time) -> bool {
         let lately = self.record.lease.member_length() / 2;
         match self.standing {
-            Standing::In(life) => {
+            MembershipPhase::In(life) => {
                 let has_left = self.is_known_to_leave(life.reg);
                 let is_good = life.good_until.is_some_and(|until| now < until);
                 has_left || (is_good && now.since(life.answered) <= lately)
             }
-            Standing::Out { .. } | Standing::Registering | Standing::Left => false,
+            MembershipPhase::Out { .. } | MembershipPhase::Registering | MembershipPhase::Left => {
+                false
+            }
         }
     }
 
     /// The next view, where it differs from the one that stands.
-    fn plan(&self, now: Time) -> Option<Plan> {
+    fn plan(&self, now: Time) -> Option<ViewChange> {
         let view = self.stored.as_ref().map(|stored| &stored.value);
         let before = view.map_or(&[][..], View::members);
         let mut evicted = Vec::new();
@@ -107,12 +109,12 @@ impl Coordination {
         let differs = members.len() > stays.len() || stays != before;
         let is_view = view.is_some() || !members.is_empty();
         let is_due = differs || ((is_wanted || went_back) && is_view);
-        is_due.then_some(Plan { members, evicted })
+        is_due.then_some(ViewChange { members, evicted })
     }
 
     /// Whether that member can no longer believe in its membership.
     fn must_go(&self, reg: u64, now: Time) -> bool {
-        let has_left = |entry: &Entry| entry.record.state == RecordState::Left;
+        let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)
             || self.liveness.entry(reg).is_some_and(has_left)
             || (self.reg() != Some(reg) && self.liveness.is_silent(reg, now, self.wait()))
@@ -122,7 +124,7 @@ impl Coordination {
     fn joins(&self, now: Time, members: &[Member]) -> Vec<Member> {
         let mut names: BTreeSet<&[u8]> = members.iter().map(|it| it.name.as_slice()).collect();
         let regs: BTreeSet<u64> = members.iter().map(|it| it.reg).collect();
-        let may_join = |(reg, entry): &(u64, &Entry)| {
+        let may_join = |(reg, entry): &(u64, &LastHeartbeat)| {
             entry.is_confirmed
                 && entry.record.state == RecordState::Full
                 && entry.record.lease == self.record.lease
@@ -162,7 +164,7 @@ impl Coordination {
         u32::try_from(before.count()).unwrap_or(u32::MAX)
     }
 
-    fn transaction(&self, plan: Plan, first_epoch: u32) -> Option<Transaction> {
+    fn transaction(&self, plan: ViewChange, first_epoch: u32) -> Option<Transaction> {
         let mut compares = vec![match &self.stored {
             Some(stored) => Compare::Modified(Key::View, stored.modified),
             None => Compare::Absent(Key::View),

@@ -13,7 +13,7 @@ use super::ask::Ask;
 use super::failure::AcquireError;
 use super::gate::FastPath;
 use super::request_span::Watched;
-use super::resource::{Claim, Decided, Resource, Started};
+use super::resource::{Decided, HoldKey, Resource, Started};
 use super::transaction::Transaction;
 use crate::error::{Denied, LostReason};
 use crate::id::{Note, Token};
@@ -30,13 +30,13 @@ pub struct Acquire<T: ResourceType, R: Deref<Target = Resource<T>>> {
     resource: Option<R>,
     ask: Ask<T::Level>,
     /// Apart, so that the future of a request that is served at once is small.
-    waiting: Option<Box<Waiting>>,
+    waiting: Option<Box<PendingAcquire>>,
     /// The parts that few futures have: a pointer, so that the others are small.
-    rare: Option<Box<Rare<T, R>>>,
+    rare: Option<Box<AcquireExtras<T, R>>>,
 }
 
 /// Parts of a request that few have.
-struct Rare<T: ResourceType, R: Deref<Target = Resource<T>>> {
+struct AcquireExtras<T: ResourceType, R: Deref<Target = Resource<T>>> {
     /// The outcome, where the task lets others have their turn before it goes on with that.
     early: Option<Outcome<T, R>>,
     /// The transaction that it is part of.
@@ -46,7 +46,7 @@ struct Rare<T: ResourceType, R: Deref<Target = Resource<T>>> {
 type Outcome<T, R> = Result<Held<T, R>, AcquireError>;
 
 /// A request that has been made and not been decided.
-struct Waiting {
+struct PendingAcquire {
     token: Token,
     since: Time,
     /// Who listens or counts, where anybody does.
@@ -71,7 +71,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
             .options()
             .label
             .get_or_insert_with(|| of.name().into());
-        self.rare = Some(Box::new(Rare {
+        self.rare = Some(Box::new(AcquireExtras {
             early: None,
             transaction: Some(of.clone()),
         }));
@@ -106,7 +106,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Future for Acquire<T, R> {
                 && let Some((pass, fence)) = resource.pass(path)
             {
                 let resource = this.resource.take().expect("it was there above");
-                return Poll::Ready(Ok(Held::new(resource, Claim::Gate(pass), fence)));
+                return Poll::Ready(Ok(Held::new(resource, HoldKey::Gate(pass), fence)));
             }
         }
         this.poll_at_lock(cx)
@@ -127,7 +127,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
     #[cold]
     fn poll_early(&mut self, cx: &Context<'_>) -> Poll<Outcome<T, R>> {
         let outcome = ready!(self.poll_at_lock(cx));
-        self.rare = Some(Box::new(Rare {
+        self.rare = Some(Box::new(AcquireExtras {
             early: Some(outcome),
             transaction: None,
         }));
@@ -164,8 +164,8 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
             },
             Some(waiting) => match resource.poll(waiting.token, cx.waker()) {
                 Poll::Pending => None,
-                Poll::Ready(Decided { outcome, let_go }) => Some(Answer {
-                    outcome: outcome.map(|fence| (Claim::Slot(waiting.token), fence)),
+                Poll::Ready(Decided { outcome, let_go }) => Some(Resolution {
+                    outcome: outcome.map(|fence| (HoldKey::Slot(waiting.token), fence)),
                     waited: resource.context().host.now().since(waiting.since),
                     let_go,
                     watched: self.waiting.take().and_then(|waiting| waiting.watched),
@@ -179,7 +179,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
     }
 
     /// Asks the owner. `None`: it waits.
-    fn start(&mut self, cx: &Context<'_>) -> Option<Answer> {
+    fn start(&mut self, cx: &Context<'_>) -> Option<Resolution> {
         let resource = self.resource.as_deref().expect("it is asked for");
         let (watched, trace) = Watched::acquire(resource, &self.ask);
         let rare = self.rare.as_deref();
@@ -189,7 +189,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
     }
 
     /// The owner was asked. `None`: it waits.
-    fn on_started(&mut self, started: Started, mut watched: Option<Watched>) -> Option<Answer> {
+    fn on_started(&mut self, started: Started, mut watched: Option<Watched>) -> Option<Resolution> {
         let outcome = match started {
             Started::Cached(claim, fence) => {
                 if let Some(watched) = watched.take() {
@@ -203,7 +203,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
                 if let Some(watched) = &watched {
                     watched.on_waiting(ahead);
                 }
-                self.waiting = Some(Box::new(Waiting {
+                self.waiting = Some(Box::new(PendingAcquire {
                     token,
                     since,
                     watched,
@@ -211,7 +211,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
                 return None;
             }
         };
-        Some(Answer {
+        Some(Resolution {
             outcome,
             waited: Duration::ZERO,
             let_go: None,
@@ -219,8 +219,8 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
         })
     }
 
-    fn end(&mut self, answer: Answer) -> Result<Held<T, R>, AcquireError> {
-        let Answer {
+    fn end(&mut self, answer: Resolution) -> Result<Held<T, R>, AcquireError> {
+        let Resolution {
             outcome,
             waited,
             let_go,
@@ -257,15 +257,15 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
         }
     }
 
-    fn hold(&mut self, claim: Claim, fence: u64) -> Held<T, R> {
+    fn hold(&mut self, claim: HoldKey, fence: u64) -> Held<T, R> {
         let resource = self.resource.take().expect("a request ends once");
         Held::new(resource, claim, fence)
     }
 }
 
 /// The answer to a request: its outcome, and what is told along with it.
-struct Answer {
-    outcome: Result<(Claim, u64), Denied>,
+struct Resolution {
+    outcome: Result<(HoldKey, u64), Denied>,
     waited: Duration,
     /// Who let go last, where that is in a distributed trace.
     let_go: Option<Arc<Note>>,
@@ -296,7 +296,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> fmt::Debug for Acquire<T, 
 pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
     pub(super) resource: R,
     pub(super) fence: u64,
-    pub(super) claim: Claim,
+    pub(super) claim: HoldKey,
     /// The number of the last notice that it was told of. Not one of the shim's: only guards of one hold share it, and
     /// nothing depends on who of them is told first.
     pub(super) told: AtomicU32,
@@ -306,7 +306,7 @@ pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
 
 impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
     #[inline]
-    pub(super) const fn new(resource: R, claim: Claim, fence: u64) -> Self {
+    pub(super) const fn new(resource: R, claim: HoldKey, fence: u64) -> Self {
         Self {
             resource,
             fence,
@@ -326,7 +326,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
     #[inline(always)]
     pub fn pass(resource: R, path: FastPath) -> Result<Self, R> {
         match resource.pass(path) {
-            Some((pass, fence)) => Ok(Self::new(resource, Claim::Gate(pass), fence)),
+            Some((pass, fence)) => Ok(Self::new(resource, HoldKey::Gate(pass), fence)),
             None => Err(resource),
         }
     }
@@ -461,8 +461,8 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Held<T, R> {
             return;
         }
         match self.claim {
-            Claim::Gate(pass) => self.resource.leave_gate(pass),
-            Claim::Slot(token) => self.resource.release(token),
+            HoldKey::Gate(pass) => self.resource.leave_gate(pass),
+            HoldKey::Slot(token) => self.resource.release(token),
         }
     }
 }

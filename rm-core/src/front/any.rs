@@ -26,7 +26,7 @@ use crate::time::Time;
 
 /// The tables of all types, whatever their credit: what the wire needs.
 pub(super) trait AnyTable:
-    AnyInspect + AnyPermit + AnyRelease + AnyWaits + Lending + Send + Sync
+    AnyInspect + AnyPermit + AnyRelease + AnyWaits + LenderTable + Send + Sync
 {
     fn as_any(&self) -> &dyn Any;
     fn deliver(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved>;
@@ -166,7 +166,7 @@ pub(crate) struct GivenUp {
 pub(crate) type IsMine<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 
 /// The part of a table that a lender uses, whatever the type of its resources.
-pub(super) trait Lending {
+pub(super) trait LenderTable {
     fn give_up(&self, is_mine: &IsMine<'_>, lessee: &Lessees<'_>, books: &mut Vec<GivenUp>);
     /// Returns whether the book could be read: else all is owed to `unknown`.
     fn open(

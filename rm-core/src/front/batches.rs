@@ -23,12 +23,12 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// A job that is done in batches. One thread at a time does.
 pub(super) trait BatchJob: Send + Sync {
-    fn next_batch(&self, domain: &Domain) -> Progress;
+    fn next_batch(&self, domain: &Domain) -> BatchProgress;
 }
 
 /// The progress of a batch job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum BatchProgress {
     Done,
     /// There is more to do, or room to wait for.
     More,
@@ -48,16 +48,16 @@ impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> ByShard<F> {
 }
 
 impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> BatchJob for ByShard<F> {
-    fn next_batch(&self, domain: &Domain) -> Progress {
+    fn next_batch(&self, domain: &Domain) -> BatchProgress {
         let mut done = 0;
         while done < domain.context().batch {
             let Some((type_id, shard)) = self.left.lock().pop() else {
-                return Progress::Done;
+                return BatchProgress::Done;
             };
             let table = domain.table(type_id);
             done += table.map_or(0, |table| (self.f)(table, shard));
         }
-        Progress::More
+        BatchProgress::More
     }
 }
 
@@ -81,7 +81,7 @@ impl Domain {
 
     /// Runs a job: the first batch now, the others by the timer.
     pub(super) fn run_job(&self, job: Arc<dyn BatchJob>) {
-        if job.next_batch(self) == Progress::More {
+        if job.next_batch(self) == BatchProgress::More {
             self.schedule(job, PAUSE);
         }
     }
@@ -121,8 +121,8 @@ impl Due for Scheduled {
         };
         let context = domain.context();
         match self.job.next_batch(&domain) {
-            Progress::More => self.arm(PAUSE, context),
-            Progress::Done => {
+            BatchProgress::More => self.arm(PAUSE, context),
+            BatchProgress::Done => {
                 domain.jobs().remove(&raw const *self);
             }
         }

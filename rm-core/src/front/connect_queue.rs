@@ -8,12 +8,12 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 const CLAIMS_BYTES_MAX: u64 = 16 << 20;
 /// The resources that are to be connected over one session.
 pub(super) struct ConnectQueue<R> {
-    list: Mutex<List<R>>,
+    list: Mutex<ConnectList<R>>,
     /// The weight of the claims that are not answered.
     pub(super) claims: AtomicU64,
 }
 
-struct List<R> {
+struct ConnectList<R> {
     /// Somebody holds or waits there.
     used: VecDeque<R>,
     /// Something is cached.
@@ -27,7 +27,7 @@ struct List<R> {
 
 impl<R> Default for ConnectQueue<R> {
     fn default() -> Self {
-        let list = List {
+        let list = ConnectList {
             used: VecDeque::new(),
             unused: VecDeque::new(),
             is_under_way: false,
@@ -44,7 +44,7 @@ impl<R> Default for ConnectQueue<R> {
 impl<R> ConnectQueue<R> {
     pub(super) fn add(&self, resource: R, is_used: bool) {
         let mut list = self.list.lock();
-        let List { used, unused, .. } = &mut *list;
+        let ConnectList { used, unused, .. } = &mut *list;
         let queue = if is_used { used } else { unused };
         queue.push_back(resource);
     }

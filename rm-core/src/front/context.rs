@@ -7,16 +7,16 @@ use std::sync::Arc;
 use smallvec::{SmallVec, smallvec};
 
 use super::drain_report::WoundUpTypes;
-use super::eviction::Budget;
+use super::eviction::CacheBudget;
 use super::host::Host;
 use super::hot_keys::HotKeys;
-use super::lease_deadline::Ended;
+use super::lease_deadline::EndedSessions;
 use super::mismatch::ToldCapitals;
 use super::observe::Observer;
 use super::reasons::Reasons;
 use super::routes::Routes;
 use super::timers::Timers;
-use super::totals::Tally;
+use super::totals::DomainCounters;
 use super::transaction_state::DueLooks;
 use crate::access::Forbidden;
 use crate::circle::patrol::Patrol;
@@ -50,7 +50,7 @@ pub(super) struct DomainContext {
     pub(super) priority_max: Duration,
     pub(super) resources_max: usize,
     pub(super) debtor_resources_max: usize,
-    pub(super) budget: Budget,
+    pub(super) budget: CacheBudget,
     /// About so many resources have their turn at once.
     pub(super) batch: usize,
     pub(super) role: Mutex<Role>,
@@ -61,7 +61,7 @@ pub(super) struct DomainContext {
     pub(super) good_until: AtomicU64,
     /// Somebody had to wait for that.
     pub(super) has_suspended: AtomicBool,
-    pub(super) ended: Arc<Ended>,
+    pub(super) ended: Arc<EndedSessions>,
     pub(super) stamps: Mutex<HybridClock>,
     pub(super) seq: AtomicU64,
     pub(super) is_shut: AtomicBool,
@@ -69,7 +69,7 @@ pub(super) struct DomainContext {
     /// Messages of unknown types.
     pub(super) unknown: AtomicU64,
     /// What its owners decided and lost.
-    pub(super) tally: Tally,
+    pub(super) tally: DomainCounters,
     /// The notes of requests without a label, one for each mode.
     pub(super) plain_notes: Mutex<SmallVec<[Arc<Note>; 4]>>,
     /// Of which resources credit moves most.

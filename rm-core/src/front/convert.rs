@@ -19,7 +19,7 @@ use super::acquire::Held;
 use super::ask::Patience;
 use super::failure::AcquireError;
 use super::request_span::Watched;
-use super::resource::{Claim, Resource};
+use super::resource::{HoldKey, Resource};
 use super::transaction::Transaction;
 use crate::credit::Credit;
 use crate::error::LostReason;
@@ -77,8 +77,8 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
     /// If it came by [`FastPath::Shared`](super::FastPath::Shared), and `keep` is less than that.
     pub fn reduce(&mut self, keep: &T::Credit) {
         let token = match (self.own(), self.claim) {
-            (Some(token), _) | (None, Claim::Slot(token)) => token,
-            (None, Claim::Gate(_)) => {
+            (Some(token), _) | (None, HoldKey::Slot(token)) => token,
+            (None, HoldKey::Gate(_)) => {
                 assert!(
                     keep.covers(&self.credit()),
                     "what passed the gate beside others is theirs, too"
@@ -103,7 +103,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
     {
         let token = self.expect_own();
         let token = self.resource.split(token, part);
-        Self::new(self.resource.clone(), Claim::Slot(token), self.fence)
+        Self::new(self.resource.clone(), HoldKey::Slot(token), self.fence)
     }
 
     /// Takes in another hold of the same resource. The fencing token is the larger one then, or a new one where
@@ -149,7 +149,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
     /// Its token, if nobody shares its hold. One that came by the gate has a slot from here on.
     fn own(&mut self) -> Option<Token> {
         let token = self.resource.own(self.claim)?;
-        self.claim = Claim::Slot(token);
+        self.claim = HoldKey::Slot(token);
         Some(token)
     }
 
@@ -174,7 +174,7 @@ where
     held: Option<H>,
     to: T::Level,
     patience: Patience,
-    state: Progress<T::Credit>,
+    state: ConvertState<T::Credit>,
     /// Who listens or counts, where anybody does.
     watched: Option<Box<Watched>>,
     refers: PhantomData<fn() -> R>,
@@ -191,7 +191,7 @@ where
             held: Some(held),
             to,
             patience: Patience::Forever,
-            state: Progress::New,
+            state: ConvertState::New,
             watched: None,
             refers: PhantomData,
         }
@@ -239,7 +239,7 @@ where
     }
 
     fn withdraw(&mut self) {
-        if let Progress::Waiting(token, from, since) = &self.state
+        if let ConvertState::Waiting(token, from, since) = &self.state
             && let Some(held) = &mut self.held
         {
             let held = held.borrow_mut();
@@ -251,11 +251,11 @@ where
                 watched.on_cancelled(&held.resource, now.since(*since));
             }
         }
-        self.state = Progress::Done;
+        self.state = ConvertState::Done;
     }
 }
 
-enum Progress<C> {
+enum ConvertState<C> {
     Done,
     New,
     /// Its token, what the hold was, and since when it waits.
@@ -284,27 +284,27 @@ where
         let held = this.held.as_mut().expect("only `into_held` takes it");
         let held = held.borrow_mut();
         let (poll, waited) = match &this.state {
-            Progress::Done => panic!("a finished future is not polled again"),
-            Progress::New => {
-                if let Claim::Slot(token) = held.claim
+            ConvertState::Done => panic!("a finished future is not polled again"),
+            ConvertState::New => {
+                if let HoldKey::Slot(token) = held.claim
                     && let Some(fence) = held.resource.convert_at_once(token, &this.to)
                 {
-                    this.state = Progress::Done;
+                    this.state = ConvertState::Done;
                     held.fence = fence;
                     return Poll::Ready(Ok(()));
                 }
                 let Some(token) = held.own() else {
-                    this.state = Progress::Done;
+                    this.state = ConvertState::Done;
                     return Poll::Ready(Err(AcquireError::BadRequest { why: SHARED }));
                 };
                 let resource = &*held.resource;
                 let from = resource.credit_of(held.claim);
                 this.watched = Watched::convert(resource, &this.to).map(Box::new);
                 let poll = resource.convert(token, &this.to, this.patience, cx.waker());
-                this.state = Progress::Waiting(token, from, resource.context().host.now());
+                this.state = ConvertState::Waiting(token, from, resource.context().host.now());
                 (poll, Duration::ZERO)
             }
-            Progress::Waiting(token, _, since) => {
+            ConvertState::Waiting(token, _, since) => {
                 let resource = &*held.resource;
                 let poll = resource.poll_converted(*token, cx.waker());
                 (poll, resource.context().host.now().since(*since))
@@ -313,7 +313,7 @@ where
         let Poll::Ready(outcome) = poll else {
             return Poll::Pending;
         };
-        this.state = Progress::Done;
+        this.state = ConvertState::Done;
         let watched = this.watched.take();
         Poll::Ready(match outcome {
             Ok(fence) => {

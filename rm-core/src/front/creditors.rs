@@ -17,19 +17,19 @@
 
 use std::sync::Arc;
 
-use super::batches::{BatchJob, Progress};
+use super::batches::{BatchJob, BatchProgress};
 use super::domain::Domain;
 use super::lease_deadline::LeaseDeadline;
 use super::node_event::NodeEvent;
-use super::routes::Link;
+use super::routes::CreditorLink;
 use crate::id::PeerId;
 use crate::view::{RootId, View};
 
 /// The job that works off the queue of one session.
-struct ConnectAll(Arc<Link>);
+struct ConnectAll(Arc<CreditorLink>);
 
 impl BatchJob for ConnectAll {
-    fn next_batch(&self, domain: &Domain) -> Progress {
+    fn next_batch(&self, domain: &Domain) -> BatchProgress {
         let Self(link) = self;
         let host = &domain.context().host;
         for _ in 0..domain.context().batch {
@@ -49,14 +49,14 @@ impl BatchJob for ConnectAll {
         }
         let is_over = link.lease.why_over().is_some();
         let Some(claimed) = link.connects.finish(is_over) else {
-            return Progress::More;
+            return BatchProgress::More;
         };
         // Without a view nobody waits for that.
         if let Some(epoch) = claimed.filter(|&epoch| epoch > 0 && !is_over) {
             host.on_claims_said(link.peer, epoch);
             host.flush(link.peer);
         }
-        Progress::Done
+        BatchProgress::Done
     }
 }
 
@@ -108,7 +108,7 @@ impl Domain {
 
     /// Connects what is queued for that session. Whoever calls has listed all resources, and had said that it
     /// [begins](ConnectQueue::begin_listing).
-    pub(super) fn connect_all(&self, link: &Arc<Link>) {
+    pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
         // A view that is adopted from here on begins to list before any resource goes by it.
         let epoch = self.context().routes().epoch();
         link.connects.end_listing(epoch);

@@ -31,16 +31,16 @@ pub(super) struct ShortName(pub(super) u32);
 
 /// The notes of one shard on all its debtors.
 #[derive(Debug, Default)]
-pub(super) struct Debtors {
-    known: BTreeMap<PeerId, Notes>,
-    waits: BTreeMap<PeerId, Notes>,
+pub(super) struct DebtorIndex {
+    known: BTreeMap<PeerId, DebtorResources>,
+    waits: BTreeMap<PeerId, DebtorResources>,
 }
 
 /// Resources that concern one debtor, some of them twice.
 #[derive(Debug, Default)]
-struct Notes(SmallVec<[ShortName; 5]>);
+struct DebtorResources(SmallVec<[ShortName; 5]>);
 
-impl Debtors {
+impl DebtorIndex {
     /// Notes that a debtor is concerned with a resource. `is_true` is asked of earlier notes.
     pub(super) fn note(
         &mut self,
@@ -77,7 +77,7 @@ impl Debtors {
         notes.0
     }
 
-    const fn of(&mut self, concern: Concern) -> &mut BTreeMap<PeerId, Notes> {
+    const fn of(&mut self, concern: Concern) -> &mut BTreeMap<PeerId, DebtorResources> {
         match concern {
             Concern::Known => &mut self.known,
             Concern::Waits => &mut self.waits,
@@ -85,7 +85,7 @@ impl Debtors {
     }
 }
 
-impl Notes {
+impl DebtorResources {
     fn add(&mut self, name: ShortName, is_true: impl FnMut(ShortName) -> bool) {
         if self.0.last() == Some(&name) {
             return;
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn what_is_true_stays_noted_and_room_grows_with_it_alone() {
-        let mut debtors = Debtors::default();
+        let mut debtors = DebtorIndex::default();
         let mut looks = 0;
         for name in 0..10_000 {
             // Of ten, it keeps one.
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn who_asks_for_the_same_again_and_again_is_noted_once() {
-        let mut debtors = Debtors::default();
+        let mut debtors = DebtorIndex::default();
         for round in 0..1_000 {
             debtors.note(DEBTOR, Concern::Waits, ShortName(round % 2), |_| true);
         }

@@ -9,20 +9,20 @@ use std::sync::{Arc, Weak};
 use super::any::AnyTable;
 use super::context::{DomainContext, Silent};
 use super::drain_report::{Drains, WoundUpTypes};
-use super::eviction::Budget;
+use super::eviction::CacheBudget;
 use super::failure::AcquireError;
 use super::host::Host;
 use super::hot_keys::HotKeys;
-use super::lease_deadline::Ended;
+use super::lease_deadline::EndedSessions;
 use super::mismatch::{self, ToldCapitals};
 use super::node_event::NodeEvent;
 use super::reasons::Reasons;
 use super::resource::Resource;
-use super::routes::{Link, Routes};
+use super::routes::{CreditorLink, Routes};
 use super::settings::{DomainSettings, Role, UNKNOWN};
 use super::table::Table;
 use super::timers::Jobs;
-use super::totals::Tally;
+use super::totals::DomainCounters;
 use crate::cluster::History;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::id::{PeerId, ResourceKey, Stamp, TypeId};
@@ -47,24 +47,24 @@ enum Reference {
     /// One that counts as a use. The count is the one of this `Arc`: each request clones it, so there is no other.
     User(Arc<User>),
     /// One of the node's own tasks, which is no use.
-    Task(Arc<Types>),
+    Task(Arc<Tables>),
 }
 
 /// All users of a domain together: it is dropped with the last of them.
 struct User {
-    types: Arc<Types>,
+    types: Arc<Tables>,
 }
 
 /// A reference to a domain that is not counted as a use of it: for the node's own tasks.
 #[derive(Clone)]
 pub struct WeakDomain {
-    types: Weak<Types>,
+    types: Weak<Tables>,
     /// Of a reference that counts as a use.
     user: Weak<User>,
 }
 
 /// The tables of a domain.
-struct Types {
+struct Tables {
     tables: BTreeMap<TypeId, Arc<dyn AnyTable>>,
     context: Arc<DomainContext>,
     drains: Drains,
@@ -147,7 +147,7 @@ impl Domain {
             priority_max: settings.priority_max,
             resources_max: settings.resources_max,
             debtor_resources_max: settings.debtor_resources_max,
-            budget: Budget {
+            budget: CacheBudget {
                 idle_time: settings.idle_time,
                 resources: settings.cached_max as u64,
                 bytes: settings.cached_bytes_max as u64,
@@ -158,13 +158,13 @@ impl Domain {
             tenure: Mutex::new(None),
             good_until: AtomicU64::new(u64::MAX),
             has_suspended: AtomicBool::new(false),
-            ended: Arc::new(Ended::new()),
+            ended: Arc::new(EndedSessions::new()),
             stamps: Mutex::new(HybridClock::default()),
             seq: AtomicU64::new(0),
             is_shut: AtomicBool::new(false),
             wound_up_types: WoundUpTypes::default(),
             unknown: AtomicU64::new(0),
-            tally: Tally::default(),
+            tally: DomainCounters::default(),
             plain_notes: Mutex::default(),
             hot_keys: HotKeys::default(),
             reasons: Reasons::default(),
@@ -173,7 +173,7 @@ impl Domain {
             looks: Arc::default(),
             patrol: Mutex::default(),
         };
-        let types = Types {
+        let types = Tables {
             tables: BTreeMap::new(),
             context: Arc::new(context),
             drains: Drains::default(),
@@ -324,7 +324,7 @@ impl Domain {
     #[must_use]
     pub fn is_held_over(&self, peer: PeerId) -> bool {
         let link = self.context().routes().find_peer(peer).cloned();
-        let is_still_so = |link: &Arc<Link>| link.held.is_still_so(peer);
+        let is_still_so = |link: &Arc<CreditorLink>| link.held.is_still_so(peer);
         if link.as_ref().is_some_and(is_still_so) {
             return true;
         }
@@ -534,7 +534,7 @@ impl Domain {
         &self.types().tables
     }
 
-    fn types(&self) -> &Arc<Types> {
+    fn types(&self) -> &Arc<Tables> {
         match &self.0 {
             Reference::User(user) => &user.types,
             Reference::Task(types) => types,

@@ -13,7 +13,7 @@ pub(super) const REUSES_MAX: u8 = 3;
 
 /// The limits on what a debtor keeps cached.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Budget {
+pub(super) struct CacheBudget {
     /// The time for which unused credit stays.
     pub(super) idle_time: Option<Duration>,
     /// Resources of one type.
@@ -49,7 +49,7 @@ impl Tick {
 
 /// The state in which the hand finds a resource.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Found {
+pub(super) struct Occupancy {
     pub(super) used: Use,
     /// Its cache served a request since the hand's last visit.
     pub(super) from_cache: bool,
@@ -67,7 +67,7 @@ pub(super) enum Use {
 }
 
 /// The verdict of the hand on a resource.
-pub(super) enum Verdict<C> {
+pub(super) enum EvictionVerdict<C> {
     /// Its spare credit goes home: it was not used for long.
     Home,
     /// The same, if there is no room for it. It has this age.
@@ -82,7 +82,7 @@ pub(super) enum Verdict<C> {
 pub(super) struct Round {
     pub(super) now: Tick,
     /// `None` at a root, whose credit has nowhere to go.
-    pub(super) budget: Option<Budget>,
+    pub(super) budget: Option<CacheBudget>,
     /// How many more are to go home for want of room.
     pub(super) excess: u64,
     /// Of a resource that vanished, nothing is known but what is known of all: at a member's lender that may be less,
@@ -99,7 +99,7 @@ impl Age {
     }
 
     /// Counts a use that was found.
-    pub(super) fn on_use(&mut self, found: Found, now: Tick) {
+    pub(super) fn on_use(&mut self, found: Occupancy, now: Tick) {
         self.used_at = now;
         if found.from_cache {
             self.reuses = (self.reuses + 1).min(REUSES_MAX);
@@ -111,19 +111,19 @@ impl Age {
         self,
         round: &Round,
         debtors: usize,
-    ) -> Verdict<T::Credit> {
+    ) -> EvictionVerdict<T::Credit> {
         let Some(budget) = round.budget else {
-            return Verdict::Stay;
+            return EvictionVerdict::Stay;
         };
         let unused = round.now.since(self.used_at);
         let span = Duration::from_nanos(u64::from(unused) << Tick::SHIFT);
         // Credit that is used up cannot go home: it would leave a hole, and does so only for want of room.
         if T::LENDING == Lending::Loaned && budget.idle_time.is_some_and(|limit| span >= limit) {
-            Verdict::Home
+            EvictionVerdict::Home
         } else if round.excess > 0 && debtors == 0 {
-            Verdict::HomeIfCrowded(unused >> self.reuses)
+            EvictionVerdict::HomeIfCrowded(unused >> self.reuses)
         } else {
-            Verdict::Stay
+            EvictionVerdict::Stay
         }
     }
 }

@@ -95,7 +95,7 @@ pub enum FastPath {
 
 /// The reason why a caller was not let in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(super) enum GateRefusal {
     /// To the lock.
     Shut,
     /// To the lock, and tell the owner that all have left: this was counted for a moment, and left last.
@@ -112,7 +112,7 @@ pub(super) trait Lease {
 
 /// The terms on which a gate is opened.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Opening {
+pub(super) struct GateTerms {
     /// Whether a sole holder may enter as well.
     pub(super) sole: bool,
     /// Whether by the shards.
@@ -179,7 +179,11 @@ impl Gate {
 
     /// Enters, and takes a fencing token.
     #[inline]
-    pub(super) fn enter(&self, path: FastPath, lease: &impl Lease) -> Result<(Pass, u64), Refused> {
+    pub(super) fn enter(
+        &self,
+        path: FastPath,
+        lease: &impl Lease,
+    ) -> Result<(Pass, u64), GateRefusal> {
         match path {
             FastPath::Shared => self.enter_shared(lease),
             FastPath::Sole => self.enter_alone(lease),
@@ -187,15 +191,15 @@ impl Gate {
     }
 
     #[inline]
-    fn enter_shared(&self, lease: &impl Lease) -> Result<(Pass, u64), Refused> {
+    fn enter_shared(&self, lease: &impl Lease) -> Result<(Pass, u64), GateRefusal> {
         // A look first, so that those whom it does not let in do not disturb those inside. Relaxed: a hint.
         let seen = self.word.load(Ordering::Relaxed);
         let (number, word) = if seen & BARS == 0 {
             (0, &self.word)
         } else if seen & (CLOSED | SHARDED) == SHARDED {
-            self.own_shard().ok_or(Refused::Shut)?
+            self.own_shard().ok_or(GateRefusal::Shut)?
         } else {
-            return Err(Refused::Shut);
+            return Err(GateRefusal::Shut);
         };
         let pass = Pass::Shared(number);
         let former = word.fetch_add(ONE + ENTRY, Ordering::Acquire);
@@ -207,18 +211,18 @@ impl Gate {
     }
 
     #[inline]
-    fn enter_alone(&self, lease: &impl Lease) -> Result<(Pass, u64), Refused> {
+    fn enter_alone(&self, lease: &impl Lease) -> Result<(Pass, u64), GateRefusal> {
         // Relaxed: the exchange compares it.
         let seen = self.word.load(Ordering::Relaxed);
         if seen & (BARS_ALONE | SOLE) != SOLE {
-            return Err(Refused::Shut);
+            return Err(GateRefusal::Shut);
         }
         let inside = (seen | INSIDE_ALONE) + ENTRY;
         let swap = self
             .word
             .compare_exchange(seen, inside, Ordering::Acquire, Ordering::Relaxed);
         if swap.is_err() {
-            return Err(Refused::Shut);
+            return Err(GateRefusal::Shut);
         }
         // Relaxed: the entry has acquired it, and nobody else is here.
         let clock = self.clock.load(Ordering::Relaxed);
@@ -337,8 +341,12 @@ impl Gate {
     ///
     /// # Panics
     /// If the entrant comes alone, and may not.
-    pub(super) fn open(&self, opening: Opening, entrant: Option<FastPath>) -> Option<(Pass, u64)> {
-        let Opening {
+    pub(super) fn open(
+        &self,
+        opening: GateTerms,
+        entrant: Option<FastPath>,
+    ) -> Option<(Pass, u64)> {
+        let GateTerms {
             sole,
             sharded,
             clock,
@@ -429,11 +437,11 @@ impl Gate {
 
 /// Somebody who was counted has left again, and that was the last one or not.
 #[cold]
-const fn refused(is_last: bool) -> Refused {
+const fn refused(is_last: bool) -> GateRefusal {
     if is_last {
-        Refused::Last
+        GateRefusal::Last
     } else {
-        Refused::Shut
+        GateRefusal::Shut
     }
 }
 

@@ -7,10 +7,10 @@ use super::any::{AnyInspect, AnyTable, Longest, PeerNames, Visible};
 use super::context::DomainContext;
 use super::domain::Domain;
 use super::resource::Resource;
-use super::shard::Place;
+use super::shard::ShardEntry;
 use super::table::Table;
 use super::totals::Totals;
-use super::walks::{Look, Walk};
+use super::walks::{ListCursor, NameScan};
 use crate::id::{NodeId, PeerId, ResourceKey, Token, TypeId};
 use crate::inspect::{
     Answer, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, LongWait, Query, ResourceView, Summary,
@@ -245,8 +245,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
 
 impl<T: ResourceType> Table<T> {
     /// The names that come after that one, in order, for pages of that length.
-    fn look(&self, prefix: &[u8], after: Option<&ResourceKey>, page: usize) -> Walk {
-        let mut look = Look::new(prefix, after, page);
+    fn look(&self, prefix: &[u8], after: Option<&ResourceKey>, page: usize) -> ListCursor {
+        let mut look = NameScan::new(prefix, after, page);
         for shard in &self.shards {
             shard.lock().keys().for_each(|key| look.add(key));
         }
@@ -263,14 +263,14 @@ impl<T: ResourceType> Table<T> {
                 None => return summary(place),
             }
         };
-        summary(&Place::Live(live))
+        summary(&ShardEntry::Live(live))
     }
 }
 
 /// A line about a resource, if there is anything to say.
-fn summary<T: ResourceType>(place: &Place<T>) -> Option<Summary> {
+fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
     // Of a hibernated one there is something to say, or it would vanish.
-    if let Place::Live(resource) = place
+    if let ShardEntry::Live(resource) = place
         && resource.hibernated().is_none()
         && resource.with_owner(Owner::is_idle)
     {

@@ -25,7 +25,7 @@ pub struct LeaseDeadline {
 #[derive(Debug, Default)]
 struct Dependents {
     /// Whom to tell at the end, and the number of the session there.
-    told: Option<(Arc<Ended>, u64)>,
+    told: Option<(Arc<EndedSessions>, u64)>,
     /// What ends with it: claims that went over its session.
     along: Vec<Weak<LeaseDeadline>>,
     /// While some of what rests on it is about to leave it, extensions wait here.
@@ -35,16 +35,16 @@ struct Dependents {
 /// A record of the sessions with the creditor that have ended, for those who cannot look at their lease: who enters by a
 /// [gate](super::gate) has no lock, and must not read what another session may replace.
 ///
-/// The sessions of a domain have [`Numbers`], and [`LANES`] words. Each word is the highest of its sessions that has ended. So
+/// The sessions of a domain have [`SessionNumbers`], and [`LANES`] words. Each word is the highest of its sessions that has ended. So
 /// where more sessions live than there are words, an earlier one of the same word counts as ended, too: who enters then has to ask
 /// the lock, which knows better.
 #[derive(Debug)]
-pub(super) struct Ended([AtomicU64; LANES]);
+pub(super) struct EndedSessions([AtomicU64; LANES]);
 
 /// More than there usually are sessions with creditors at once.
 const LANES: usize = if crate::sync::IS_MODELLED { 2 } else { 128 };
 
-impl Ended {
+impl EndedSessions {
     pub(super) fn new() -> Self {
         Self(core::array::from_fn(|_| AtomicU64::new(0)))
     }
@@ -64,13 +64,13 @@ impl Ended {
     }
 }
 
-/// The numbers of a domain's sessions: each is given once, and its remainder by [`LANES`] is its word of [`Ended`].
+/// The numbers of a domain's sessions: each is given once, and its remainder by [`LANES`] is its word of [`EndedSessions`].
 ///
 /// For each word, the last number that belongs to it and whose it is.
 #[derive(Debug, Default)]
-pub(super) struct Numbers(Vec<(u64, Weak<LeaseDeadline>)>);
+pub(super) struct SessionNumbers(Vec<(u64, Weak<LeaseDeadline>)>);
 
-impl Numbers {
+impl SessionNumbers {
     /// The number of a session that begins. It has a word that no living session has, if there is one. Never 0.
     pub(super) fn next(&mut self, lease: &Arc<LeaseDeadline>) -> u64 {
         let is_over = |last: &Weak<LeaseDeadline>| {
@@ -105,7 +105,7 @@ impl LeaseDeadline {
 
     /// From now on `ended` hears of its end, as of that of the session with that number. Where it is over already, no gate
     /// opens on it: whoever opens one looks first.
-    pub(super) fn tell(&self, ended: Arc<Ended>, session: u64) {
+    pub(super) fn tell(&self, ended: Arc<EndedSessions>, session: u64) {
         self.dependents.lock().told = Some((ended, session));
     }
 
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn however_many_sessions_end_the_others_do_not_count_as_ended() {
-        let (ended, mut numbers) = (Arc::new(Ended::new()), Numbers::default());
+        let (ended, mut numbers) = (Arc::new(EndedSessions::new()), SessionNumbers::default());
         let mut begin = || {
             let lease = Arc::new(LeaseDeadline::until(at(10)));
             let number = numbers.next(&lease);

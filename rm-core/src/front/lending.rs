@@ -7,13 +7,13 @@ use core::cell::RefCell;
 use core::convert::Infallible;
 use std::sync::Arc;
 
-use super::any::{AnyTable, GivenUp, IsMine, Lending, Lessees};
+use super::any::{AnyTable, GivenUp, IsMine, LenderTable, Lessees};
 use super::batches::ByShard;
 use super::domain::Domain;
 use super::resource::Resource;
 use super::table::Table;
 use crate::book::{Book, BookLoan, Lessee, Opening};
-use crate::cluster::{Absent, BOOK_LOANS_MAX, History, PART_BYTES, Stance};
+use crate::cluster::{BOOK_LOANS_MAX, History, MissingBook, PART_BYTES, Stance};
 use crate::credit::{Credit, Opaque};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::resource::ResourceType;
@@ -100,7 +100,7 @@ impl Domain {
     }
 }
 
-impl<T: ResourceType> Lending for Table<T> {
+impl<T: ResourceType> LenderTable for Table<T> {
     fn give_up(&self, is_mine: &IsMine<'_>, lessee: &Lessees<'_>, books: &mut Vec<GivenUp>) {
         for shard in &self.shards {
             let gone: Vec<_> = {
@@ -160,7 +160,7 @@ impl<T: ResourceType> Lending for Table<T> {
         for resource in live.iter().filter(|resource| resource.is_gathering()) {
             let key = resource.key();
             if let Stance::Active(absent) = tenure.stance(now, T::ID, key) {
-                if let Absent::Unknown(peer, _) = absent {
+                if let MissingBook::Unknown(peer, _) = absent {
                     self.shard(key).lock().note_known(key, &[peer]);
                 }
                 resource.open(self.opening_without_book(key, absent));
@@ -186,15 +186,15 @@ impl<T: ResourceType> Table<T> {
     pub(super) fn opening_without_book(
         &self,
         key: &ResourceKey,
-        absent: Absent,
+        absent: MissingBook,
     ) -> Opening<T::Credit> {
         match absent {
-            Absent::Free => Opening::free(),
-            Absent::Doubtful => Opening {
+            MissingBook::Free => Opening::free(),
+            MissingBook::Doubtful => Opening {
                 value: Some(Arc::new(Value::unknown())),
                 ..Opening::free()
             },
-            Absent::Unknown(peer, _) => Opening::unknown(peer, self.capital(key)),
+            MissingBook::Unknown(peer, _) => Opening::unknown(peer, self.capital(key)),
         }
     }
 }

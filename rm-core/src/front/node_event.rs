@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::routes::{Adoption, Link};
+use super::routes::{Adoption, CreditorLink};
 use crate::error::LostReason;
 use crate::id::PeerId;
 
@@ -16,7 +16,7 @@ pub(super) enum NodeEvent<'a> {
     /// The next creditor is another than the last.
     CreditorReplaced,
     /// There is a session with a creditor.
-    CreditorUp(&'a Arc<Link>),
+    CreditorUp(&'a Arc<CreditorLink>),
     /// A debtor that was silent is heard again.
     DebtorHeard(PeerId),
     /// A debtor may not hear this node.

@@ -8,10 +8,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::any::AnyPermit;
-use super::batches::{BatchJob, Progress};
+use super::batches::{BatchJob, BatchProgress};
 use super::domain::Domain;
 use super::resource::Resource;
-use super::shard::Place;
+use super::shard::ShardEntry;
 use super::table::Table;
 use crate::access::{Access, Allowance, Forbidden};
 use crate::credit::Colour;
@@ -47,11 +47,11 @@ impl<T: ResourceType> AnyPermit for Table<T> {
 
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>) {
         self.each(|place| match place {
-            Place::Live(resource) => {
+            ShardEntry::Live(resource) => {
                 let allowance = |peer| self.context.host.allowance(peer, T::ID, resource.key());
                 resource.with_owner(|owner| found.extend(owner.beyond(&allowance)));
             }
-            Place::Compact(compact) => {
+            ShardEntry::Compact(compact) => {
                 compact.owner.any_loan(&mut |peer, loan| {
                     if !self.may_have(&compact.key, peer, (loan, compact.owner.colour())) {
                         found.insert(peer);
@@ -107,8 +107,8 @@ impl<T: ResourceType> Table<T> {
             let mut shard = shard.lock();
             let (live, seen) = (shard.live(), shard.seen);
             let concerned = shard.iter_mut().filter(|place| match place {
-                Place::Live(_) => false,
-                Place::Compact(compact) => self.lends_too_much(&compact.key, &compact.owner),
+                ShardEntry::Live(_) => false,
+                ShardEntry::Compact(compact) => self.lends_too_much(&compact.key, &compact.owner),
             });
             let woken: Vec<_> = concerned.map(|place| self.wake(place, seen)).collect();
             (live, woken)
@@ -149,7 +149,7 @@ struct NotEnforced {
 }
 
 impl BatchJob for Enforcing {
-    fn next_batch(&self, domain: &Domain) -> Progress {
+    fn next_batch(&self, domain: &Domain) -> BatchProgress {
         let batch = domain.context().batch;
         let NotEnforced {
             mut shards,
@@ -172,10 +172,10 @@ impl BatchJob for Enforcing {
             late.extend(more.into_iter().map(|key| (type_id, key)));
         }
         if shards.is_empty() && late.is_empty() {
-            return Progress::Done;
+            return BatchProgress::Done;
         }
         *self.0.lock() = NotEnforced { shards, late };
-        Progress::More
+        BatchProgress::More
     }
 }
 

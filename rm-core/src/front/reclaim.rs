@@ -26,10 +26,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::eviction::{Age, Budget, Round, Tick, Use, Verdict};
-use super::resource::{Inner, Resource};
+use super::eviction::{Age, CacheBudget, EvictionVerdict, Round, Tick, Use};
+use super::resource::{Resource, ResourceState};
 use super::settings::Role;
-use super::shard::{CompactResource, Numbers, Place, Shard};
+use super::shard::{CompactResource, HighWaterMarks, Shard, ShardEntry};
 use super::table::Table;
 use super::totals::Totals;
 use crate::credit::Credit;
@@ -61,13 +61,13 @@ impl<T: ResourceType> Table<T> {
     /// What a live resource takes, in bytes: itself, its counts of references, its book, its place, and the room beside it.
     /// A hibernated one counts as much, though it takes a third.
     const LIVE_BYTES: u64 =
-        (size_of::<Resource<T>>() + 16 + size_of::<Inner<T>>() + Self::PLACE_BYTES) as u64;
+        (size_of::<Resource<T>>() + 16 + size_of::<ResourceState<T>>() + Self::PLACE_BYTES) as u64;
     /// The same for a compact one.
     const COMPACT_BYTES: u64 = (size_of::<CompactResource<T>>() + Self::PLACE_BYTES) as u64;
-    const PLACE_BYTES: usize = (size_of::<Place<T>>() + 1) * 3 / 2;
+    const PLACE_BYTES: usize = (size_of::<ShardEntry<T>>() + 1) * 3 / 2;
 
     /// The number of resources beyond what the budget allows.
-    fn excess(&self, budget: &Budget) -> u64 {
+    fn excess(&self, budget: &CacheBudget) -> u64 {
         // Relaxed: the budget needs no exact numbers.
         let count = self.count.load(Ordering::Relaxed);
         let live = self.live.load(Ordering::Relaxed).min(count);
@@ -172,27 +172,27 @@ impl<T: ResourceType> Table<T> {
                     continue;
                 };
                 let verdict = self.judge(place, round, &creditors);
-                round.is_busy |= !matches!(verdict, Verdict::Stay);
+                round.is_busy |= !matches!(verdict, EvictionVerdict::Stay);
                 match verdict {
-                    Verdict::Stay => {}
-                    Verdict::HomeIfCrowded(age) => crowd.push((age, shard.hand())),
-                    Verdict::Home => {
+                    EvictionVerdict::Stay => {}
+                    EvictionVerdict::HomeIfCrowded(age) => crowd.push((age, shard.hand())),
+                    EvictionVerdict::Home => {
                         homeward.push(self.wake(place, seen));
                         shard.totals.idle_returns += 1;
                     }
-                    Verdict::Compact(compact, age) => {
+                    EvictionVerdict::Compact(compact, age) => {
                         let former = compact_in_place(place, compact, age);
                         self.live.fetch_sub(1, Ordering::Relaxed);
                         shard.totals.add(&counted(&former));
                         gone.push(former);
                     }
-                    Verdict::Hibernate => {
+                    EvictionVerdict::Hibernate => {
                         let former = hibernate(place);
                         let counted = former.iter().map(|former| former.counted());
                         counted.for_each(|counted| shard.totals.add(&counted));
                         hibernated.extend(former);
                     }
-                    Verdict::Vanish => {
+                    EvictionVerdict::Vanish => {
                         let place = shard.remove_at_hand();
                         gone.extend(place.inspect(|place| self.on_gone(&mut shard, place)));
                     }
@@ -235,21 +235,21 @@ impl<T: ResourceType> Table<T> {
     /// Decides what becomes of the resource in a place.
     fn judge(
         &self,
-        place: &mut Place<T>,
+        place: &mut ShardEntry<T>,
         round: &mut Round,
         creditors: &[PeerId],
-    ) -> Verdict<T::Credit> {
+    ) -> EvictionVerdict<T::Credit> {
         let resource = match place {
-            Place::Live(resource) => resource,
-            Place::Compact(compact) => {
+            ShardEntry::Live(resource) => resource,
+            ShardEntry::Compact(compact) => {
                 let former = compact.owner.creditor();
                 return if former.is_some_and(|peer| !creditors.contains(&peer)) {
                     // What it had went with that session.
-                    Verdict::Vanish
+                    EvictionVerdict::Vanish
                 } else if compact.owner.has_spare() {
                     compact.age.verdict::<T>(round, compact.owner.debtors())
                 } else {
-                    Verdict::Stay
+                    EvictionVerdict::Stay
                 };
             }
         };
@@ -259,51 +259,53 @@ impl<T: ResourceType> Table<T> {
         if let Some(hibernated) = resource.hibernated().filter(|_| !is_free) {
             return if hibernated.held_since.is_some() {
                 resource.visit_held(round.now);
-                Verdict::Stay
+                EvictionVerdict::Stay
             } else if hibernated.has_spare {
                 hibernated.age.verdict::<T>(round, hibernated.debtors)
             } else {
-                Verdict::Stay
+                EvictionVerdict::Stay
             };
         }
         resource.visit(|found, age, owner| {
             if is_free && round.may_vanish && found.used != Use::Now && owner.is_idle() {
-                return Verdict::Vanish;
+                return EvictionVerdict::Vanish;
             }
             if found.is_only_held && !is_free {
                 age.on_held(round.now);
-                return Verdict::Hibernate;
+                return EvictionVerdict::Hibernate;
             }
             if found.used != Use::No {
                 // Not for one that is held all the while.
                 round.is_busy |= found.used == Use::Lately;
                 age.on_use(found, round.now);
-                return Verdict::Stay;
+                return EvictionVerdict::Stay;
             }
             if !owner.is_root() && !owner.cached().is_empty() {
                 let verdict = age.verdict::<T>(round, owner.loans().count());
-                if !matches!(verdict, Verdict::Stay) {
+                if !matches!(verdict, EvictionVerdict::Stay) {
                     return verdict;
                 }
             }
             match owner.compact() {
-                Some(compact) if is_free => Verdict::Compact(compact, *age),
-                Some(_) => Verdict::Hibernate,
-                None => Verdict::Stay,
+                Some(compact) if is_free => EvictionVerdict::Compact(compact, *age),
+                Some(_) => EvictionVerdict::Hibernate,
+                None => EvictionVerdict::Stay,
             }
         })
     }
 
     /// A resource was taken out: keeps what must not be forgotten.
-    pub(super) fn on_gone(&self, shard: &mut Shard<T>, place: &Place<T>) {
+    pub(super) fn on_gone(&self, shard: &mut Shard<T>, place: &ShardEntry<T>) {
         self.count.fetch_sub(1, Ordering::Relaxed);
         shard.totals.add(&counted(place));
         match place {
-            Place::Live(resource) => {
+            ShardEntry::Live(resource) => {
                 self.live.fetch_sub(1, Ordering::Relaxed);
-                shard.numbers.add(resource.with_owner(Numbers::of));
+                shard.numbers.add(resource.with_owner(HighWaterMarks::of));
             }
-            Place::Compact(compact) => shard.numbers.add(Numbers::of_compact(&compact.owner)),
+            ShardEntry::Compact(compact) => shard
+                .numbers
+                .add(HighWaterMarks::of_compact(&compact.owner)),
         }
     }
 
@@ -316,7 +318,7 @@ impl<T: ResourceType> Table<T> {
         if woken.is_empty() {
             return;
         }
-        let mut gone = SmallVec::<[Place<T>; 1]>::new();
+        let mut gone = SmallVec::<[ShardEntry<T>; 1]>::new();
         {
             let mut shard = shard.lock();
             for resource in &woken {
@@ -331,9 +333,9 @@ impl<T: ResourceType> Table<T> {
         &self,
         shard: &mut Shard<T>,
         resource: &Arc<Resource<T>>,
-    ) -> Option<Place<T>> {
+    ) -> Option<ShardEntry<T>> {
         let place = shard.find(resource.key())?;
-        let is_same = matches!(place, Place::Live(live) if Arc::ptr_eq(live, resource));
+        let is_same = matches!(place, ShardEntry::Live(live) if Arc::ptr_eq(live, resource));
         // The shard's reference and ours.
         if !is_same || Arc::strong_count(resource) > 2 {
             return None;
@@ -362,26 +364,26 @@ impl<T: ResourceType> Table<T> {
 }
 
 /// Hibernates a resource. Returns what it had.
-fn hibernate<T: ResourceType>(place: &Place<T>) -> Option<Box<Inner<T>>> {
+fn hibernate<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
     match place {
-        Place::Live(resource) => resource.hibernate(),
-        Place::Compact(_) => None,
+        ShardEntry::Live(resource) => resource.hibernate(),
+        ShardEntry::Compact(_) => None,
     }
 }
 
 /// Puts the compact form of a resource in its place. Returns the resource.
 fn compact_in_place<T: ResourceType>(
-    place: &mut Place<T>,
+    place: &mut ShardEntry<T>,
     owner: CompactOwner<T::Credit>,
     age: Age,
-) -> Place<T> {
+) -> ShardEntry<T> {
     let key = place.key().clone();
-    let compact = Place::Compact(Box::new(CompactResource { key, age, owner }));
+    let compact = ShardEntry::Compact(Box::new(CompactResource { key, age, owner }));
     core::mem::replace(place, compact)
 }
 
 /// The counts of a resource that vanishes or is compacted, without what it is.
-fn counted<T: ResourceType>(place: &Place<T>) -> Totals {
+fn counted<T: ResourceType>(place: &ShardEntry<T>) -> Totals {
     Totals {
         resources: 0,
         holds: 0,

@@ -23,10 +23,10 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use self::hibernate::{Book, LockedBook};
-pub(super) use self::passing::Claim;
+use self::hibernate::{LockedBook, ResourceCell};
+pub(super) use self::passing::HoldKey;
 use self::passing::Passing;
-use self::transition::{Clock, Transition};
+use self::transition::{ClockPrecision, Transition};
 use super::ask::{Ask, Patience};
 use super::context::DomainContext;
 use super::drain_report::Draining;
@@ -34,9 +34,9 @@ use super::eviction::Age;
 use super::foreign::shielded;
 use super::gate::{FastPath, Gate};
 use super::observe::Subject;
-use super::routes::{Link, OpenClaim};
-use super::slots::{Slots, State, Watch};
-use super::timers::{Due, Entry};
+use super::routes::{CreditorLink, OpenClaim};
+use super::slots::{SlotState, Slots, WatcherId};
+use super::timers::{Due, TimerKey};
 use super::totals::Totals;
 use super::trace;
 use super::transaction::Transaction;
@@ -56,7 +56,7 @@ pub struct Resource<T: ResourceType> {
     context: Arc<DomainContext>,
     /// What is let pass without the lock.
     gate: Gate,
-    inner: Mutex<Book<T>>,
+    inner: Mutex<ResourceCell<T>>,
     /// Used since the last look of the reclaimer.
     used: AtomicBool,
     /// Whether its capital is another than that of the resource `any`: then it is said with what is asked of a creditor.
@@ -64,20 +64,20 @@ pub struct Resource<T: ResourceType> {
     own: Weak<Self>,
 }
 
-pub(super) struct Inner<T: ResourceType> {
+pub(super) struct ResourceState<T: ResourceType> {
     owner: Owner<T>,
     slots: Slots,
     passing: Passing,
     /// The session over which the owner borrowed, which bounds what is used of that; `None` at a root.
-    link: Option<Arc<Link>>,
+    link: Option<Arc<CreditorLink>>,
     /// The session over which an orphan was claimed: what is used rests on it once that is confirmed.
-    next_link: Option<Arc<Link>>,
+    next_link: Option<Arc<CreditorLink>>,
     /// The claim over it, until that is answered.
     open_claim: Option<Box<OpenClaim>>,
     /// The view by which it goes.
     seen: u32,
     /// The deadline that the node's timer knows.
-    armed: Option<Entry>,
+    armed: Option<TimerKey>,
     /// Empty between inputs.
     fx: Effects<T>,
     /// What the reclaimer remembers of it.
@@ -103,13 +103,13 @@ impl<T: ResourceType> Resource<T> {
     ) -> Arc<Self> {
         let capital = owner.capital().clone();
         let has_own_capital = capital != *usual_capital;
-        let inner = Inner::new(owner);
+        let inner = ResourceState::new(owner);
         Arc::new_cyclic(|own| Self {
             key,
             capital,
             context,
             gate: Gate::new(),
-            inner: Mutex::new(Book::Awake(Box::new(inner))),
+            inner: Mutex::new(ResourceCell::Awake(Box::new(inner))),
             used: AtomicBool::new(true),
             has_own_capital,
             own: own.clone(),
@@ -133,13 +133,13 @@ impl<T: ResourceType> Resource<T> {
         ask: &T::Level,
         path: Option<FastPath>,
         label: Option<&str>,
-    ) -> Option<(Claim, u64)> {
+    ) -> Option<(HoldKey, u64)> {
         let sees_cached = trace::sees_cached();
         let path = path.filter(|_| label.is_none() && !sees_cached);
         if let Some((pass, fence)) = path.and_then(|path| self.pass(path)) {
-            return Some((Claim::Gate(pass), fence));
+            return Some((HoldKey::Gate(pass), fence));
         }
-        let mut transition = self.enter(Clock::Recent);
+        let mut transition = self.enter(ClockPrecision::Recent);
         let note = label.map(|label| self.note(ask, label, None));
         let now = transition.now;
         let taken = transition.inner.take(self, now, ask, path, note);
@@ -159,7 +159,7 @@ impl<T: ResourceType> Resource<T> {
         if let Some((claim, fence)) = taken {
             return Started::Cached(claim, fence);
         }
-        let transition = self.ready_to_ask(self.begin(inner, Clock::Exact));
+        let transition = self.ready_to_ask(self.begin(inner, ClockPrecision::Exact));
         self.start_in(transition, ask, (None, None), waker)
     }
 
@@ -182,7 +182,7 @@ impl<T: ResourceType> Resource<T> {
     ) -> Started {
         let now = transition.now;
         let inner = &mut *transition.inner;
-        let token = inner.slots.insert(State::Waiting);
+        let token = inner.slots.insert(SlotState::Waiting);
         inner.slots.wait(token, waker);
         if let Some(transaction) = transaction {
             inner.slots.join(token, transaction.state());
@@ -213,8 +213,8 @@ impl<T: ResourceType> Resource<T> {
         let started = outcome.map_or(Started::Waiting(token, ahead, now), |decided| match decided
             .outcome
         {
-            Ok(fence) if is_cached => Started::Cached(Claim::Slot(token), fence),
-            Ok(fence) => Started::Granted(Claim::Slot(token), fence),
+            Ok(fence) if is_cached => Started::Cached(HoldKey::Slot(token), fence),
+            Ok(fence) => Started::Granted(HoldKey::Slot(token), fence),
             Err(denied) => Started::Denied(denied),
         });
         if let Started::Waiting(..) = started {
@@ -226,7 +226,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Takes what a request asks for where that has no effect on anybody else: the way of cached requests, kept short.
-    pub(super) fn take_at_once(&self, ask: &Ask<T::Level>) -> Option<(Claim, u64)> {
+    pub(super) fn take_at_once(&self, ask: &Ask<T::Level>) -> Option<(HoldKey, u64)> {
         if !ask.is_plain() {
             return None;
         }
@@ -266,7 +266,7 @@ impl<T: ResourceType> Resource<T> {
     fn put_back_at_once(&self, token: Token, parting: &mut Option<Parting>) -> bool {
         let mut inner = self.lock();
         *parting = inner.parting(self, token);
-        let Inner { owner, slots, .. } = &mut *inner;
+        let ResourceState { owner, slots, .. } = &mut *inner;
         let is_shared = slots.unshare(token);
         let is_back = !is_shared && slots.is_unwatched(token) && owner.put_back(token);
         if is_back {
@@ -278,7 +278,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Whether a request has its outcome; if not, `waker` is woken when it has.
     pub(super) fn poll(&self, token: Token, waker: &Waker) -> Poll<Decided> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let poll = match transition.inner.outcome(token) {
             Some(decided) => {
                 transition.is_granted = decided.outcome.is_ok();
@@ -297,8 +297,8 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn abandon(&self, token: Token) {
         self.input(|inner, now| {
             // If it was granted in the meantime, the caller never saw it.
-            if let Some(State::Waiting | State::Held(_)) = inner.slots.remove(token) {
-                let Inner { owner, fx, .. } = inner;
+            if let Some(SlotState::Waiting | SlotState::Held(_)) = inner.slots.remove(token) {
+                let ResourceState { owner, fx, .. } = inner;
                 if !owner.cancel(now, token, fx) {
                     owner.release(now, token, fx);
                 }
@@ -311,7 +311,7 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn release(&self, token: Token) {
         let mut parting = None;
         if !self.put_back_at_once(token, &mut parting) {
-            let mut transition = self.enter(Clock::Exact);
+            let mut transition = self.enter(ClockPrecision::Exact);
             let (inner, now) = (&mut *transition.inner, transition.now);
             parting = inner.parting(self, token);
             let hold = inner.owner.hold(token).filter(|hold| hold.is_wanted());
@@ -332,11 +332,11 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Why a hold is no longer valid, if it is not. Asks the clock.
-    pub(super) fn lost(&self, claim: Claim) -> Option<LostReason> {
+    pub(super) fn lost(&self, claim: HoldKey) -> Option<LostReason> {
         if self.is_good_inside(claim) {
             return None;
         }
-        let transition = self.enter(Clock::Recent);
+        let transition = self.enter(ClockPrecision::Recent);
         let lost = transition.inner.why_lost(transition.inner.token(claim));
         self.leave(transition);
         lost
@@ -346,11 +346,11 @@ impl<T: ResourceType> Resource<T> {
     /// several that may ask apart.
     pub(super) fn poll_lost(
         &self,
-        claim: Claim,
-        watch: &mut Option<Watch>,
+        claim: HoldKey,
+        watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<LostReason> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let token = transition.inner.token(claim);
         let poll = match transition.inner.why_lost(token) {
             Some(why) => Poll::Ready(why),
@@ -364,8 +364,8 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Whoever asked for the loss no longer waits for it.
-    pub(super) fn unwatch(&self, claim: Claim, watch: Watch) {
-        let mut transition = self.enter(Clock::Recent);
+    pub(super) fn unwatch(&self, claim: HoldKey, watch: WatcherId) {
+        let mut transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         transition.inner.slots.unwatch(token, Some(watch));
         self.leave(transition);
@@ -377,8 +377,8 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// How long a hold may be used if its lease is not extended: zero once it was lost; `None` at a root, for ever.
-    pub(super) fn valid_for(&self, claim: Claim) -> Option<Duration> {
-        let transition = self.enter(Clock::Exact);
+    pub(super) fn valid_for(&self, claim: HoldKey) -> Option<Duration> {
+        let transition = self.enter(ClockPrecision::Exact);
         let token = transition.inner.token(claim);
         let valid_for = match (transition.inner.why_lost(token), &transition.inner.link) {
             (Some(_), _) => Some(Duration::ZERO),
@@ -441,7 +441,7 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-impl<T: ResourceType> Inner<T> {
+impl<T: ResourceType> ResourceState<T> {
     fn new(owner: Owner<T>) -> Self {
         Self {
             owner,
@@ -489,36 +489,37 @@ impl<T: ResourceType> Inner<T> {
         ask: &T::Level,
         path: Option<FastPath>,
         note: Option<Arc<Note>>,
-    ) -> Option<(Claim, u64)> {
+    ) -> Option<(HoldKey, u64)> {
         if let Some(path) = path {
             debug_assert!(
                 passing::level_of::<T>(path, &resource.capital).as_ref() == Some(ask),
                 "who comes by a path asks for what its type names for it"
             );
             if let Some((pass, fence)) = self.open_for(resource, path, now) {
-                return Some((Claim::Gate(pass), fence));
+                return Some((HoldKey::Gate(pass), fence));
             }
         }
         let token = self.slots.vacant();
         let fence = self.owner.take(now, token, ask, note)?;
-        let same = self.slots.insert(State::Held(fence));
+        let same = self.slots.insert(SlotState::Held(fence));
         debug_assert_eq!(token, same);
         self.cached_acquires += 1;
-        Some((Claim::Slot(token), fence))
+        Some((HoldKey::Slot(token), fence))
     }
 
     /// The outcome of a request, if it has one. A denial frees the slot. A grant that was lost before its
     /// caller looked is no grant.
     fn outcome(&mut self, token: Token) -> Option<Decided> {
         let outcome = match self.slots.state(token)? {
-            State::Waiting | State::Converting(_) | State::Unconverted(..) => None,
-            State::Held(fence) => Some(Ok(*fence)),
-            State::Denied(_) | State::Lost(_) => match self.slots.remove(token)? {
-                State::Denied(why) => Some(Err(*why)),
-                State::Lost(why) => Some(Err(Denied::Lost(why))),
-                State::Converting(_) | State::Held(_) | State::Unconverted(..) | State::Waiting => {
-                    None
-                }
+            SlotState::Waiting | SlotState::Converting(_) | SlotState::Unconverted(..) => None,
+            SlotState::Held(fence) => Some(Ok(*fence)),
+            SlotState::Denied(_) | SlotState::Lost(_) => match self.slots.remove(token)? {
+                SlotState::Denied(why) => Some(Err(*why)),
+                SlotState::Lost(why) => Some(Err(Denied::Lost(why))),
+                SlotState::Converting(_)
+                | SlotState::Held(_)
+                | SlotState::Unconverted(..)
+                | SlotState::Waiting => None,
             },
         };
         Some(Decided {
@@ -540,7 +541,7 @@ impl<T: ResourceType> Inner<T> {
 
     fn why_lost(&self, token: Token) -> Option<LostReason> {
         match self.slots.state(token) {
-            Some(State::Lost(why)) => Some(*why),
+            Some(SlotState::Lost(why)) => Some(*why),
             _ => None,
         }
     }
@@ -552,9 +553,9 @@ type Parting = (&'static str, Time);
 /// The first answer to a request, under the same lock as the request itself.
 pub(super) enum Started {
     /// Granted, without an effect on anybody else.
-    Cached(Claim, u64),
+    Cached(HoldKey, u64),
     Denied(Denied),
-    Granted(Claim, u64),
+    Granted(HoldKey, u64),
     /// Behind so many others that wait at this node, since then.
     Waiting(Token, usize, Time),
 }
@@ -581,8 +582,8 @@ impl<T: ResourceType> Drop for Resource<T> {
     /// The timer of a request that was served long before its deadline must not outlive the resource.
     fn drop(&mut self) {
         let armed = match &*self.inner.lock() {
-            Book::Awake(inner) => inner.armed,
-            Book::Hibernated(_) => None,
+            ResourceCell::Awake(inner) => inner.armed,
+            ResourceCell::Hibernated(_) => None,
         };
         if let Some(armed) = armed {
             self.context.timers.remove(armed);

@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 use smallvec::SmallVec;
 
 use super::connect_queue::ConnectQueue;
-use super::lease_deadline::{Ended, LeaseDeadline, Numbers};
+use super::lease_deadline::{EndedSessions, LeaseDeadline, SessionNumbers};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::sync::{Mutex, Ordering};
 use crate::view::{RootId, View};
@@ -28,7 +28,7 @@ const CLAIM_WEIGHT: u64 = 1 << 10;
 /// A resource as its sessions with a creditor see it, whatever its type.
 pub(super) trait Connect: Send + Sync {
     /// There is a session with a creditor: perhaps with that of this resource.
-    fn connect_over(&self, link: &Arc<Link>);
+    fn connect_over(&self, link: &Arc<CreditorLink>);
 
     /// Counts the guards that hold what was borrowed or claimed over that session.
     fn holds_over(&self, peer: PeerId) -> u64;
@@ -36,7 +36,7 @@ pub(super) trait Connect: Send + Sync {
 
 /// A session with a creditor, as resources see it; or what an orphan rests on.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct CreditorLink {
     pub(super) peer: PeerId,
     /// Which member it is; without a view, nobody in particular.
     pub(super) root: RootId,
@@ -52,13 +52,13 @@ pub(super) struct Link {
 /// A claim that is not answered.
 #[derive(Debug)]
 pub(super) struct OpenClaim {
-    link: Arc<Link>,
+    link: Arc<CreditorLink>,
     weight: u64,
 }
 
 impl OpenClaim {
     /// One over that session, with a value of so many bytes.
-    pub(super) fn new(link: Arc<Link>, value_bytes: usize) -> Self {
+    pub(super) fn new(link: Arc<CreditorLink>, value_bytes: usize) -> Self {
         let weight = CLAIM_WEIGHT + value_bytes as u64;
         // Relaxed: a limit that is passed by a few does no harm.
         link.connects.claims.fetch_add(weight, Ordering::Relaxed);
@@ -100,12 +100,12 @@ impl core::fmt::Debug for HeldResource {
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     view: Option<Arc<View>>,
-    links: SmallVec<[Arc<Link>; 1]>,
+    links: SmallVec<[Arc<CreditorLink>; 1]>,
     /// Links whose root left the view, while their resources are told.
-    leaving: Vec<Arc<Link>>,
+    leaving: Vec<Arc<CreditorLink>>,
     /// What orphans rest on, by the trust they had and their new root.
-    orphans: Vec<(u64, RootId, Arc<Link>)>,
-    numbers: Numbers,
+    orphans: Vec<(u64, RootId, Arc<CreditorLink>)>,
+    numbers: SessionNumbers,
     /// Resources are being told of the view.
     is_adopting: bool,
 }
@@ -129,7 +129,7 @@ impl Routes {
     }
 
     /// The session over which a resource is borrowed, if there is one.
-    pub(super) fn find(&self, type_id: TypeId, key: &ResourceKey) -> Option<&Arc<Link>> {
+    pub(super) fn find(&self, type_id: TypeId, key: &ResourceKey) -> Option<&Arc<CreditorLink>> {
         match &self.view {
             None => self.links.first(),
             Some(view) => {
@@ -140,13 +140,13 @@ impl Routes {
     }
 
     /// The session with that peer, also while its root leaves.
-    pub(super) fn find_peer(&self, peer: PeerId) -> Option<&Arc<Link>> {
+    pub(super) fn find_peer(&self, peer: PeerId) -> Option<&Arc<CreditorLink>> {
         let all = self.links.iter().chain(&self.leaving);
         all.into_iter().find(|link| link.peer == peer)
     }
 
     /// All sessions, but for those whose root leaves.
-    pub(super) fn links(&self) -> SmallVec<[Arc<Link>; 1]> {
+    pub(super) fn links(&self) -> SmallVec<[Arc<CreditorLink>; 1]> {
         self.links.clone()
     }
 
@@ -184,8 +184,8 @@ impl Routes {
         root: RootId,
         peer: PeerId,
         lease: Arc<LeaseDeadline>,
-        ended: &Arc<Ended>,
-    ) -> Arc<Link> {
+        ended: &Arc<EndedSessions>,
+    ) -> Arc<CreditorLink> {
         let link = self.link(root, peer, lease, ended);
         link.connects.begin_listing();
         if self.is_adopting {
@@ -209,11 +209,11 @@ impl Routes {
         root: RootId,
         peer: PeerId,
         lease: Arc<LeaseDeadline>,
-        ended: &Arc<Ended>,
-    ) -> Arc<Link> {
+        ended: &Arc<EndedSessions>,
+    ) -> Arc<CreditorLink> {
         let session = self.numbers.next(&lease);
         lease.tell(Arc::clone(ended), session);
-        Arc::new(Link {
+        Arc::new(CreditorLink {
             peer,
             root,
             lease,
@@ -224,7 +224,7 @@ impl Routes {
     }
 
     /// The session with that peer is over.
-    pub(super) fn remove(&mut self, peer: PeerId) -> Option<Arc<Link>> {
+    pub(super) fn remove(&mut self, peer: PeerId) -> Option<Arc<CreditorLink>> {
         let place = self.links.iter().position(|link| link.peer == peer)?;
         Some(self.links.remove(place))
     }
@@ -257,7 +257,12 @@ impl Routes {
     }
 
     /// Returns what an orphan rests on that had `former` and goes to `root`.
-    pub(super) fn orphan(&mut self, former: &Link, root: RootId, ended: &Arc<Ended>) -> Arc<Link> {
+    pub(super) fn orphan(
+        &mut self,
+        former: &CreditorLink,
+        root: RootId,
+        ended: &Arc<EndedSessions>,
+    ) -> Arc<CreditorLink> {
         let key = (former.session, root);
         let known = self
             .orphans

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
-use super::debtors::{Concern, Debtors, ShortName};
+use super::debtors::{Concern, DebtorIndex, ShortName};
 use super::eviction::Age;
 use super::resource::Resource;
 use super::totals::Totals;
@@ -32,7 +32,7 @@ const ROOMY: usize = 16;
 const ROOM_MIN: usize = 64;
 
 /// One resource.
-pub(super) enum Place<T: ResourceType> {
+pub(super) enum ShardEntry<T: ResourceType> {
     Live(Arc<Resource<T>>),
     Compact(Box<CompactResource<T>>),
 }
@@ -44,7 +44,7 @@ pub(super) struct CompactResource<T: ResourceType> {
     pub(super) owner: CompactOwner<T::Credit>,
 }
 
-impl<T: ResourceType> Place<T> {
+impl<T: ResourceType> ShardEntry<T> {
     pub(super) fn key(&self) -> &ResourceKey {
         match self {
             Self::Live(resource) => resource.key(),
@@ -83,7 +83,7 @@ impl<T: ResourceType> Place<T> {
 
 /// The highest numbers of all resources that vanished, which must not be forgotten with them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Numbers {
+pub(super) struct HighWaterMarks {
     /// The fencing clock. A debtor's went home with its last credit, and comes again with the next.
     pub(super) fence: u64,
     /// The last loan that was opened.
@@ -93,7 +93,7 @@ pub(super) struct Numbers {
     pub(super) is_doubtful: bool,
 }
 
-impl Numbers {
+impl HighWaterMarks {
     pub(super) fn of<T: ResourceType>(owner: &Owner<T>) -> Self {
         let is_root = owner.is_root();
         Self {
@@ -119,15 +119,15 @@ impl Numbers {
 }
 
 pub(super) struct Shard<T: ResourceType> {
-    places: HashTable<Place<T>>,
+    places: HashTable<ShardEntry<T>>,
     /// Which of them concern which debtor.
-    debtors: Debtors,
+    debtors: DebtorIndex,
     /// The place that was visited last.
     hand: usize,
     /// The view by which the compact ones go.
     pub(super) seen: u32,
     /// Of resources that vanished.
-    pub(super) numbers: Numbers,
+    pub(super) numbers: HighWaterMarks,
     /// What resources that vanished or are compact had counted, and how often credit was sent home.
     pub(super) totals: Totals,
 }
@@ -136,28 +136,28 @@ impl<T: ResourceType> Default for Shard<T> {
     fn default() -> Self {
         Self {
             places: HashTable::new(),
-            debtors: Debtors::default(),
+            debtors: DebtorIndex::default(),
             hand: 0,
             seen: 0,
-            numbers: Numbers::default(),
+            numbers: HighWaterMarks::default(),
             totals: Totals::default(),
         }
     }
 }
 
 impl<T: ResourceType> Shard<T> {
-    pub(super) fn find(&mut self, key: &ResourceKey) -> Option<&mut Place<T>> {
+    pub(super) fn find(&mut self, key: &ResourceKey) -> Option<&mut ShardEntry<T>> {
         self.places
             .find_mut(place_of(key), |place| place.key() == key)
     }
 
     /// Adds a resource that is not in it.
-    pub(super) fn insert(&mut self, place: Place<T>) {
+    pub(super) fn insert(&mut self, place: ShardEntry<T>) {
         let hash = place_of(place.key());
         self.places.insert_unique(hash, place, rehash);
     }
 
-    pub(super) fn remove(&mut self, key: &ResourceKey) -> Option<Place<T>> {
+    pub(super) fn remove(&mut self, key: &ResourceKey) -> Option<ShardEntry<T>> {
         let found = self
             .places
             .find_entry(place_of(key), |place| place.key() == key);
@@ -190,7 +190,7 @@ impl<T: ResourceType> Shard<T> {
     }
 
     /// The resources of that name: one, but for a rare chance.
-    pub(super) fn named(&mut self, name: ShortName) -> impl Iterator<Item = &mut Place<T>> {
+    pub(super) fn named(&mut self, name: ShortName) -> impl Iterator<Item = &mut ShardEntry<T>> {
         let places = self.places.iter_hash_mut(spread(name));
         places.filter(move |place| is_named(place, name))
     }
@@ -201,8 +201,12 @@ impl<T: ResourceType> Shard<T> {
         let places = &self.places;
         self.debtors.list(debtor, Concern::Waits, |name| {
             let before = awaited.len();
-            let waits = |place: &&Place<T>| place.concerns(debtor, Concern::Waits);
-            awaited.extend(named(places, name).filter(waits).filter_map(Place::live));
+            let waits = |place: &&ShardEntry<T>| place.concerns(debtor, Concern::Waits);
+            awaited.extend(
+                named(places, name)
+                    .filter(waits)
+                    .filter_map(ShardEntry::live),
+            );
             awaited.len() > before
         });
         awaited
@@ -211,7 +215,7 @@ impl<T: ResourceType> Shard<T> {
     /// In how many resources a debtor has anything.
     pub(super) fn count_of(&mut self, debtor: PeerId) -> usize {
         let places = &self.places;
-        let knows = |place: &Place<T>| place.concerns(debtor, Concern::Known);
+        let knows = |place: &ShardEntry<T>| place.concerns(debtor, Concern::Known);
         let known = self.debtors.list(debtor, Concern::Known, |name| {
             named(places, name).any(knows)
         });
@@ -219,7 +223,7 @@ impl<T: ResourceType> Shard<T> {
     }
 
     /// Moves the hand on to the next place with a resource; `None` after `steps` places without one.
-    pub(super) fn next(&mut self, steps: usize) -> Option<&mut Place<T>> {
+    pub(super) fn next(&mut self, steps: usize) -> Option<&mut ShardEntry<T>> {
         let buckets = self.places.num_buckets();
         for _ in 0..steps.min(buckets) {
             self.hand = if self.hand + 1 < buckets {
@@ -240,11 +244,11 @@ impl<T: ResourceType> Shard<T> {
     }
 
     /// The resource there, if there still is one.
-    pub(super) fn at(&mut self, hand: usize) -> Option<&mut Place<T>> {
+    pub(super) fn at(&mut self, hand: usize) -> Option<&mut ShardEntry<T>> {
         self.places.get_bucket_mut(hand)
     }
 
-    pub(super) fn remove_at_hand(&mut self) -> Option<Place<T>> {
+    pub(super) fn remove_at_hand(&mut self) -> Option<ShardEntry<T>> {
         let found = self.places.get_bucket_entry(self.hand);
         Some(found.ok()?.remove().0)
     }
@@ -253,28 +257,28 @@ impl<T: ResourceType> Shard<T> {
         self.places.len()
     }
 
-    pub(super) fn places(&self) -> impl Iterator<Item = &Place<T>> {
+    pub(super) fn places(&self) -> impl Iterator<Item = &ShardEntry<T>> {
         visits::count(self.places.len());
         self.places.iter()
     }
 
-    pub(super) fn compact(&self) -> impl Iterator<Item = &Place<T>> {
-        let is_compact = |place: &&Place<T>| matches!(place, Place::Compact(_));
+    pub(super) fn compact(&self) -> impl Iterator<Item = &ShardEntry<T>> {
+        let is_compact = |place: &&ShardEntry<T>| matches!(place, ShardEntry::Compact(_));
         self.places().filter(is_compact)
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
-        self.places().map(Place::key)
+        self.places().map(ShardEntry::key)
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Place<T>> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ShardEntry<T>> {
         visits::count(self.places.len());
         self.places.iter_mut()
     }
 
     /// Clones of all that are live.
     pub(super) fn live(&self) -> Vec<Arc<Resource<T>>> {
-        self.places().filter_map(Place::live).collect()
+        self.places().filter_map(ShardEntry::live).collect()
     }
 
     /// Takes out the compact ones for which `is_over` holds.
@@ -282,13 +286,14 @@ impl<T: ResourceType> Shard<T> {
         &mut self,
         is_over: impl Fn(&CompactResource<T>) -> bool,
     ) -> Vec<Box<CompactResource<T>>> {
-        let is_taken = |place: &mut Place<T>| matches!(place, Place::Compact(r) if is_over(r));
+        let is_taken =
+            |place: &mut ShardEntry<T>| matches!(place, ShardEntry::Compact(r) if is_over(r));
         visits::count(self.places.len());
         let taken = self.places.extract_if(is_taken);
         taken
             .filter_map(|place| match place {
-                Place::Live(_) => None,
-                Place::Compact(compact) => Some(compact),
+                ShardEntry::Live(_) => None,
+                ShardEntry::Compact(compact) => Some(compact),
             })
             .collect()
     }
@@ -303,19 +308,19 @@ impl<T: ResourceType> Shard<T> {
 }
 
 fn named<T: ResourceType>(
-    places: &HashTable<Place<T>>,
+    places: &HashTable<ShardEntry<T>>,
     name: ShortName,
-) -> impl Iterator<Item = &Place<T>> {
+) -> impl Iterator<Item = &ShardEntry<T>> {
     let places = places.iter_hash(spread(name));
     places.filter(move |place| is_named(place, name))
 }
 
-fn is_named<T: ResourceType>(place: &Place<T>, name: ShortName) -> bool {
+fn is_named<T: ResourceType>(place: &ShardEntry<T>, name: ShortName) -> bool {
     visits::count(1);
     short_name(place.key()) == name
 }
 
-fn rehash<T: ResourceType>(place: &Place<T>) -> u64 {
+fn rehash<T: ResourceType>(place: &ShardEntry<T>) -> u64 {
     place_of(place.key())
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use slab::Slab;
 use smallvec::SmallVec;
 
-use super::transaction_state::{Member, Search, TransactionState};
+use super::transaction_state::{DeadlockSearch, TransactionRef, TransactionState};
 use crate::effect::Conflict;
 use crate::error::{Denied, LostReason};
 use crate::id::{Note, Token};
@@ -20,7 +20,7 @@ use crate::time::Time;
 #[derive(Debug)]
 struct Slot {
     generation: u32,
-    state: State,
+    state: SlotState,
     /// How many guards share it, beside the first.
     sharers: u32,
     /// The caller, to be woken at the next change.
@@ -33,14 +33,14 @@ struct Slot {
 #[derive(Debug, Default)]
 struct Audience {
     /// To be woken at the next change.
-    watchers: Vec<(Watch, Waker)>,
+    watchers: Vec<(WatcherId, Waker)>,
     /// How often somebody began to wait for what it holds, who did last, and when that was heard here.
     notices: u32,
     notice: Option<(Conflict, Time)>,
     /// Who let go last of what was then granted.
     let_go: Option<Arc<Note>>,
     /// The transaction that it is part of.
-    member: Option<Member>,
+    member: Option<TransactionRef>,
 }
 
 impl Slot {
@@ -50,14 +50,14 @@ impl Slot {
         watchers.into_iter().flatten().map(|(_, waker)| waker)
     }
 
-    fn member_mut(&mut self) -> Option<&mut Member> {
+    fn member_mut(&mut self) -> Option<&mut TransactionRef> {
         self.audience.as_mut()?.member.as_mut()
     }
 
     /// What it asked for is decided: it does not wait any more.
     fn on_decided(&mut self) {
-        let holds = matches!(self.state, State::Held(_) | State::Unconverted(..));
-        let is_lost = matches!(self.state, State::Lost(_));
+        let holds = matches!(self.state, SlotState::Held(_) | SlotState::Unconverted(..));
+        let is_lost = matches!(self.state, SlotState::Lost(_));
         if let Some(member) = self.member_mut() {
             member.search = None;
             member.holds |= holds;
@@ -77,16 +77,16 @@ impl Slot {
 #[derive(Debug, Default)]
 struct Departures {
     count: u64,
-    watchers: Vec<(Watch, Waker)>,
+    watchers: Vec<(WatcherId, Waker)>,
 }
 
 /// One who watches a hold, told from others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Watch(u64);
+pub(super) struct WatcherId(u64);
 
 /// The stage of a caller's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum SlotState {
     /// It holds, with that fencing token, and waits to hold something else.
     Converting(u64),
     /// It failed, and the caller has not looked yet.
@@ -132,7 +132,7 @@ impl Slots {
         };
         let Slot {
             generation: _,
-            state: State::Held(_),
+            state: SlotState::Held(_),
             sharers: 0,
             waker: None,
             audience: None,
@@ -164,7 +164,7 @@ impl Slots {
     }
 
     #[inline]
-    pub(super) fn insert(&mut self, state: State) -> Token {
+    pub(super) fn insert(&mut self, state: SlotState) -> Token {
         let token = self.vacant();
         if self.slab.capacity() == 0 {
             // Nearly all resources have one caller at a time: a slab by itself begins with room for four.
@@ -182,13 +182,13 @@ impl Slots {
     }
 
     #[inline]
-    pub(super) fn state(&self, token: Token) -> Option<&State> {
+    pub(super) fn state(&self, token: Token) -> Option<&SlotState> {
         self.slot(token).map(|slot| &slot.state)
     }
 
     /// Notes a change, and returns whom to wake.
     #[must_use]
-    pub(super) fn set(&mut self, token: Token, state: State) -> SmallVec<[Waker; 1]> {
+    pub(super) fn set(&mut self, token: Token, state: SlotState) -> SmallVec<[Waker; 1]> {
         let mut wake = SmallVec::new();
         if let Some(slot) = self.slot_mut(token) {
             slot.state = state;
@@ -274,11 +274,11 @@ impl Slots {
     }
 
     /// Asks to be woken when credit leaves. `watch` is what an earlier call returned.
-    pub(super) fn watch_leaving(&mut self, watch: Option<Watch>, waker: &Waker) -> Watch {
+    pub(super) fn watch_leaving(&mut self, watch: Option<WatcherId>, waker: &Waker) -> WatcherId {
         if let Some(watch) = watch {
             self.unwatch_leaving(watch);
         }
-        let watch = watch.unwrap_or(Watch(self.watches));
+        let watch = watch.unwrap_or(WatcherId(self.watches));
         self.watches += 1;
         let departures = self.departures.get_or_insert_default();
         departures.watchers.push((watch, waker.clone()));
@@ -286,7 +286,7 @@ impl Slots {
     }
 
     /// No longer asks to be woken when credit leaves.
-    pub(super) fn unwatch_leaving(&mut self, watch: Watch) {
+    pub(super) fn unwatch_leaving(&mut self, watch: WatcherId) {
         if let Some(departures) = &mut self.departures
             && let Some(index) = departures
                 .watchers
@@ -303,8 +303,8 @@ impl Slots {
     pub(super) fn deny(&mut self, token: Token, why: Denied) -> SmallVec<[Waker; 1]> {
         let why = Box::new(why);
         let state = match self.state(token) {
-            Some(State::Converting(fence)) => State::Unconverted(*fence, why),
-            _ => State::Denied(why),
+            Some(SlotState::Converting(fence)) => SlotState::Unconverted(*fence, why),
+            _ => SlotState::Denied(why),
         };
         self.set(token, state)
     }
@@ -312,7 +312,7 @@ impl Slots {
     /// The caller has seen what became of its conversion, or no longer looks for it.
     pub(super) fn resume(&mut self, token: Token, fence: u64) {
         if let Some(slot) = self.slot_mut(token) {
-            slot.state = State::Held(fence);
+            slot.state = SlotState::Held(fence);
             slot.on_decided();
             let former = slot.waker.take();
             self.spent.extend(former);
@@ -323,7 +323,7 @@ impl Slots {
     pub(super) fn join(&mut self, token: Token, transaction: &Arc<TransactionState>) {
         if let Some(slot) = self.slot_mut(token) {
             let audience = slot.audience.get_or_insert_default();
-            audience.member = Some(Member::of(transaction));
+            audience.member = Some(TransactionRef::of(transaction));
             slot.on_decided();
         }
     }
@@ -342,16 +342,21 @@ impl Slots {
     }
 
     /// It waits, and looks for deadlocks meanwhile.
-    pub(super) fn search(&mut self, token: Token, search: Arc<Search>) {
+    pub(super) fn search(&mut self, token: Token, search: Arc<DeadlockSearch>) {
         if let Some(member) = self.slot_mut(token).and_then(Slot::member_mut) {
             member.search = Some(search);
         }
     }
 
     /// Asks to be woken at the next change, as one of several. `watch` is what an earlier call returned.
-    pub(super) fn watch(&mut self, token: Token, watch: Option<Watch>, waker: &Waker) -> Watch {
+    pub(super) fn watch(
+        &mut self,
+        token: Token,
+        watch: Option<WatcherId>,
+        waker: &Waker,
+    ) -> WatcherId {
         self.unwatch(token, watch);
-        let watch = watch.unwrap_or(Watch(self.watches));
+        let watch = watch.unwrap_or(WatcherId(self.watches));
         self.watches += 1;
         if let Some(slot) = self.slot_mut(token) {
             let audience = slot.audience.get_or_insert_default();
@@ -361,7 +366,7 @@ impl Slots {
     }
 
     /// No longer asks to be woken.
-    pub(super) fn unwatch(&mut self, token: Token, watch: Option<Watch>) {
+    pub(super) fn unwatch(&mut self, token: Token, watch: Option<WatcherId>) {
         let slot = self.slot_mut(token);
         if let Some(audience) = slot.and_then(|slot| slot.audience.as_mut()) {
             let mut watchers = audience.watchers.iter();
@@ -385,7 +390,7 @@ impl Slots {
     }
 
     /// Frees a slot. Returns what became of the request.
-    pub(super) fn remove(&mut self, token: Token) -> Option<State> {
+    pub(super) fn remove(&mut self, token: Token) -> Option<SlotState> {
         self.slot(token)?;
         let mut slot = self.slab.remove(token.index as usize);
         self.spent.extend(slot.watchers());
@@ -404,7 +409,7 @@ impl Slots {
     pub(super) fn is_unwatched(&self, token: Token) -> bool {
         self.slot(token).is_some_and(|slot| {
             let is_alone = slot.waker.is_none() && !slot.is_watched();
-            is_alone && matches!(slot.state, State::Held(_))
+            is_alone && matches!(slot.state, SlotState::Held(_))
         })
     }
 
@@ -418,7 +423,7 @@ impl Slots {
     /// A hold waits to become something else.
     pub(super) fn convert(&mut self, token: Token, fence: u64, waker: &Waker) {
         if let Some(slot) = self.slot_mut(token) {
-            slot.state = State::Converting(fence);
+            slot.state = SlotState::Converting(fence);
         }
         self.wait(token, waker);
     }

@@ -23,7 +23,7 @@ use super::mismatch::any_resource;
 use super::quota::Quota;
 use super::resource::Resource;
 use super::settings::{Role, UNKNOWN};
-use super::shard::{Numbers, Place, Shard};
+use super::shard::{HighWaterMarks, Shard, ShardEntry};
 use super::walks::Walks;
 use crate::cluster::Stance;
 use crate::effect::Effects;
@@ -74,7 +74,7 @@ pub(super) struct Table<T: ResourceType> {
 
 /// The reason why a table has no such resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Absent {
+enum NoResource {
     /// There are too many.
     Crowded,
     /// What is said of it makes none.
@@ -122,7 +122,7 @@ impl<T: ResourceType> Table<T> {
         most: u64,
         debtors: &[PeerId],
         may_be_made: impl FnOnce() -> bool,
-    ) -> Result<Arc<Resource<T>>, Absent> {
+    ) -> Result<Arc<Resource<T>>, NoResource> {
         let shard = self.shard(key);
         let resource = {
             let mut shard = shard.lock();
@@ -133,16 +133,16 @@ impl<T: ResourceType> Table<T> {
                 return Ok(resource);
             }
             if !may_be_made() {
-                return Err(Absent::Unwelcome);
+                return Err(NoResource::Unwelcome);
             }
             // Relaxed: a limit that is passed by a few does no harm.
             if self.count.load(Ordering::Relaxed) >= most {
-                return Err(Absent::Crowded);
+                return Err(NoResource::Crowded);
             }
             self.count.fetch_add(1, Ordering::Relaxed);
             self.live.fetch_add(1, Ordering::Relaxed);
             let (resource, absent) = self.fresh(key, shard.numbers);
-            shard.insert(Place::Live(Arc::clone(&resource)));
+            shard.insert(ShardEntry::Live(Arc::clone(&resource)));
             shard.note_known(key, debtors);
             shard.note_known(key, absent.as_slice());
             self.note_filled(key);
@@ -154,7 +154,11 @@ impl<T: ResourceType> Table<T> {
 
     /// A resource that nothing is known of but the numbers of those that vanished; and who stands for those to whom all of
     /// it may be lent. The caller holds the shard's lock.
-    fn fresh(&self, key: &ResourceKey, numbers: Numbers) -> (Arc<Resource<T>>, Option<PeerId>) {
+    fn fresh(
+        &self,
+        key: &ResourceKey,
+        numbers: HighWaterMarks,
+    ) -> (Arc<Resource<T>>, Option<PeerId>) {
         let owner = self.new_owner(key, numbers, || self.context.host.now());
         let absent = owner.loans().next().map(|(peer, _)| peer);
         let resource = self.resource_of(key, owner);
@@ -181,7 +185,7 @@ impl<T: ResourceType> Table<T> {
     fn new_owner(
         &self,
         key: &ResourceKey,
-        numbers: Numbers,
+        numbers: HighWaterMarks,
         now: impl FnOnce() -> Time,
     ) -> Owner<T> {
         let settings = Arc::clone(&self.context.owner_settings);
@@ -210,7 +214,7 @@ impl<T: ResourceType> Table<T> {
                 owner
             }
             Role::Root { epoch, grace } => {
-                let Numbers {
+                let HighWaterMarks {
                     fence,
                     loan,
                     is_doubtful,
@@ -238,16 +242,16 @@ impl<T: ResourceType> Table<T> {
     /// The resource in a place of a shard whose lock the caller holds.
     ///
     /// `seen` is the view by which the compact ones of that shard go.
-    pub(super) fn wake(&self, place: &mut Place<T>, seen: u32) -> Arc<Resource<T>> {
+    pub(super) fn wake(&self, place: &mut ShardEntry<T>, seen: u32) -> Arc<Resource<T>> {
         let compact = match place {
-            Place::Live(resource) => return Arc::clone(resource),
-            Place::Compact(compact) => compact,
+            ShardEntry::Live(resource) => return Arc::clone(resource),
+            ShardEntry::Compact(compact) => compact,
         };
         let creditor = compact.owner.creditor();
         let link = creditor.and_then(|peer| self.context.routes().find_peer(peer).cloned());
         let resource = if creditor.is_some() && link.is_none() {
             // The session is over, and what was borrowed is lost.
-            let numbers = Numbers::of_compact(&compact.owner);
+            let numbers = HighWaterMarks::of_compact(&compact.owner);
             self.fresh(&compact.key, numbers).0
         } else {
             let settings = Arc::clone(&self.context.owner_settings);
@@ -263,7 +267,7 @@ impl<T: ResourceType> Table<T> {
             resource
         };
         self.live.fetch_add(1, Ordering::Relaxed);
-        *place = Place::Live(Arc::clone(&resource));
+        *place = ShardEntry::Live(Arc::clone(&resource));
         resource
     }
 
@@ -291,7 +295,7 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Visits all resources: the compact ones under their shard's lock, the live ones not.
-    pub(super) fn each(&self, mut f: impl FnMut(&Place<T>)) {
+    pub(super) fn each(&self, mut f: impl FnMut(&ShardEntry<T>)) {
         for shard in &self.shards {
             let live = {
                 let shard = shard.lock();
@@ -299,7 +303,7 @@ impl<T: ResourceType> Table<T> {
                 shard.live()
             };
             live.into_iter()
-                .map(Place::Live)
+                .map(ShardEntry::Live)
                 .for_each(|place| f(&place));
         }
     }
@@ -318,8 +322,8 @@ impl<T: ResourceType> Table<T> {
                 let known = locked.named(name);
                 for place in known.filter(|place| place.concerns(peer, Concern::Known)) {
                     let to = match place {
-                        Place::Live(_) => &mut live,
-                        Place::Compact(_) => &mut woken,
+                        ShardEntry::Live(_) => &mut live,
+                        ShardEntry::Compact(_) => &mut woken,
                     };
                     to.push(self.wake(place, seen));
                 }
@@ -373,7 +377,7 @@ impl<T: ResourceType> Table<T> {
         from: PeerId,
         item: &Item,
         is_made: &Cell<bool>,
-    ) -> Result<Arc<Resource<T>>, Absent> {
+    ) -> Result<Arc<Resource<T>>, NoResource> {
         let is_debtors = matches!(item.message, Message::Want(_) | Message::Claim(_));
         let own = self.context.debtor_resources_max as u64;
         // Under a shard's lock: so nothing is counted anew there.
@@ -395,7 +399,7 @@ impl<T: ResourceType> Table<T> {
         }
         let now = self.context.host.now();
         if !self.quotas.lock().entry(from).or_default().is_due(now) {
-            return Err(Absent::Crowded);
+            return Err(NoResource::Crowded);
         }
         let count = self.resources_of(from);
         let mut quotas = self.quotas.lock();
@@ -404,7 +408,7 @@ impl<T: ResourceType> Table<T> {
         is_full.set(false);
         let found = find(&is_full);
         if is_full.get() {
-            Err(Absent::Crowded)
+            Err(NoResource::Crowded)
         } else {
             found
         }

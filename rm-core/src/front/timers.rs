@@ -42,26 +42,31 @@ pub(super) struct Timers {
 
 /// One deadline of one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Entry {
+pub(super) struct TimerKey {
     pub(super) at: Time,
     number: u64,
 }
 
 #[derive(Default)]
 struct Entries {
-    by_time: BTreeMap<Entry, Weak<dyn Due>>,
+    by_time: BTreeMap<TimerKey, Weak<dyn Due>>,
     count: u64,
 }
 
 impl Timers {
     /// Puts a deadline in place of the resource's former one. Returns its entry, and whether it is now the
     /// earliest of all.
-    pub(super) fn set(&self, former: Option<Entry>, at: Time, due: Weak<dyn Due>) -> (Entry, bool) {
+    pub(super) fn set(
+        &self,
+        former: Option<TimerKey>,
+        at: Time,
+        due: Weak<dyn Due>,
+    ) -> (TimerKey, bool) {
         let mut entries = self.entries.lock();
         if let Some(former) = former {
             entries.by_time.remove(&former);
         }
-        let entry = Entry {
+        let entry = TimerKey {
             at,
             number: entries.count,
         };
@@ -72,7 +77,7 @@ impl Timers {
     }
 
     /// Forgets a deadline of a resource that vanishes.
-    pub(super) fn remove(&self, entry: Entry) {
+    pub(super) fn remove(&self, entry: TimerKey) {
         self.entries.lock().by_time.remove(&entry);
     }
 

@@ -102,7 +102,7 @@ impl Losses {
 
 /// The counters of decisions and losses of a domain's owners since the start.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct DomainCounters {
     decided: [AtomicU64; Decision::ALL.len()],
     lost: [AtomicU64; LostReason::ALL.len()],
     claims_confirmed: AtomicU64,
@@ -117,7 +117,7 @@ pub(super) struct Tally {
     waited: AtomicU64,
 }
 
-impl Tally {
+impl DomainCounters {
     /// Counts what the effects of one input tell, and says what of it moves credit. They stay, but for what is
     /// to be counted.
     pub(super) fn count<T: ResourceType>(&self, fx: &mut Effects<T>) -> Moved {

@@ -119,7 +119,10 @@ impl Happened {
     pub(super) fn tell(self, kind: &'static str, key: &ResourceKey, host: &dyn Host) {
         match self {
             Self::Barrier { waiter, holder } => {
-                let (waiter, holder) = (Told::of(waiter.as_deref()), Told::of(holder.as_deref()));
+                let (waiter, holder) = (
+                    RequesterFields::of(waiter.as_deref()),
+                    RequesterFields::of(holder.as_deref()),
+                );
                 tracing::debug!(
                     target: TARGET, kind, resource = %key, waiter.node = waiter.node, waiter.label = waiter.label,
                     waiter.mode = waiter.mode, waiter.trace = waiter.trace, holder.label = holder.label,
@@ -132,7 +135,7 @@ impl Happened {
                 );
             }
             Self::Recall { to, steps, waiter } => {
-                let waiter = Told::of(waiter.as_deref());
+                let waiter = RequesterFields::of(waiter.as_deref());
                 tracing::debug!(
                     target: TARGET, kind, resource = %key, direction = "sent", peer = host.peer_name(to), steps,
                     waiter.node = waiter.node, waiter.label = waiter.label, waiter.mode = waiter.mode,
@@ -145,7 +148,7 @@ impl Happened {
 
 /// A request was denied that was in a deadlock of transactions.
 pub(super) fn on_deadlock(kind: &'static str, victim: &Link, circle: &Circle) {
-    let told = Told::of(victim.note.as_deref());
+    let told = RequesterFields::of(victim.note.as_deref());
     let others = circle.others.iter().map(|other| {
         let note = other.note.as_deref();
         let node = note.map_or("", |note| &note.node);
@@ -169,7 +172,7 @@ pub(super) fn on_recall(
     peer: &str,
     (steps, waiter): (usize, Option<&Note>),
 ) {
-    let waiter = Told::of(waiter);
+    let waiter = RequesterFields::of(waiter);
     shielded(|| {
         tracing::debug!(
             target: TARGET, kind, resource = %key, direction = "received", peer, steps, waiter.node = waiter.node,
@@ -179,14 +182,14 @@ pub(super) fn on_recall(
 }
 
 /// The fields by which a requester described itself; empty ones are left out.
-struct Told<'a> {
+struct RequesterFields<'a> {
     node: Option<&'a str>,
     label: Option<&'a str>,
     mode: Option<&'a str>,
     trace: Option<String>,
 }
 
-impl<'a> Told<'a> {
+impl<'a> RequesterFields<'a> {
     fn of(note: Option<&'a Note>) -> Self {
         let field = |of: fn(&Note) -> &str| note.map(of).filter(|text| !text.is_empty());
         Self {

@@ -23,10 +23,10 @@ use crate::id::{Class, Order};
 ///
 /// Cheap to clone. It ends with its last request, guard and clone.
 #[derive(Clone)]
-pub struct Transaction(Arc<Named>);
+pub struct Transaction(Arc<LabelledTransaction>);
 
 /// A transaction and the label that this handle gives it.
-struct Named {
+struct LabelledTransaction {
     label: Box<str>,
     context: Arc<DomainContext>,
     state: Arc<TransactionState>,
@@ -40,7 +40,7 @@ impl Transaction {
 
     fn born(context: &Arc<DomainContext>, born: Order, label: &str) -> Self {
         let (timers, looks) = (&context.timers, &context.looks);
-        Self(Arc::new(Named {
+        Self(Arc::new(LabelledTransaction {
             label: label.into(),
             context: Arc::clone(context),
             state: TransactionState::new(born, timers, looks),
@@ -50,7 +50,7 @@ impl Transaction {
     /// The same with a label for people: that of each request which has none of its own.
     #[must_use]
     pub fn label(self, label: impl Into<String>) -> Self {
-        Self(Arc::new(Named {
+        Self(Arc::new(LabelledTransaction {
             label: label.into().into(),
             context: Arc::clone(&self.0.context),
             state: Arc::clone(&self.0.state),
@@ -63,7 +63,7 @@ impl Transaction {
     /// Drop the guards of this one first: else the next attempt waits for them.
     #[must_use]
     pub fn retry(&self) -> Self {
-        let Named { label, context, .. } = &*self.0;
+        let LabelledTransaction { label, context, .. } = &*self.0;
         let next = context.next_order(Class::New, Duration::ZERO);
         let stamp = self.state().born.stamp;
         Self::born(context, Order { stamp, ..next }, label)

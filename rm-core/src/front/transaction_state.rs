@@ -1,6 +1,6 @@
 //! The state of a transaction at its node: which requests it waits with, and how often it has given anything back.
 //!
-//! A waiting request keeps its [`Search`] in its slot, and drops it with its outcome. So nobody has to tell the transaction when a
+//! A waiting request keeps its [`DeadlockSearch`] in its slot, and drops it with its outcome. So nobody has to tell the transaction when a
 //! wait is over, and a wait that is shorter than the first pause has cost an entry among the node's deadlines.
 //!
 //! **Locks.** The state is a small lock, taken last.
@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use super::timers::{Due, Entry, Timers};
+use super::timers::{Due, TimerKey, Timers};
 use crate::circle::patrol;
 use crate::id::{Order, ResourceKey, Token, TypeId};
 use crate::sync::Mutex;
@@ -28,7 +28,7 @@ pub(super) struct TransactionState {
 #[derive(Default)]
 struct Present {
     given_back: u64,
-    waits: SmallVec<[Weak<Search>; 1]>,
+    waits: SmallVec<[Weak<DeadlockSearch>; 1]>,
 }
 
 impl TransactionState {
@@ -42,7 +42,7 @@ impl TransactionState {
     }
 
     /// The number of times that it has given anything back, and the requests with which it waits.
-    pub(super) fn present(&self) -> (u64, Vec<Arc<Search>>) {
+    pub(super) fn present(&self) -> (u64, Vec<Arc<DeadlockSearch>>) {
         let present = self.present.lock();
         let waits = present.waits.iter().filter_map(Weak::upgrade);
         (present.given_back, waits.collect())
@@ -55,7 +55,7 @@ impl TransactionState {
 }
 
 /// The search of one request or conversion that waits, for a deadlock in which it is. It is dropped with the request's outcome.
-pub(super) struct Search {
+pub(super) struct DeadlockSearch {
     pub(super) type_id: TypeId,
     pub(super) key: ResourceKey,
     pub(super) token: Token,
@@ -68,10 +68,10 @@ pub(super) struct Search {
 #[derive(Default)]
 struct Rhythm {
     looks: u32,
-    armed: Option<Entry>,
+    armed: Option<TimerKey>,
 }
 
-impl Search {
+impl DeadlockSearch {
     /// A request begins to wait. Returns it, and whether the node's timer is to be set anew.
     pub(super) fn begin(
         of: &Arc<TransactionState>,
@@ -111,7 +111,7 @@ impl Search {
     }
 }
 
-impl Due for Search {
+impl Due for DeadlockSearch {
     /// The domain looks on its behalf, when its deadlines are worked off.
     fn on_due(&self, _: Time) {
         self.rhythm.lock().armed = None;
@@ -119,7 +119,7 @@ impl Due for Search {
     }
 }
 
-impl Drop for Search {
+impl Drop for DeadlockSearch {
     fn drop(&mut self) {
         let armed = self.rhythm.lock().armed;
         if let Some(armed) = armed {
@@ -129,15 +129,15 @@ impl Drop for Search {
 }
 
 /// The transaction of a request or hold, in its slot.
-pub(super) struct Member {
+pub(super) struct TransactionRef {
     pub(super) transaction: Arc<TransactionState>,
     /// Its request, while that waits.
-    pub(super) search: Option<Arc<Search>>,
+    pub(super) search: Option<Arc<DeadlockSearch>>,
     /// It holds something, which it gives back in the end.
     pub(super) holds: bool,
 }
 
-impl Member {
+impl TransactionRef {
     pub(super) fn of(transaction: &Arc<TransactionState>) -> Self {
         Self {
             transaction: Arc::clone(transaction),
@@ -147,7 +147,7 @@ impl Member {
     }
 }
 
-impl Drop for Member {
+impl Drop for TransactionRef {
     fn drop(&mut self) {
         if self.holds {
             self.transaction.on_given_back();
@@ -155,9 +155,9 @@ impl Drop for Member {
     }
 }
 
-impl fmt::Debug for Member {
+impl fmt::Debug for TransactionRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Member")
+        f.debug_struct("TransactionRef")
             .field("born", &self.transaction.born)
             .field("holds", &self.holds)
             .finish_non_exhaustive()
@@ -166,14 +166,14 @@ impl fmt::Debug for Member {
 
 /// The requests of a node that are due to look, until their domain does.
 #[derive(Default)]
-pub(super) struct DueLooks(Mutex<Vec<Weak<Search>>>);
+pub(super) struct DueLooks(Mutex<Vec<Weak<DeadlockSearch>>>);
 
 impl DueLooks {
-    fn add(&self, search: &Weak<Search>) {
+    fn add(&self, search: &Weak<DeadlockSearch>) {
         self.0.lock().push(search.clone());
     }
 
-    pub(super) fn take(&self) -> Vec<Arc<Search>> {
+    pub(super) fn take(&self) -> Vec<Arc<DeadlockSearch>> {
         let due = core::mem::take(&mut *self.0.lock());
         due.iter().filter_map(Weak::upgrade).collect()
     }

@@ -24,11 +24,11 @@ const GOOD_FOR: Duration = Duration::from_secs(10);
 
 /// The lists of one table that are being read.
 #[derive(Debug, Default)]
-pub(super) struct Walks(Mutex<Vec<Walk>>);
+pub(super) struct Walks(Mutex<Vec<ListCursor>>);
 
 /// The names that come next in a list.
 #[derive(Debug)]
-pub(super) struct Walk {
+pub(super) struct ListCursor {
     prefix: Vec<u8>,
     /// The last name of the page before.
     after: Option<ResourceKey>,
@@ -41,9 +41,9 @@ pub(super) struct Walk {
 
 impl Walks {
     /// The list that goes on after that name, if it is being read.
-    pub(super) fn take(&self, now: Time, prefix: &[u8], after: &ResourceKey) -> Option<Walk> {
+    pub(super) fn take(&self, now: Time, prefix: &[u8], after: &ResourceKey) -> Option<ListCursor> {
         let mut walks = self.0.lock();
-        let is_it = |walk: &Walk| walk.after.as_ref() == Some(after) && walk.prefix == prefix;
+        let is_it = |walk: &ListCursor| walk.after.as_ref() == Some(after) && walk.prefix == prefix;
         let place = walks.iter().position(is_it)?;
         let walk = walks.swap_remove(place);
         drop(walks);
@@ -51,7 +51,7 @@ impl Walks {
     }
 
     /// Keeps a list for the next page, which is the one after that name.
-    pub(super) fn keep(&self, mut walk: Walk, after: ResourceKey) {
+    pub(super) fn keep(&self, mut walk: ListCursor, after: ResourceKey) {
         walk.after = Some(after);
         let mut walks = self.0.lock();
         let oldest = || {
@@ -78,7 +78,7 @@ impl Walks {
     }
 }
 
-impl Walk {
+impl ListCursor {
     /// The next name; `None`: there is none that is known.
     pub(super) fn next(&mut self) -> Option<ResourceKey> {
         self.names.pop()
@@ -101,7 +101,7 @@ impl Walk {
 
 /// A look at all names: it keeps the first ones.
 #[derive(Debug)]
-pub(super) struct Look<'a> {
+pub(super) struct NameScan<'a> {
     prefix: &'a [u8],
     after: Option<&'a ResourceKey>,
     most: usize,
@@ -110,7 +110,7 @@ pub(super) struct Look<'a> {
     last: Option<ResourceKey>,
 }
 
-impl<'a> Look<'a> {
+impl<'a> NameScan<'a> {
     /// For a list in pages of that length.
     pub(super) const fn new(prefix: &'a [u8], after: Option<&'a ResourceKey>, page: usize) -> Self {
         Self {
@@ -145,10 +145,10 @@ impl<'a> Look<'a> {
     }
 
     /// That were all.
-    pub(super) fn finish(mut self, now: Time) -> Walk {
+    pub(super) fn finish(mut self, now: Time) -> ListCursor {
         self.trim();
         self.names.sort_unstable_by(|one, other| other.cmp(one));
-        Walk {
+        ListCursor {
             prefix: self.prefix.to_vec(),
             after: self.after.cloned(),
             names: self.names,
@@ -166,8 +166,8 @@ mod tests {
         ResourceKey::new(format!("x{number:06}").as_bytes()).expect("a name")
     }
 
-    fn walk(count: usize, after: Option<&ResourceKey>) -> Walk {
-        let mut look = Look::new(b"x", after, 1);
+    fn walk(count: usize, after: Option<&ResourceKey>) -> ListCursor {
+        let mut look = NameScan::new(b"x", after, 1);
         // In no order: 7 has no divisor in common with the counts below.
         (0..count).for_each(|number| look.add(&name(number * 7 % count)));
         look.finish(Time::ZERO)

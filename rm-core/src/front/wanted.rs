@@ -12,7 +12,7 @@ use core::task::{Context, Poll};
 
 use super::acquire::Held;
 use super::resource::Resource;
-use super::slots::Watch;
+use super::slots::WatcherId;
 use super::waiter::Waiter;
 use crate::error::LostReason;
 use crate::resource::ResourceType;
@@ -42,7 +42,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
 #[must_use = "futures do nothing unless polled"]
 pub struct Wanted<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     held: &'a Held<T, R>,
-    watch: Option<Watch>,
+    watch: Option<WatcherId>,
 }
 
 impl<'a, T: ResourceType, R: Deref<Target = Resource<T>>> Wanted<'a, T, R> {
@@ -82,7 +82,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> fmt::Debug for Wanted<'_, 
 #[must_use = "futures do nothing unless polled"]
 pub struct Lost<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     held: &'a Held<T, R>,
-    watch: Option<Watch>,
+    watch: Option<WatcherId>,
 }
 
 impl<'a, T: ResourceType, R: Deref<Target = Resource<T>>> Lost<'a, T, R> {
@@ -136,7 +136,7 @@ pub struct Leaving<'a, T: ResourceType> {
     resource: &'a Resource<T>,
     /// How often credit had left when it was made.
     seen: u64,
-    watch: Option<Watch>,
+    watch: Option<WatcherId>,
 }
 
 impl<'a, T: ResourceType> Leaving<'a, T> {

@@ -25,7 +25,7 @@ use super::domain::{Domain, WeakDomain};
 use super::drain_report::{Draining, Scope, WindUpReport};
 use super::foreign::shielded;
 use super::resource::Resource;
-use super::timers::{Due, Entry};
+use super::timers::{Due, TimerKey};
 use crate::id::{Class, Order, ResourceKey, TypeId};
 use crate::owner::Owner;
 use crate::resource::ResourceType;
@@ -61,7 +61,7 @@ impl Future for WindUp {
         };
         drop(state);
         let mut report = WindUpReport {
-            is_complete: end == End::Complete,
+            is_complete: end == DrainEnd::Complete,
             ..WindUpReport::default()
         };
         if !report.is_complete {
@@ -85,25 +85,25 @@ pub(super) struct DrainProgress {
     deadline: Time,
     domain: WeakDomain,
     own: Weak<Self>,
-    state: Mutex<State>,
+    state: Mutex<DrainState>,
 }
 
 #[derive(Default)]
-struct State {
+struct DrainState {
     /// Shards whose resources have not been told yet.
     shards: VecDeque<(TypeId, usize)>,
     /// How many that were told have not wound up.
     pending: u64,
     /// All were told.
     is_told: bool,
-    end: Option<End>,
+    end: Option<DrainEnd>,
     waker: Option<Waker>,
-    armed: Option<Entry>,
+    armed: Option<TimerKey>,
 }
 
 /// The end of a wind-up, as its caller sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum DrainEnd {
     Complete,
     Stopped,
     TimeIsOver,
@@ -111,7 +111,7 @@ enum End {
 
 impl Draining for DrainProgress {
     fn stop(&self) {
-        self.end(End::Stopped);
+        self.end(DrainEnd::Stopped);
     }
 
     fn expect(&self) {
@@ -124,14 +124,14 @@ impl Draining for DrainProgress {
         let is_complete = state.is_told && state.pending == 0;
         drop(state);
         if is_complete {
-            self.end(End::Complete);
+            self.end(DrainEnd::Complete);
         }
     }
 }
 
 impl DrainProgress {
     /// The first end counts.
-    fn end(&self, end: End) {
+    fn end(&self, end: DrainEnd) {
         let mut state = self.state.lock();
         state.end.get_or_insert(end);
         let waker = state.waker.take();
@@ -159,9 +159,9 @@ impl DrainProgress {
         let is_complete = state.is_told && state.pending == 0;
         drop(state);
         if is_complete {
-            self.end(End::Complete);
+            self.end(DrainEnd::Complete);
         } else if now >= self.deadline {
-            self.end(End::TimeIsOver);
+            self.end(DrainEnd::TimeIsOver);
         }
         self.arm(now, domain.context());
     }
@@ -279,7 +279,7 @@ impl Domain {
         }
         drain.turn(now, self, &drain);
         if context.is_shut() {
-            drain.end(End::Stopped);
+            drain.end(DrainEnd::Stopped);
         }
         WindUp {
             domain: self.clone(),

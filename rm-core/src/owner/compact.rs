@@ -14,7 +14,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::adaptive::Learned;
-use super::tenure::{Stage, Tenure};
+use super::tenure::{Tenure, TenureStage};
 use super::{Debtor, LoanName, Owner, Settings, Upstream, sum};
 use crate::credit::{Colour, Credit};
 use crate::id::{LoanId, Note, PeerId, Token};
@@ -25,7 +25,7 @@ use crate::value::Value;
 /// The compact form of an idle owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CompactOwner<C> {
-    source: Source<C>,
+    source: CompactUpstream<C>,
     /// The fencing clock.
     fence: u64,
     /// The last loan that was opened here.
@@ -33,7 +33,7 @@ pub(crate) struct CompactOwner<C> {
     loans: Loans<C>,
 }
 
-/// The loans of a compact owner, behind one word: most have none beside that of [`Source::Lent`].
+/// The loans of a compact owner, behind one word: most have none beside that of [`CompactUpstream::Lent`].
 type Loans<C> = Option<Box<SmallVec<[CompactLoan<C>; 1]>>>;
 
 /// A compact owner, and its hold.
@@ -51,7 +51,7 @@ pub(crate) struct CompactHold<C> {
 /// The source of a compact owner's credit. What was learnt stands in both, and the colour, where they take no memory of their
 /// own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Source<C> {
+enum CompactUpstream<C> {
     Debtor {
         learned: Learned,
         colour: Option<Colour>,
@@ -90,16 +90,16 @@ impl<C: Credit> CompactOwner<C> {
     /// The session over which everything was borrowed; `None` at a root.
     pub(crate) const fn creditor(&self) -> Option<PeerId> {
         match self.source {
-            Source::Debtor { peer, .. } => Some(peer),
-            Source::Root { .. } | Source::Lent { .. } => None,
+            CompactUpstream::Debtor { peer, .. } => Some(peer),
+            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => None,
         }
     }
 
     /// Each debtor, and what it has.
     fn loans(&self) -> impl Iterator<Item = (PeerId, &C)> {
         let only = match &self.source {
-            Source::Lent { peer, credit, .. } => Some((*peer, credit)),
-            Source::Debtor { .. } | Source::Root { .. } => None,
+            CompactUpstream::Lent { peer, credit, .. } => Some((*peer, credit)),
+            CompactUpstream::Debtor { .. } | CompactUpstream::Root { .. } => None,
         };
         let listed = self.listed().iter().map(|loan| (loan.peer, &loan.credit));
         only.into_iter().chain(listed)
@@ -122,21 +122,23 @@ impl<C: Credit> CompactOwner<C> {
     /// The colour of all coloured credit, as far as it was known.
     pub(crate) const fn colour(&self) -> Option<Colour> {
         match &self.source {
-            Source::Debtor { colour, .. } | Source::Root { colour, .. } => *colour,
-            Source::Lent { .. } => None,
+            CompactUpstream::Debtor { colour, .. } | CompactUpstream::Root { colour, .. } => {
+                *colour
+            }
+            CompactUpstream::Lent { .. } => None,
         }
     }
 
     /// The number of debtors that have a loan.
     pub(crate) fn debtors(&self) -> usize {
-        self.listed().len() + usize::from(matches!(self.source, Source::Lent { .. }))
+        self.listed().len() + usize::from(matches!(self.source, CompactUpstream::Lent { .. }))
     }
 
     /// Whether a debtor has anything that it has not lent.
     pub(crate) fn has_spare(&self) -> bool {
         match &self.source {
-            Source::Debtor { borrowed, .. } => !borrowed.less(&self.lent()).is_empty(),
-            Source::Root { .. } | Source::Lent { .. } => false,
+            CompactUpstream::Debtor { borrowed, .. } => !borrowed.less(&self.lent()).is_empty(),
+            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => false,
         }
     }
 
@@ -269,7 +271,7 @@ impl<T: ResourceType> Owner<T> {
             // It goes on as the root since the epoch in which it wakes, or earlier: an older claim is made again.
             Upstream::Root(Tenure {
                 since: _,
-                stage: Stage::Active | Stage::Gathering,
+                stage: TenureStage::Active | TenureStage::Gathering,
                 is_suspended: _,
             }) => return Some(self.compact_root(loans)),
             // There is no room for a value beside what it has borrowed.
@@ -281,7 +283,7 @@ impl<T: ResourceType> Owner<T> {
                 dead: _,
                 // A later name says as much, as long as there is a loan of that root.
                 since: _,
-            } => Source::Debtor {
+            } => CompactUpstream::Debtor {
                 learned: *learned,
                 colour: *colour,
                 peer: peer?,
@@ -315,14 +317,14 @@ impl<T: ResourceType> Owner<T> {
                     limit,
                     ..
                 } = loans.remove(0);
-                Source::Lent {
+                CompactUpstream::Lent {
                     learned,
                     peer,
                     credit,
                     limit,
                 }
             }
-            _ => Source::Root {
+            _ => CompactUpstream::Root {
                 learned,
                 colour,
                 value,
@@ -357,7 +359,7 @@ impl<T: ResourceType> Owner<T> {
     ) -> Self {
         let room = settings.fence_room;
         let mut owner = match &compact.source {
-            Source::Lent {
+            CompactUpstream::Lent {
                 learned,
                 peer,
                 credit,
@@ -375,7 +377,7 @@ impl<T: ResourceType> Owner<T> {
                 owner.debtors.insert(*peer, debtor);
                 owner
             }
-            Source::Root {
+            CompactUpstream::Root {
                 learned,
                 colour,
                 value,
@@ -387,7 +389,7 @@ impl<T: ResourceType> Owner<T> {
                 owner.known.value.clone_from(value);
                 owner
             }
-            Source::Debtor {
+            CompactUpstream::Debtor {
                 learned,
                 colour,
                 peer,

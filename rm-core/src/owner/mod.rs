@@ -75,16 +75,16 @@ pub(crate) use self::first_loan::FirstLoan;
 pub use self::hold::Hold;
 use self::hold::Holds;
 pub use self::messages::Origin;
-use self::notice::Heard;
+use self::notice::LastNotices;
 #[cfg(feature = "testing")]
-pub(crate) use self::obstacles::InTheWay;
-pub(crate) use self::obstacles::{Blocked, Side};
-use self::queue::Queue;
+pub(crate) use self::obstacles::OwnerObstacles;
+pub(crate) use self::obstacles::{AskedFrom, Blocked};
+use self::queue::WaitQueue;
 use self::request::{Asker, Waiting};
 pub use self::request::{Conversion, Request, WaitingView};
 pub use self::settings::Settings;
 use self::tenure::{Succession, Tenure};
-use self::value::Known;
+use self::value::KnownValue;
 use crate::access::Access;
 use crate::book::Lessee;
 use crate::credit::{Colour, Credit, Level};
@@ -123,8 +123,8 @@ pub struct Owner<T: ResourceType> {
     /// Some hold may have been told that it is wanted.
     is_wanted: bool,
     /// Of whom many holders were last told.
-    heard: Heard<T::Level>,
-    waiting: Queue<T::Level>,
+    heard: LastNotices<T::Level>,
+    waiting: WaitQueue<T::Level>,
     /// The recall register as the creditor last sent it, less the steps already met. By order.
     recall: Vec<RecallStep<T::Credit>>,
     /// The wants that stand at the creditor, by order.
@@ -132,7 +132,7 @@ pub struct Owner<T: ResourceType> {
     /// The version of the last want sent.
     version: Version,
     fence: FenceClock,
-    known: Known,
+    known: KnownValue,
     /// The colour of all coloured credit, as known here.
     colour: Option<Colour>,
     /// It was shut down: nothing is decided any more.
@@ -334,13 +334,13 @@ impl<T: ResourceType> Owner<T> {
             recalling: 0,
             holds: Holds::new(),
             is_wanted: false,
-            heard: Heard::default(),
-            waiting: Queue::new(),
+            heard: LastNotices::default(),
+            waiting: WaitQueue::new(),
             recall: Vec::new(),
             wants: SmallVec::new(),
             version: Version(0),
             fence,
-            known: Known::default(),
+            known: KnownValue::default(),
             colour: None,
             is_shut: false,
             is_revoked: false,

@@ -41,9 +41,9 @@ pub(super) struct Missed<L> {
 
 /// The requests of which many holders were last told. It follows from what happened, and is no part of the state.
 #[derive(Clone, Debug)]
-pub(super) struct Heard<L>(Option<Box<[(Order, L)]>>);
+pub(super) struct LastNotices<L>(Option<Box<[(Order, L)]>>);
 
-impl<L: Clone + PartialEq> Heard<L> {
+impl<L: Clone + PartialEq> LastNotices<L> {
     fn of(missed: &[Missed<L>]) -> Self {
         let heard = missed.iter().map(|one| (one.order, one.level.clone()));
         Self(Some(heard.collect()))
@@ -57,21 +57,21 @@ impl<L: Clone + PartialEq> Heard<L> {
     }
 }
 
-impl<L> Default for Heard<L> {
+impl<L> Default for LastNotices<L> {
     fn default() -> Self {
         Self(None)
     }
 }
 
-impl<L> PartialEq for Heard<L> {
+impl<L> PartialEq for LastNotices<L> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl<L> Eq for Heard<L> {}
+impl<L> Eq for LastNotices<L> {}
 
-impl<L> Hash for Heard<L> {
+impl<L> Hash for LastNotices<L> {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -146,7 +146,7 @@ impl<T: ResourceType> Owner<T> {
     /// Whether each of many holders was told of just these. So the release of one does not cost a look at all others.
     fn have_heard(&mut self, missed: &[Missed<T::Level>]) -> bool {
         if self.holds.len_max() < HOLDS_FEW {
-            self.heard = Heard::default();
+            self.heard = LastNotices::default();
             return false;
         }
         let has_news = self.holds.take_news();
@@ -154,7 +154,7 @@ impl<T: ResourceType> Owner<T> {
         if is_same && !has_news {
             return true;
         }
-        self.heard = Heard::of(missed);
+        self.heard = LastNotices::of(missed);
         false
     }
 

@@ -33,14 +33,14 @@ pub(crate) struct Blocked<'a, L> {
     /// The request, or the want by which it stands here: that of an older one, where that asks for as much.
     pub(crate) want: Order,
     /// The side that it comes from.
-    pub(crate) from: Side,
+    pub(crate) from: AskedFrom,
     /// Which debtors are named, where there are too many: others for each number.
     pub(crate) turn: u64,
 }
 
 /// The side from which an owner is asked about a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum AskedFrom {
     /// The creditor asks: it stands somewhere else.
     Creditor,
     /// It is a want of that debtor.
@@ -51,7 +51,7 @@ pub(crate) enum Side {
 
 /// The obstacles of a request at one owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct InTheWay {
+pub(crate) struct OwnerObstacles {
     /// Local holds that are in the way.
     pub(crate) holds: SmallVec<[Token; 2]>,
     /// Older requests that stand here: local ones that are in the way, and wants of debtors that may be.
@@ -70,20 +70,20 @@ struct Tinted<C> {
 
 impl<T: ResourceType> Owner<T> {
     /// The sure obstacles of a request, as far as this owner knows them. None, where the request does not stand here.
-    pub(crate) fn in_the_way(&self, of: Blocked<'_, T::Level>) -> InTheWay {
-        let mut found = InTheWay::default();
+    pub(crate) fn in_the_way(&self, of: Blocked<'_, T::Level>) -> OwnerObstacles {
+        let mut found = OwnerObstacles::default();
         // What was given for good is never held by two, so nobody waits for a holder.
         if T::LENDING == Lending::UsedUp || self.is_shut || self.is_silent() {
             return found;
         }
         let stands = || self.waiting.find(of.want).ok().map(|at| &self.waiting[at]);
         let (own, asks_debtor) = match of.from {
-            Side::Creditor => (None, None),
-            Side::Debtor(peer) => match stands() {
+            AskedFrom::Creditor => (None, None),
+            AskedFrom::Debtor(peer) => match stands() {
                 Some(item) if item.asker.debtor() == Some(peer) => (None, Some(peer)),
                 _ => return found,
             },
-            Side::Here => match stands() {
+            AskedFrom::Here => match stands() {
                 Some(item) => (Some(item), None),
                 None => return found,
             },
@@ -106,7 +106,7 @@ impl<T: ResourceType> Owner<T> {
         found.holds = holds.map(|(token, _)| token).take(HOLDS_MAX).collect();
         // Where the creditor recalls credit for it, or for an older one that takes all, it stands behind older requests here.
         let is_recalled = || self.recall.iter().any(|step| step.step.order <= of.want);
-        if of.from != Side::Creditor || is_recalled() {
+        if of.from != AskedFrom::Creditor || is_recalled() {
             found.older = self.older_in_the_way(&of, &asked, (group, asks_debtor));
         }
         let lessees = || {
@@ -119,7 +119,7 @@ impl<T: ResourceType> Owner<T> {
         let first = (of.turn as usize).wrapping_mul(DEBTORS_MAX) % count;
         let turned = lessees().skip(first).chain(lessees().take(first));
         found.debtors = turned.take(DEBTORS_MAX).collect();
-        if of.from != Side::Creditor
+        if of.from != AskedFrom::Creditor
             && matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. })
         {
             // Its own want, or an older one that covers what it needs.

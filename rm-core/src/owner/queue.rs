@@ -22,7 +22,7 @@ const INDEXED_FROM: usize = if cfg!(feature = "testing") { 2 } else { 8 };
 
 /// The waiting requests of one owner.
 #[derive(Clone, Debug)]
-pub(super) struct Queue<L> {
+pub(super) struct WaitQueue<L> {
     /// Boxed, so that one in the middle is taken out cheaply.
     items: VecDeque<Box<Waiting<L>>>,
     index: Option<Box<Index>>,
@@ -112,7 +112,7 @@ fn is_grouped<L>(item: &Waiting<L>) -> bool {
     item.group.is_some() && item.order.class == Class::New
 }
 
-impl<L> Queue<L> {
+impl<L> WaitQueue<L> {
     pub(super) const fn new() -> Self {
         Self {
             items: VecDeque::new(),
@@ -378,7 +378,7 @@ impl<L> Queue<L> {
     }
 }
 
-impl<L> Queue<L> {
+impl<L> WaitQueue<L> {
     /// Asserts that the requests are in order, and that the index says what they are.
     pub(super) fn check(&self) {
         let pairs = self.iter().zip(self.iter().skip(1));
@@ -402,7 +402,7 @@ impl<L> Queue<L> {
     }
 }
 
-impl<L> At<usize> for Queue<L> {
+impl<L> At<usize> for WaitQueue<L> {
     type Output = Waiting<L>;
 
     fn index(&self, place: usize) -> &Waiting<L> {
@@ -410,16 +410,16 @@ impl<L> At<usize> for Queue<L> {
     }
 }
 
-impl<L: PartialEq> PartialEq for Queue<L> {
+impl<L: PartialEq> PartialEq for WaitQueue<L> {
     /// The index follows from the requests.
     fn eq(&self, other: &Self) -> bool {
         self.items == other.items
     }
 }
 
-impl<L: Eq> Eq for Queue<L> {}
+impl<L: Eq> Eq for WaitQueue<L> {}
 
-impl<L: Hash> Hash for Queue<L> {
+impl<L: Hash> Hash for WaitQueue<L> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.items.hash(state);
     }

@@ -43,14 +43,14 @@ const BARRED: Duration = Duration::from_secs(1);
 pub(super) struct Tenure {
     /// Since this epoch, or a later one, it is the root without a gap.
     pub(super) since: u32,
-    pub(super) stage: Stage,
+    pub(super) stage: TenureStage,
     /// Its membership is not known to be good.
     pub(super) is_suspended: bool,
 }
 
 /// The stage of a root: whether it has a book yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Stage {
+pub(super) enum TenureStage {
     /// Not yet.
     Gathering,
     /// It has.
@@ -61,7 +61,7 @@ impl Tenure {
     pub(super) const fn active(since: u32) -> Self {
         Self {
             since,
-            stage: Stage::Active,
+            stage: TenureStage::Active,
             is_suspended: false,
         }
     }
@@ -117,7 +117,7 @@ impl<T: ResourceType> Owner<T> {
         owner.borrowed = T::Credit::empty();
         owner.cached = T::Credit::empty();
         owner.upstream = Upstream::Root(Tenure {
-            stage: Stage::Gathering,
+            stage: TenureStage::Gathering,
             ..Tenure::active(epoch)
         });
         owner
@@ -144,7 +144,7 @@ impl<T: ResourceType> Owner<T> {
             "the loans are parts of one capital"
         );
         if let Upstream::Root(tenure) = &mut self.upstream {
-            tenure.stage = Stage::Active;
+            tenure.stage = TenureStage::Active;
         }
         let Opening {
             loans,
@@ -234,7 +234,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns whether it is a root that has no book yet.
     #[must_use]
     pub const fn is_gathering(&self) -> bool {
-        matches!(self.upstream, Upstream::Root(tenure) if matches!(tenure.stage, Stage::Gathering))
+        matches!(self.upstream, Upstream::Root(tenure) if matches!(tenure.stage, TenureStage::Gathering))
     }
 
     /// Returns whether it is a root that may say nothing which anybody could trust: it gathers, or is suspended.
@@ -242,7 +242,7 @@ impl<T: ResourceType> Owner<T> {
     pub const fn is_silent(&self) -> bool {
         match self.upstream {
             Upstream::Root(tenure) => {
-                matches!(tenure.stage, Stage::Gathering) || tenure.is_suspended
+                matches!(tenure.stage, TenureStage::Gathering) || tenure.is_suspended
             }
             Upstream::Debtor { .. } => false,
         }

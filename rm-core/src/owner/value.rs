@@ -24,7 +24,7 @@ use crate::value::{VALUE_BYTES_MAX, Value, ValueState, WriteError};
 
 /// The value as known here.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Known {
+pub(super) struct KnownValue {
     pub(super) value: Option<Arc<Value>>,
     /// The creditor does not know it yet.
     pub(super) is_news: bool,
@@ -149,7 +149,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// A debtor's credit is gone, and whatever it knew may soon be out of date.
     pub(super) fn forget_value(&mut self) {
-        self.known = Known::default();
+        self.known = KnownValue::default();
     }
 
     /// From the creditor, which knows best: but not less than one who wrote.
@@ -177,7 +177,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn learn(&mut self, value: Arc<Value>) {
-        self.known = Known {
+        self.known = KnownValue {
             value: Some(value),
             is_news: !self.is_root(),
         };

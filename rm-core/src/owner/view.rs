@@ -71,7 +71,7 @@ impl LinkNumbers {
 
 /// The treatment of fencing numbers: whether they are part of a state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Clocks {
+pub(crate) enum FenceHashing {
     /// Two states that differ in nothing else are one.
     #[default]
     Forgotten,
@@ -119,7 +119,7 @@ impl<T: ResourceType> Owner<T> {
     /// noted.
     pub(crate) fn hash_state<H: Hasher>(
         &self,
-        clocks: Clocks,
+        clocks: FenceHashing,
         numbers: &mut LinkNumbers,
         state: &mut H,
     ) {
@@ -181,7 +181,7 @@ impl<T: ResourceType> Owner<T> {
         }
         // Explored worlds have one view, and neither.
         (orphan, succession).hash(state);
-        if clocks == Clocks::Kept {
+        if clocks == FenceHashing::Kept {
             state.write_u64(fence.now());
         }
         colour.hash(state);
@@ -198,7 +198,7 @@ impl<T: ResourceType> Owner<T> {
             state.write_u8(1);
             (token, &hold.credit).hash(state);
             hold.ties().map(|ties| &ties.group).hash(state);
-            if clocks == Clocks::Kept {
+            if clocks == FenceHashing::Kept {
                 state.write_u64(hold.fence);
             }
         }
@@ -318,7 +318,11 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
 }
 
 /// A value. The bytes of an exploration tell which write it is, and so its version.
-pub(crate) fn hash_value<H: Hasher>(value: Option<&Arc<Value>>, clocks: Clocks, state: &mut H) {
+pub(crate) fn hash_value<H: Hasher>(
+    value: Option<&Arc<Value>>,
+    clocks: FenceHashing,
+    state: &mut H,
+) {
     let Some(Value {
         version,
         state: how_sure,
@@ -328,7 +332,7 @@ pub(crate) fn hash_value<H: Hasher>(value: Option<&Arc<Value>>, clocks: Clocks, 
         return state.write_u8(0);
     };
     (1_u8, how_sure, bytes).hash(state);
-    if clocks == Clocks::Kept {
+    if clocks == FenceHashing::Kept {
         state.write_u64(*version);
     }
 }

@@ -47,12 +47,12 @@ impl WaitGraph {
 }
 
 /// A waiting request, or a step of the creditor's recall, which stands for one elsewhere.
-enum Item<'a, T: ResourceType> {
+enum WaitVertex<'a, T: ResourceType> {
     Request(&'a Waiting<T::Level>),
     Step(Order, &'a T::Credit),
 }
 
-impl<T: ResourceType> Item<'_, T> {
+impl<T: ResourceType> WaitVertex<'_, T> {
     const fn order(&self) -> Order {
         match self {
             Self::Request(waiting) => waiting.order,
@@ -75,8 +75,8 @@ impl<T: ResourceType> Owner<T> {
         let holds = self.holds_in_the_way(&items);
         // What each asks for, out of everything there is.
         let asked = items.iter().map(|item| match item {
-            Item::Request(waiting) => waiting.level.draw(&self.capital),
-            Item::Step(_, keep) => self.recalled_by(keep).draw(&self.capital),
+            WaitVertex::Request(waiting) => waiting.level.draw(&self.capital),
+            WaitVertex::Step(_, keep) => self.recalled_by(keep).draw(&self.capital),
         });
         let asked: Vec<T::Credit> = asked.collect();
         // One bit for each item that is in front of it, near or far.
@@ -111,18 +111,19 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// What waits here, and what the creditor asks for on behalf of others, in order.
-    fn items(&self) -> Vec<Item<'_, T>> {
-        let requests = self.waiting.iter().take(ITEMS_MAX).map(Item::Request);
+    fn items(&self) -> Vec<WaitVertex<'_, T>> {
+        let requests = self.waiting.iter().take(ITEMS_MAX).map(WaitVertex::Request);
         let steps = self.recall.iter().take(ITEMS_MAX);
-        let steps = steps.map(|recalled| Item::Step(recalled.step.order, &recalled.step.keep));
+        let steps =
+            steps.map(|recalled| WaitVertex::Step(recalled.step.order, &recalled.step.keep));
         let mut items: Vec<_> = requests.chain(steps).collect();
-        items.sort_by_key(Item::order);
+        items.sort_by_key(WaitVertex::order);
         items.truncate(ITEMS_MAX);
         items
     }
 
     /// Which holds have what the items miss: each part of one counts for the oldest that misses it.
-    fn holds_in_the_way(&self, items: &[Item<'_, T>]) -> Vec<(Token, Orders)> {
+    fn holds_in_the_way(&self, items: &[WaitVertex<'_, T>]) -> Vec<(Token, Orders)> {
         let mut walk = Walk::new(self);
         let mut owed = T::Level::of(&T::Credit::empty());
         let mut left: Vec<(Token, T::Credit, Orders)> = (self.holds.iter().take(HOLDS_MAX))
@@ -130,7 +131,7 @@ impl<T: ResourceType> Owner<T> {
             .collect();
         for item in items {
             let (miss, own) = match item {
-                Item::Request(waiting) => {
+                WaitVertex::Request(waiting) => {
                     let (need, _) = self.need(&mut walk, waiting, &waiting.level);
                     let have = need.draw(&walk.free);
                     walk.free = walk.free.less(&have);
@@ -143,7 +144,7 @@ impl<T: ResourceType> Owner<T> {
                     };
                     (need.beyond(&T::Level::of(&have)), own)
                 }
-                Item::Step(_, keep) => {
+                WaitVertex::Step(_, keep) => {
                     let excess = self.recalled_by(keep).beyond(&owed);
                     owed = owed.plus(&excess, &self.capital);
                     let have = excess.draw(&walk.free);

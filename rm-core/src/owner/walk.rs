@@ -25,7 +25,7 @@ pub(super) struct Walk<C, L> {
     /// What all debtors together keep after the concessions so far.
     pub(super) keep_total: C,
     /// Where debtors stand otherwise than in the book.
-    pub(super) plans: BTreeMap<PeerId, Plan<C, L>>,
+    pub(super) plans: BTreeMap<PeerId, DebtorPlan<C, L>>,
     /// The least that covers what older conversions miss: those of each group, and those of none.
     pub(super) convert_missed: BTreeMap<Option<GroupId>, L>,
     /// What is asked of the creditor, by order.
@@ -55,7 +55,7 @@ pub(super) struct Walk<C, L> {
 }
 
 /// The standing of one debtor in a walk.
-pub(super) struct Plan<C, L> {
+pub(super) struct DebtorPlan<C, L> {
     /// Its loan after the concessions so far.
     pub(super) keep: C,
     /// Its loan with its older wants served.
@@ -68,7 +68,7 @@ pub(super) struct Plan<C, L> {
     pub(super) steps: Steps<C>,
 }
 
-impl<C: Credit, L: Level<C>> Plan<C, L> {
+impl<C: Credit, L: Level<C>> DebtorPlan<C, L> {
     /// A want of that level is served, or will be: younger ones ask for what they need beyond it. Where credit is
     /// given for good there is no loan to reach, and each want says what it needs alone.
     pub(super) fn serve(&mut self, level: &L, lending: Lending) {
@@ -163,13 +163,13 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         &mut self,
         owner: &Owner<T>,
         peer: PeerId,
-    ) -> &mut Plan<C, L> {
+    ) -> &mut DebtorPlan<C, L> {
         self.plans.entry(peer).or_insert_with(|| {
             let loan = owner
                 .debtors
                 .get(peer)
                 .map_or_else(C::empty, |d| d.loan.clone());
-            Plan {
+            DebtorPlan {
                 projected: L::of(&loan),
                 keep: loan,
                 laid: C::empty(),

@@ -23,7 +23,7 @@ use crate::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects, VoidReason};
 use super::lease::{CreditorLease, LeaseTerms};
-use super::link::{Data, Link, Side, earliest};
+use super::link::{Data, SessionLink, SessionSide, earliest};
 use super::packet::{Body, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
 use super::sequence::{CannotResume, Window, WindowFull};
 
@@ -90,7 +90,7 @@ pub struct CreditorSession {
     heard: Option<u64>,
     /// When the debtor last proved that it hears.
     proof: Option<Time>,
-    link: Link,
+    link: SessionLink,
     void: Option<VoidReason>,
 }
 
@@ -120,7 +120,7 @@ impl CreditorSession {
             answer: None,
             heard: None,
             proof: None,
-            link: Link::new(now, Side::Creditor, config.window),
+            link: SessionLink::new(now, SessionSide::Creditor, config.window),
             void: None,
         }
     }

@@ -32,7 +32,7 @@ use crate::time::Time;
 use self::resume::Resuming;
 use super::effect::{EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, VoidReason};
 use super::lease::{DebtorLease, LeaseTerms, Renewed};
-use super::link::{Data, Link, Side, earliest, has_grant, unexpected};
+use super::link::{Data, SessionLink, SessionSide, earliest, has_grant, unexpected};
 use super::packet::{Body, Capital, Hello, Item, WIRE_VERSION, Welcome};
 use super::sequence::{Outgoing, Window, WindowFull};
 use super::ticket::Ticket;
@@ -63,8 +63,8 @@ pub struct DebtorConfig {
 /// The debtor's side of one session. The [module](super) says how to drive it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DebtorSession {
-    state: State,
-    link: Link,
+    state: DebtorState,
+    link: SessionLink,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub struct DebtorSession {
     clippy::large_enum_variant,
     reason = "nearly all are live, and each packet looks at it"
 )]
-enum State {
+enum DebtorState {
     Connecting {
         /// What was or will be said.
         hello: Hello,
@@ -146,13 +146,13 @@ impl DebtorSession {
             capitals: config.capitals,
         };
         Self {
-            state: State::Connecting {
+            state: DebtorState::Connecting {
                 hello,
                 said: false,
                 until: now.after(config.patience),
                 patience: config.patience,
             },
-            link: Link::new(now, Side::Debtor, config.window),
+            link: SessionLink::new(now, SessionSide::Debtor, config.window),
         }
     }
 
@@ -210,7 +210,7 @@ impl DebtorSession {
     /// Whatever the debtor had of the creditor's resources by the view of `epoch`, it has claimed by messages that were
     /// pushed before. The creditor is told behind them, over each connection.
     pub fn say_claims(&mut self, epoch: u32) {
-        if let State::Live(live) = &mut self.state {
+        if let DebtorState::Live(live) = &mut self.state {
             live.claims = Some(Claims {
                 epoch,
                 last: self.link.outgoing().last_kept(),
@@ -224,7 +224,7 @@ impl DebtorSession {
         if self.expire(now, fx) {
             return;
         }
-        if let State::Live(live) = &mut self.state {
+        if let DebtorState::Live(live) = &mut self.state {
             if let Some(deadline) = live.lease.deadline()
                 && !live.in_jeopardy
                 && live.lease.jeopardy_at().is_some_and(|at| now >= at)
@@ -282,7 +282,7 @@ impl DebtorSession {
     /// Somebody who used what was borrowed found the deadline past before an answer pushed it on, and has been
     /// told so: the lease is over, whatever has been answered since.
     pub fn lapse(&mut self, fx: &mut SessionEffects) {
-        if let State::Live(_) = self.state {
+        if let DebtorState::Live(_) = self.state {
             self.void(VoidReason::Expired, None, fx);
         }
     }
@@ -297,12 +297,12 @@ impl DebtorSession {
             return self.link.next_last(batch);
         }
         match &mut self.state {
-            State::Connecting { hello, said, .. } => {
+            DebtorState::Connecting { hello, said, .. } => {
                 let first = !*said;
                 *said = true;
                 first.then(|| Body::Hello(hello.clone()))
             }
-            State::Live(live) => {
+            DebtorState::Live(live) => {
                 // The next tick makes the session void.
                 if live.lease.is_over(now) {
                     return None;
@@ -328,7 +328,7 @@ impl DebtorSession {
                 let data = self.link.next_data(batch);
                 data.or_else(|| live.next_claims(self.link.outgoing()))
             }
-            State::Void(_) => None,
+            DebtorState::Void(_) => None,
         }
     }
 
@@ -336,8 +336,8 @@ impl DebtorSession {
     #[must_use]
     pub fn next_tick(&self) -> Option<Time> {
         match &self.state {
-            State::Connecting { until, .. } => Some(*until),
-            State::Live(live) => {
+            DebtorState::Connecting { until, .. } => Some(*until),
+            DebtorState::Live(live) => {
                 let silence = live.terms.silence();
                 let renews = self.renews() && !live.renew_due;
                 earliest([
@@ -348,7 +348,7 @@ impl DebtorSession {
                     self.link.next_tick(silence),
                 ])
             }
-            State::Void(_) => None,
+            DebtorState::Void(_) => None,
         }
     }
 
@@ -356,8 +356,8 @@ impl DebtorSession {
     #[must_use]
     pub fn is_trusted(&self, now: Time) -> bool {
         match &self.state {
-            State::Live(live) => live.lease.is_trusted(now),
-            State::Connecting { .. } | State::Void(_) => false,
+            DebtorState::Live(live) => live.lease.is_trusted(now),
+            DebtorState::Connecting { .. } | DebtorState::Void(_) => false,
         }
     }
 
@@ -365,8 +365,8 @@ impl DebtorSession {
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         match &self.state {
-            State::Live(live) => live.lease.deadline(),
-            State::Connecting { .. } | State::Void(_) => None,
+            DebtorState::Live(live) => live.lease.deadline(),
+            DebtorState::Connecting { .. } | DebtorState::Void(_) => None,
         }
     }
 
@@ -374,8 +374,8 @@ impl DebtorSession {
     #[must_use]
     pub const fn void_reason(&self) -> Option<&VoidReason> {
         match &self.state {
-            State::Void(reason) => Some(reason),
-            State::Connecting { .. } | State::Live(_) => None,
+            DebtorState::Void(reason) => Some(reason),
+            DebtorState::Connecting { .. } | DebtorState::Live(_) => None,
         }
     }
 
@@ -383,7 +383,7 @@ impl DebtorSession {
     #[must_use]
     pub fn has_claims_to_say(&self) -> bool {
         match &self.state {
-            State::Live(live) => live.claims.is_some_and(|claims| !claims.is_said),
+            DebtorState::Live(live) => live.claims.is_some_and(|claims| !claims.is_said),
             _ => false,
         }
     }
@@ -391,7 +391,7 @@ impl DebtorSession {
     /// Returns whether it can go on over another connection, now or once the present one is gone.
     #[must_use]
     pub const fn can_resume(&self) -> bool {
-        matches!(self.state, State::Live(_)) && !self.link.is_over()
+        matches!(self.state, DebtorState::Live(_)) && !self.link.is_over()
     }
 
     /// Returns whether packets go both ways. If not, there is no connection, or only last words are said.
@@ -431,7 +431,7 @@ impl DebtorSession {
     }
 
     fn on_welcome(&mut self, now: Time, welcome: Welcome, fx: &mut SessionEffects) {
-        let State::Connecting {
+        let DebtorState::Connecting {
             hello,
             said,
             patience,
@@ -446,7 +446,7 @@ impl DebtorSession {
         match check_welcome(hello, &welcome) {
             Err(why) => self.end(EndReason::Misbehaved(why), fx),
             Ok(terms) => {
-                self.state = State::Live(Live {
+                self.state = DebtorState::Live(Live {
                     hello: Hello {
                         reg: welcome.reg,
                         ..hello.clone()
@@ -467,7 +467,7 @@ impl DebtorSession {
     }
 
     fn on_renew_ack(&mut self, now: Time, sent: u64, length: Duration, fx: &mut SessionEffects) {
-        let State::Live(live) = &mut self.state else {
+        let DebtorState::Live(live) = &mut self.state else {
             return self.end(unexpected("RenewAck"), fx);
         };
         let renewed = live.lease.on_renew_ack(now, Time::from_nanos(sent), length);
@@ -485,7 +485,7 @@ impl DebtorSession {
     }
 
     fn on_data(&mut self, now: Time, data: Data, fx: &mut SessionEffects) {
-        let State::Live(live) = &self.state else {
+        let DebtorState::Live(live) = &self.state else {
             return self.end(unexpected("Data"), fx);
         };
         let outcome = if live.lease.deadline().is_none() && has_grant(&data.items) {
@@ -506,7 +506,7 @@ impl DebtorSession {
         if self.deadline().is_none() {
             return self.end(why, fx);
         }
-        if let State::Live(live) = &mut self.state {
+        if let DebtorState::Live(live) = &mut self.state {
             live.resuming = None;
             live.renew_due = false;
         }
@@ -522,7 +522,7 @@ impl DebtorSession {
         if self.deadline().is_none() {
             return self.void(VoidReason::Ended(why), None, fx);
         }
-        if let State::Live(live) = &mut self.state {
+        if let DebtorState::Live(live) = &mut self.state {
             live.resuming = None;
             live.renew_due = false;
         }
@@ -533,13 +533,13 @@ impl DebtorSession {
     /// Makes the session void where its time is over. Returns whether it is void.
     fn expire(&mut self, now: Time, fx: &mut SessionEffects) -> bool {
         match &mut self.state {
-            State::Connecting { until, .. } => {
+            DebtorState::Connecting { until, .. } => {
                 if now < *until {
                     return false;
                 }
                 self.void_with_bye(VoidReason::Unanswered, fx);
             }
-            State::Live(live) => {
+            DebtorState::Live(live) => {
                 if !live.lease.is_over(now) {
                     return false;
                 }
@@ -551,7 +551,7 @@ impl DebtorSession {
                     self.void_with_bye(VoidReason::Unanswered, fx);
                 }
             }
-            State::Void(_) => {}
+            DebtorState::Void(_) => {}
         }
         true
     }
@@ -565,10 +565,10 @@ impl DebtorSession {
     fn void(&mut self, why: VoidReason, last_words: Option<Body>, fx: &mut SessionEffects) {
         // Who never said hello over this connection needs no goodbye.
         let is_unmet = |resuming: Resuming| !resuming.said;
-        let met = !matches!(self.state, State::Connecting { said: false, .. })
+        let met = !matches!(self.state, DebtorState::Connecting { said: false, .. })
             && !self.resuming().is_some_and(is_unmet);
         self.link.end(last_words.filter(|_| met));
-        self.state = State::Void(why.clone());
+        self.state = DebtorState::Void(why.clone());
         fx.push(SessionEffect::Void(why));
     }
 
@@ -576,7 +576,7 @@ impl DebtorSession {
     /// it is answered.
     fn mark_renewal(&mut self, now: Time) {
         let renews = self.renews();
-        if let State::Live(live) = &mut self.state {
+        if let DebtorState::Live(live) = &mut self.state {
             live.renew_due |= renews && now >= live.lease.renew_at();
         }
     }
@@ -588,8 +588,8 @@ impl DebtorSession {
 
     const fn resuming(&self) -> Option<Resuming> {
         match &self.state {
-            State::Live(live) => live.resuming,
-            State::Connecting { .. } | State::Void(_) => None,
+            DebtorState::Live(live) => live.resuming,
+            DebtorState::Connecting { .. } | DebtorState::Void(_) => None,
         }
     }
 }

@@ -185,14 +185,14 @@ pub struct DebtorLease {
     /// The clock at the sending of each renewal that is not answered, rising.
     unanswered: SmallVec<[Time; UNANSWERED_MAX]>,
     /// What is trusted; `None` before the first answer.
-    trust: Option<Trust>,
+    trust: Option<LeaseSpan>,
     /// Trust ended, or never came in time. For good.
     over: bool,
 }
 
 /// The times at which trust turns doubtful, and at which it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Trust {
+struct LeaseSpan {
     /// Jeopardy begins here.
     jeopardy: Time,
     /// Trust ends here: this moment is outside.
@@ -250,7 +250,7 @@ impl DebtorLease {
             self.renew_at = sent.after(self.every);
         }
         let span = LeaseTerms::trust(length);
-        let fresh = Trust {
+        let fresh = LeaseSpan {
             jeopardy: sent.after(span.saturating_sub(LeaseTerms::jeopardy(length))),
             deadline: sent.after(span),
         };

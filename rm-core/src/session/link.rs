@@ -8,7 +8,7 @@
 //! other side left off. Who hears nothing, and who has no connection, is silent: the next proof of hearing ends it.
 //!
 //! A link that ends forgets what is queued, since nobody goes by it any more. Only a goodbye in good order goes behind it
-//! ([`Link::part`]): the values that were written here are in there.
+//! ([`SessionLink::part`]): the values that were written here are in there.
 
 use core::time::Duration;
 
@@ -28,7 +28,7 @@ pub const ACK_DELAY: Duration = Duration::from_millis(50);
 
 /// The side of a session: who lends, and who borrows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Side {
+pub(super) enum SessionSide {
     Creditor,
     Debtor,
 }
@@ -45,7 +45,7 @@ pub(super) struct Data {
 
 /// The phase of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Phase {
+enum LinkPhase {
     /// Packets go both ways.
     Open,
     /// The connection broke, and there may be another.
@@ -57,9 +57,9 @@ enum Phase {
 
 /// The link of one session: what it says and hears, over one connection after the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Link {
-    side: Side,
-    phase: Phase,
+pub(super) struct SessionLink {
+    side: SessionSide,
+    phase: LinkPhase,
     outgoing: Outgoing,
     incoming: Incoming,
     /// All up to this number are acknowledged.
@@ -78,11 +78,11 @@ pub(super) struct Link {
     silent: bool,
 }
 
-impl Link {
-    pub(super) const fn new(now: Time, side: Side, window: Window) -> Self {
+impl SessionLink {
+    pub(super) const fn new(now: Time, side: SessionSide, window: Window) -> Self {
         Self {
             side,
-            phase: Phase::Open,
+            phase: LinkPhase::Open,
             outgoing: Outgoing::new(window),
             incoming: Incoming::NONE,
             acked: 0,
@@ -96,17 +96,17 @@ impl Link {
     }
 
     pub(super) const fn is_open(&self) -> bool {
-        matches!(self.phase, Phase::Open)
+        matches!(self.phase, LinkPhase::Open)
     }
 
     /// Whether nothing can be said any more, over any connection.
     pub(super) const fn is_over(&self) -> bool {
-        matches!(self.phase, Phase::Over(_))
+        matches!(self.phase, LinkPhase::Over(_))
     }
 
     /// Whether the connection is still needed.
     pub(super) const fn is_needed(&self) -> bool {
-        matches!(self.phase, Phase::Open | Phase::Over(Some(_)))
+        matches!(self.phase, LinkPhase::Open | LinkPhase::Over(Some(_)))
     }
 
     /// The number of the other side's next item that has not come.
@@ -123,7 +123,7 @@ impl Link {
         let downward = item.message.is_downward();
         assert_eq!(
             downward,
-            self.side == Side::Creditor,
+            self.side == SessionSide::Creditor,
             "a message of the other side of the loan"
         );
         if self.is_over() {
@@ -148,7 +148,7 @@ impl Link {
         fx: &mut SessionEffects,
     ) -> Result<bool, Misbehaviour> {
         let Data { ack, first, items } = data;
-        let from_creditor = self.side == Side::Debtor;
+        let from_creditor = self.side == SessionSide::Debtor;
         if items
             .iter()
             .any(|item| item.message.is_downward() != from_creditor)
@@ -182,7 +182,7 @@ impl Link {
     pub(super) fn end(&mut self, last_words: Option<Body>) {
         if !self.is_over() {
             let can_be_said = self.is_open();
-            self.phase = Phase::Over(last_words.filter(|_| can_be_said).map(Box::new));
+            self.phase = LinkPhase::Over(last_words.filter(|_| can_be_said).map(Box::new));
             self.outgoing.clear();
             self.ack_due = false;
         }
@@ -194,7 +194,7 @@ impl Link {
     /// Where there is no connection, or it was over already, this is [`end`](Self::end) without last words.
     pub(super) fn part(&mut self, last_words: Body) {
         if self.is_open() {
-            self.phase = Phase::Over(Some(Box::new(last_words)));
+            self.phase = LinkPhase::Over(Some(Box::new(last_words)));
             self.outgoing.close();
             self.ack_due = false;
         } else {
@@ -205,13 +205,13 @@ impl Link {
     /// The connection is gone: not even last words can be said. What was queued waits for another one.
     pub(super) fn on_disconnect(&mut self) {
         match self.phase {
-            Phase::Open => {
-                self.phase = Phase::Broken;
+            LinkPhase::Open => {
+                self.phase = LinkPhase::Broken;
                 self.silent = true;
             }
-            Phase::Broken => {}
-            Phase::Over(_) => {
-                self.phase = Phase::Over(None);
+            LinkPhase::Broken => {}
+            LinkPhase::Over(_) => {
+                self.phase = LinkPhase::Over(None);
                 self.outgoing.clear();
             }
         }
@@ -220,7 +220,7 @@ impl Link {
     /// There is another connection. The opening packet says what is expected next, so it acknowledges all that came.
     pub(super) fn on_connection(&mut self, now: Time) {
         if !self.is_over() {
-            self.phase = Phase::Open;
+            self.phase = LinkPhase::Open;
             self.acknowledge();
             self.heard_at = now;
             // Until it is proved over this one.
@@ -261,7 +261,7 @@ impl Link {
 
     /// Returns what a link that is over still says: what a parting left in the queue, then the last packet, once.
     pub(super) fn next_last(&mut self, batch: Window) -> Option<Body> {
-        let Phase::Over(Some(_)) = self.phase else {
+        let LinkPhase::Over(Some(_)) = self.phase else {
             return None;
         };
         if let Some(data) = self.data(batch) {
@@ -269,8 +269,8 @@ impl Link {
         }
         self.outgoing.clear();
         match &mut self.phase {
-            Phase::Over(last_words) => last_words.take().map(|words| *words),
-            Phase::Open | Phase::Broken => None,
+            LinkPhase::Over(last_words) => last_words.take().map(|words| *words),
+            LinkPhase::Open | LinkPhase::Broken => None,
         }
     }
 
@@ -285,7 +285,7 @@ impl Link {
 
     fn data(&mut self, batch: Window) -> Option<Body> {
         let next = self.outgoing.next_batch(batch);
-        let has_room = self.side == Side::Debtor || self.outgoing.has_room();
+        let has_room = self.side == SessionSide::Debtor || self.outgoing.has_room();
         if next.is_none() && !(self.ack_due && has_room) {
             return None;
         }

@@ -58,14 +58,14 @@ pub struct CreditorSessions {
     reg: u64,
     /// At most so many.
     limit: usize,
-    open: BTreeMap<Party, Known>,
+    open: BTreeMap<Party, NewestSession>,
     /// How many of them each identity has.
     shares: BTreeMap<Identity, usize>,
 }
 
 /// The newest session of one run of a debtor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Known {
+struct NewestSession {
     number: u64,
     peer: PeerId,
     identity: Identity,
@@ -102,7 +102,7 @@ impl CreditorSessions {
         if hello.next_expected != 1 {
             return gone("it is over");
         }
-        let known = Known {
+        let known = NewestSession {
             number: hello.session,
             peer,
             identity: identity.clone(),

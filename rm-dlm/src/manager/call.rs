@@ -73,7 +73,7 @@ impl fmt::Display for LockId {
 /// A call of [`Session::lock`](super::Session::lock).
 #[derive(Clone, Debug)]
 pub struct Call {
-    pub(super) target: Target,
+    pub(super) target: CallTarget,
     mode: Mode,
     flags: Flags,
     value: Option<Box<[u8]>>,
@@ -84,7 +84,7 @@ pub struct Call {
 
 /// The lock that a call is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub(super) enum CallTarget {
     /// A new one, or one that was left behind.
     Name(Box<[u8]>),
     /// One that the owner has.
@@ -95,16 +95,16 @@ impl Call {
     /// Asks for a new lock.
     #[must_use]
     pub fn lock(name: impl AsRef<[u8]>, mode: Mode) -> Self {
-        Self::new(Target::Name(name.as_ref().into()), mode)
+        Self::new(CallTarget::Name(name.as_ref().into()), mode)
     }
 
     /// Asks that a lock change its mode.
     #[must_use]
     pub const fn convert(lock: LockId, mode: Mode) -> Self {
-        Self::new(Target::Lock(lock), mode)
+        Self::new(CallTarget::Lock(lock), mode)
     }
 
-    const fn new(target: Target, mode: Mode) -> Self {
+    const fn new(target: CallTarget, mode: Mode) -> Self {
         Self {
             target,
             mode,
@@ -153,15 +153,15 @@ impl Call {
     }
 
     /// The request that it makes, if its arguments go together.
-    pub(super) fn check(self) -> Result<Request, CallError> {
+    pub(super) fn check(self) -> Result<ValidCall, CallError> {
         let flags = self.flags;
         let wrong = |why| Err(CallError::Invalid { why });
         let is_conversion = match &self.target {
-            Target::Lock(_) => true,
-            Target::Name(name) if name.len() > NAME_MAX => {
+            CallTarget::Lock(_) => true,
+            CallTarget::Name(name) if name.len() > NAME_MAX => {
                 return wrong("a name has 64 bytes at most");
             }
-            Target::Name(_) => false,
+            CallTarget::Name(_) => false,
         };
         let has_timeout = flags.contains(Flags::TIMEOUT) && !self.timeout.is_zero();
         if flags.intersects(Flags::CANCEL | Flags::FORCEUNLOCK) {
@@ -183,7 +183,7 @@ impl Call {
         if is_conversion && flags.contains(Flags::ORPHAN) {
             return wrong("ORPHAN is for locks that the owner has not yet");
         }
-        Ok(Request {
+        Ok(ValidCall {
             mode: self.mode,
             other: match self.flags {
                 flags if flags.contains(Flags::ALTPR) => Some(Mode::Pr),
@@ -212,7 +212,7 @@ impl Call {
 
 /// A call of which the arguments go together, as the driver needs it.
 #[derive(Clone, Debug)]
-pub(super) struct Request {
+pub(super) struct ValidCall {
     pub(super) mode: Mode,
     /// The mode that will do where that one is not to be had at once.
     pub(super) other: Option<Mode>,

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use rm_core::front::{AcquireError, Patience};
 use rm_core::value::Value;
 
-use super::call::{Flags, Request};
-use super::lock::{Event, Lock, Outcome};
+use super::call::{Flags, ValidCall};
+use super::lock::{Lock, LockEvent, StepOutcome};
 use super::machine::{Release, Work};
 use super::notice::{GrantFlags, Status};
 use super::transfer::Transfer;
@@ -23,21 +23,21 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// Asks for a lock, and does what its owner wants, until it is gone.
 ///
 /// `label` tells people whose it is.
-pub(super) async fn drive(lock: Arc<Lock>, resource: DlmLock, request: Request, label: String) {
+pub(super) async fn drive(lock: Arc<Lock>, resource: DlmLock, request: ValidCall, label: String) {
     let asked = lock.unless_stopped(ask(&resource, &request, &label)).await;
     drop(label);
     let mut guard = match asked.unwrap_or(Err(Status::Cancelled)) {
         // Another life of the lockspace may have begun.
         Ok(_) if !lock.is_in_space() => {
-            return lock.decided(Outcome::of(None, Status::NotConnected));
+            return lock.decided(StepOutcome::of(None, Status::NotConnected));
         }
         Ok(guard) => guard,
-        Err(status) => return lock.decided(Outcome::of(None, status)),
+        Err(status) => return lock.decided(StepOutcome::of(None, status)),
     };
     lock.decided(granted(&guard, &request, Mode::Nl, GrantFlags::empty()).await);
     loop {
         match lock.event(&guard).await {
-            Event::Work(Work::Convert(request)) => {
+            LockEvent::Work(Work::Convert(request)) => {
                 let outcome = convert(&lock, &mut guard, &request).await;
                 let is_held = outcome.mode.is_some();
                 lock.decided(outcome);
@@ -49,20 +49,20 @@ pub(super) async fn drive(lock: Arc<Lock>, resource: DlmLock, request: Request, 
                     lock.wanted(Mode::Ex);
                 }
             }
-            Event::Work(Work::Release(release)) => {
+            LockEvent::Work(Work::Release(release)) => {
                 let flags = let_go(guard, release);
-                return lock.decided(Outcome {
+                return lock.decided(StepOutcome {
                     flags,
-                    ..Outcome::of(None, Status::Unlocked)
+                    ..StepOutcome::of(None, Status::Unlocked)
                 });
             }
-            Event::Wanted(mode) => lock.wanted(mode),
-            Event::Lost => return lock.lost(),
+            LockEvent::Wanted(mode) => lock.wanted(mode),
+            LockEvent::Lost => return lock.lost(),
         }
     }
 }
 
-impl Outcome {
+impl StepOutcome {
     fn of(mode: Option<Mode>, status: Status) -> Self {
         Self {
             mode,
@@ -76,10 +76,10 @@ impl Outcome {
 /// The outcome of a grant, with the value if the change of mode reads it.
 async fn granted(
     guard: &OwnedGuard,
-    request: &Request,
+    request: &ValidCall,
     from: Mode,
     mut flags: GrantFlags,
-) -> Outcome {
+) -> StepOutcome {
     let mode = guard.mode();
     flags.set(GrantFlags::ALTMODE, mode != request.mode);
     let mut value = None;
@@ -91,7 +91,7 @@ async fn granted(
         flags.set(GrantFlags::VALNOTVALID, read.is_doubtful());
         value = Some(read);
     }
-    Outcome {
+    StepOutcome {
         mode: Some(mode),
         status: Status::Granted,
         flags,
@@ -100,7 +100,7 @@ async fn granted(
 }
 
 /// Asks for a new lock.
-async fn ask(resource: &DlmLock, request: &Request, label: &str) -> Result<OwnedGuard, Status> {
+async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<OwnedGuard, Status> {
     let ask = |mode, patience| {
         let asked = match patience {
             Patience::Try => resource.try_lock_owned(mode),
@@ -128,7 +128,7 @@ async fn ask(resource: &DlmLock, request: &Request, label: &str) -> Result<Owned
     asked.map_err(|error| request.status(&error))
 }
 
-impl Request {
+impl ValidCall {
     /// The status for an error. Who asks politely is not told that it waited.
     fn status(&self, error: &AcquireError) -> Status {
         match error {
@@ -139,7 +139,7 @@ impl Request {
 }
 
 /// Changes the mode of a lock, and sees to its value.
-async fn convert(lock: &Lock, guard: &mut OwnedGuard, request: &Request) -> Outcome {
+async fn convert(lock: &Lock, guard: &mut OwnedGuard, request: &ValidCall) -> StepOutcome {
     let from = guard.mode();
     let mut flags = GrantFlags::empty();
     if Transfer::of(from, request.mode) == Transfer::Write {
@@ -167,13 +167,13 @@ async fn convert(lock: &Lock, guard: &mut OwnedGuard, request: &Request) -> Outc
         Some(Err(status)) => status,
     };
     let mode = guard.is_valid().then(|| guard.mode());
-    Outcome {
+    StepOutcome {
         flags,
-        ..Outcome::of(mode, status)
+        ..StepOutcome::of(mode, status)
     }
 }
 
-async fn change(guard: &mut OwnedGuard, request: &Request) -> Result<(), Status> {
+async fn change(guard: &mut OwnedGuard, request: &ValidCall) -> Result<(), Status> {
     let mut change = async |mode, patience| {
         let change = match patience {
             Patience::Try => guard.try_convert(mode),

@@ -47,11 +47,11 @@ pub(super) struct Presence {
     guard: Arc<OwnedGuard>,
     /// CR on a second lock, by which each can find out whether it is alone. Out while it is asked.
     census: Mutex<Option<OwnedGuard>>,
-    departure: Arc<Mutex<Departure>>,
+    departure: Arc<Mutex<LeaveSignal>>,
 }
 
 #[derive(Debug, Default)]
-struct Departure {
+struct LeaveSignal {
     has_left: bool,
     /// The task that keeps the life, while it waits.
     keeper: Option<Waker>,
@@ -84,7 +84,7 @@ impl Presence {
         let Some(guard) = lock(&self.census).take() else {
             return false;
         };
-        let mut asked = Asked {
+        let mut asked = BorrowedGuard {
             guard: Some(guard),
             back: &self.census,
         };
@@ -111,12 +111,12 @@ impl Drop for Presence {
 }
 
 /// A guard that goes back where it was, also when its future is dropped: without it others would not count this node.
-struct Asked<'a> {
+struct BorrowedGuard<'a> {
     guard: Option<OwnedGuard>,
     back: &'a Mutex<Option<OwnedGuard>>,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for BorrowedGuard<'_> {
     fn drop(&mut self) {
         if let Some(mut guard) = self.guard.take() {
             // It was EX for a moment. What was lost cannot become weaker, and counts no more.
@@ -160,7 +160,12 @@ fn life(guard: &OwnedGuard) -> Result<Option<Life>, AcquireError> {
 }
 
 /// Writes the life again where it was lost, until this node leaves or is lost.
-async fn keep(lock: DlmLock, life: Life, guard: Arc<OwnedGuard>, departure: Arc<Mutex<Departure>>) {
+async fn keep(
+    lock: DlmLock,
+    life: Life,
+    guard: Arc<OwnedGuard>,
+    departure: Arc<Mutex<LeaveSignal>>,
+) {
     loop {
         let mut wanted = pin!(guard.wanted());
         let is_in = poll_fn(|cx| match poll_left(&departure, cx) {
@@ -180,7 +185,7 @@ async fn keep(lock: DlmLock, life: Life, guard: Arc<OwnedGuard>, departure: Arc<
     }
 }
 
-fn poll_left(departure: &Mutex<Departure>, cx: &Context<'_>) -> Poll<()> {
+fn poll_left(departure: &Mutex<LeaveSignal>, cx: &Context<'_>) -> Poll<()> {
     let mut departure = lock(departure);
     if departure.has_left {
         return Poll::Ready(());

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rm_core::value::Value;
 
-use super::call::{CallError, Callback, Flags, LockId, Request, Unlock};
-use super::machine::{Follows, Left, Machine, Work};
+use super::call::{CallError, Callback, Flags, LockId, Unlock, ValidCall};
+use super::machine::{Follows, Left, LockMachine, Work};
 use super::notice::{Completion, GrantFlags, Notice, Status};
-use super::session::Owner;
+use super::session::LockOwner;
 use super::space::Space;
 use crate::guard::OwnedGuard;
 use crate::mode::Mode;
@@ -28,16 +28,16 @@ pub(super) struct Lock {
 /// The state that the owner and the driver of a lock share.
 #[derive(Debug)]
 struct LockState {
-    machine: Machine,
+    machine: LockMachine,
     /// Gone, where it was left behind.
-    owner: Weak<Owner>,
+    owner: Weak<LockOwner>,
     /// The driver, while it waits.
     driver: Option<Waker>,
 }
 
 /// The end of a step of the driver.
 #[derive(Debug)]
-pub(super) struct Outcome {
+pub(super) struct StepOutcome {
     /// The mode that is held now; `None`: nothing.
     pub(super) mode: Option<Mode>,
     pub(super) status: Status,
@@ -46,7 +46,7 @@ pub(super) struct Outcome {
 }
 
 /// The next event for the driver of a lock that is held.
-pub(super) enum Event {
+pub(super) enum LockEvent {
     Work(Work),
     /// Somebody waits for that mode.
     Wanted(Mode),
@@ -58,12 +58,12 @@ impl Lock {
         id: LockId,
         name: Box<[u8]>,
         space: Arc<Space>,
-        owner: Weak<Owner>,
+        owner: Weak<LockOwner>,
         callback: Callback,
         flags: Flags,
     ) -> Self {
         let state = Mutex::new(LockState {
-            machine: Machine::new(callback, flags),
+            machine: LockMachine::new(callback, flags),
             owner,
             driver: None,
         });
@@ -88,7 +88,7 @@ impl Lock {
     }
 
     /// Changes the machine from outside, and wakes the driver for what it finds.
-    fn tell<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
+    fn tell<T>(&self, change: impl FnOnce(&mut LockMachine) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state.machine);
         let driver = state.driver.take();
@@ -99,7 +99,7 @@ impl Lock {
         result
     }
 
-    pub(super) fn convert(&self, request: Request, callback: Callback) -> Result<(), CallError> {
+    pub(super) fn convert(&self, request: ValidCall, callback: Callback) -> Result<(), CallError> {
         self.tell(|machine| machine.convert(request, callback))
     }
 
@@ -110,13 +110,13 @@ impl Lock {
     /// Its owner is gone.
     pub(super) fn leave(&self) -> Left {
         self.state().owner = Weak::new();
-        self.tell(Machine::leave)
+        self.tell(LockMachine::leave)
     }
 
     /// Gives it back, whatever it is doing, and tells nobody.
     pub(super) fn abandon(&self) {
         self.state().owner = Weak::new();
-        self.tell(Machine::abandon);
+        self.tell(LockMachine::abandon);
     }
 
     /// The mode in which it was left behind.
@@ -130,7 +130,7 @@ impl Lock {
     }
 
     /// Gives it a new owner.
-    pub(super) fn adopt(&self, owner: Weak<Owner>, callback: Callback, flags: Flags) {
+    pub(super) fn adopt(&self, owner: Weak<LockOwner>, callback: Callback, flags: Flags) {
         self.state().owner = owner;
         self.tell(|machine| machine.adopt(callback, flags));
     }
@@ -149,23 +149,27 @@ impl Lock {
     }
 
     /// The next event of a lock that is held.
-    pub(super) async fn event(&self, guard: &OwnedGuard) -> Event {
+    pub(super) async fn event(&self, guard: &OwnedGuard) -> LockEvent {
         let mut wanted = pin!(guard.wanted());
         poll_fn(|cx| {
-            if let Poll::Ready(work) = self.poll(cx, Machine::next) {
-                return Poll::Ready(Event::Work(work));
+            if let Poll::Ready(work) = self.poll(cx, LockMachine::next) {
+                return Poll::Ready(LockEvent::Work(work));
             }
             wanted.as_mut().poll(cx).map(|told| match told {
                 // Where the mode is not known, it may be any.
-                Ok(waiter) => Event::Wanted(waiter.mode.parse().unwrap_or(Mode::Ex)),
-                Err(_) => Event::Lost,
+                Ok(waiter) => LockEvent::Wanted(waiter.mode.parse().unwrap_or(Mode::Ex)),
+                Err(_) => LockEvent::Lost,
             })
         })
         .await
     }
 
     /// Returns what `find` finds in the machine, or waits for the next call that may change that.
-    fn poll<T>(&self, cx: &Context<'_>, find: impl FnOnce(&mut Machine) -> Option<T>) -> Poll<T> {
+    fn poll<T>(
+        &self,
+        cx: &Context<'_>,
+        find: impl FnOnce(&mut LockMachine) -> Option<T>,
+    ) -> Poll<T> {
         let mut state = self.state();
         if let Some(found) = find(&mut state.machine) {
             return Poll::Ready(found);
@@ -177,8 +181,8 @@ impl Lock {
     }
 
     /// The driver has come to an end with what it was at.
-    pub(super) fn decided(&self, outcome: Outcome) {
-        let Outcome {
+    pub(super) fn decided(&self, outcome: StepOutcome) {
+        let StepOutcome {
             mode,
             status,
             flags,
@@ -242,7 +246,7 @@ impl Lock {
     }
 
     /// It is over: nobody finds it any more.
-    fn forget(&self, owner: Option<&Owner>) {
+    fn forget(&self, owner: Option<&LockOwner>) {
         match owner {
             Some(owner) => owner.forget(self.id),
             None => self.space.forget_orphan(self.id),

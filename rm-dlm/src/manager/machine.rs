@@ -12,14 +12,14 @@
 //! **Invariant.** Each call that was taken has one outcome. A cancel and what it cancels have one together, and so have a forced
 //! unlock and what it ends.
 
-use super::call::{CallError, Callback, Flags, Request, Unlock};
+use super::call::{CallError, Callback, Flags, Unlock, ValidCall};
 use super::notice::Status;
 use crate::mode::Mode;
 
 /// The state of one lock.
 #[derive(Debug)]
-pub(super) struct Machine {
-    phase: Phase,
+pub(super) struct LockMachine {
+    phase: LockPhase,
     /// The next step of the driver.
     work: Option<Work>,
     /// The early end of what the driver is at.
@@ -31,7 +31,7 @@ pub(super) struct Machine {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum LockPhase {
     Asking,
     Held(Mode),
     /// From that mode.
@@ -43,7 +43,7 @@ enum Phase {
 /// A step of the driver.
 #[derive(Debug)]
 pub(super) enum Work {
-    Convert(Request),
+    Convert(ValidCall),
     Release(Release),
 }
 
@@ -85,11 +85,11 @@ pub(super) enum Left {
     Released,
 }
 
-impl Machine {
+impl LockMachine {
     /// A lock that is being asked for.
     pub(super) const fn new(callback: Callback, flags: Flags) -> Self {
         Self {
-            phase: Phase::Asking,
+            phase: LockPhase::Asking,
             work: None,
             stop: None,
             callback,
@@ -104,26 +104,26 @@ impl Machine {
     /// Its mode, if it is held and nothing is under way.
     pub(super) const fn held(&self) -> Option<Mode> {
         match self.phase {
-            Phase::Held(mode) => Some(mode),
-            Phase::Asking | Phase::Converting(_) | Phase::Over => None,
+            LockPhase::Held(mode) => Some(mode),
+            LockPhase::Asking | LockPhase::Converting(_) | LockPhase::Over => None,
         }
     }
 
     /// Whether its owner has it, in whichever mode.
     pub(super) const fn is_held(&self) -> bool {
-        matches!(self.phase, Phase::Held(_) | Phase::Converting(_))
+        matches!(self.phase, LockPhase::Held(_) | LockPhase::Converting(_))
     }
 
     /// Its owner wants another mode.
     pub(super) fn convert(
         &mut self,
-        request: Request,
+        request: ValidCall,
         callback: Callback,
     ) -> Result<(), CallError> {
         let from = match self.phase {
-            Phase::Held(mode) => mode,
-            Phase::Asking | Phase::Converting(_) => return Err(CallError::Busy),
-            Phase::Over => return Err(CallError::NoSuchLock),
+            LockPhase::Held(mode) => mode,
+            LockPhase::Asking | LockPhase::Converting(_) => return Err(CallError::Busy),
+            LockPhase::Over => return Err(CallError::NoSuchLock),
         };
         if request.flags.contains(Flags::QUECVT) && from.includes(request.mode) {
             let why = "QUECVT is for modes that the lock does not include";
@@ -131,7 +131,7 @@ impl Machine {
         }
         self.callback = callback;
         self.flags = request.flags;
-        self.phase = Phase::Converting(from);
+        self.phase = LockPhase::Converting(from);
         self.work = Some(Work::Convert(request));
         Ok(())
     }
@@ -141,12 +141,12 @@ impl Machine {
         let is_cancel = unlock.flags.contains(Flags::CANCEL);
         let is_forced = unlock.flags.contains(Flags::FORCEUNLOCK);
         match self.phase {
-            Phase::Over => return Err(CallError::NoSuchLock),
-            Phase::Held(_) if is_cancel => return Ok(Follows::Nothing),
-            Phase::Asking | Phase::Converting(_) if !is_cancel && !is_forced => {
+            LockPhase::Over => return Err(CallError::NoSuchLock),
+            LockPhase::Held(_) if is_cancel => return Ok(Follows::Nothing),
+            LockPhase::Asking | LockPhase::Converting(_) if !is_cancel && !is_forced => {
                 return Err(CallError::Busy);
             }
-            Phase::Asking | Phase::Converting(_) | Phase::Held(_) => {}
+            LockPhase::Asking | LockPhase::Converting(_) | LockPhase::Held(_) => {}
         }
         if unlock.status != 0 {
             self.callback.status = unlock.status;
@@ -177,7 +177,7 @@ impl Machine {
             self.abandon();
             return Left::Released;
         }
-        if matches!(self.phase, Phase::Converting(_)) {
+        if matches!(self.phase, LockPhase::Converting(_)) {
             self.stop.get_or_insert(Stop::Cancel(Status::Cancelled));
         }
         Left::Orphan
@@ -200,17 +200,17 @@ impl Machine {
 
     fn release(&mut self, release: Release) {
         match self.phase {
-            Phase::Held(_) => {
-                self.phase = Phase::Over;
+            LockPhase::Held(_) => {
+                self.phase = LockPhase::Over;
                 self.work = Some(Work::Release(release));
             }
             // A release goes further than a cancel. Of two releases the first counts.
-            Phase::Asking | Phase::Converting(_) => {
+            LockPhase::Asking | LockPhase::Converting(_) => {
                 if !matches!(self.stop, Some(Stop::Release(_))) {
                     self.stop = Some(Stop::Release(release));
                 }
             }
-            Phase::Over => {}
+            LockPhase::Over => {}
         }
     }
 
@@ -233,11 +233,11 @@ impl Machine {
             _ => status,
         };
         let Some(mode) = mode else {
-            self.phase = Phase::Over;
+            self.phase = LockPhase::Over;
             let is_forced = matches!(stop, Some(Stop::Release(_)));
             return Some(if is_forced { Status::Unlocked } else { status });
         };
-        self.phase = Phase::Held(mode);
+        self.phase = LockPhase::Held(mode);
         if let Some(Stop::Release(release)) = stop {
             self.release(release);
             return None;
@@ -263,18 +263,18 @@ mod tests {
     use crate::manager::call::{Call, LockId};
     use core::num::NonZero;
 
-    fn asking(flags: Flags) -> Machine {
-        Machine::new(Callback::default(), flags)
+    fn asking(flags: Flags) -> LockMachine {
+        LockMachine::new(Callback::default(), flags)
     }
 
-    fn held(mode: Mode, flags: Flags) -> Machine {
+    fn held(mode: Mode, flags: Flags) -> LockMachine {
         let mut machine = asking(flags);
         let told = machine.decided(Some(mode), Status::Granted);
         assert_eq!(told, Some(Status::Granted));
         machine
     }
 
-    fn convert(machine: &mut Machine, mode: Mode, flags: Flags) -> Result<(), CallError> {
+    fn convert(machine: &mut LockMachine, mode: Mode, flags: Flags) -> Result<(), CallError> {
         let call = Call::convert(LockId(NonZero::<u32>::MIN), mode).flags(flags);
         let request = call.check().expect("it is a call");
         machine.convert(request, Callback::default())

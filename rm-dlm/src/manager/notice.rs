@@ -107,13 +107,13 @@ bitflags! {
 
 /// The notices that an owner has not read.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct NoticeQueue {
     notices: VecDeque<Notice>,
     /// The strongest mode of each blocking notice in the queue.
     blocking: BTreeMap<LockId, Mode>,
 }
 
-impl Queue {
+impl NoticeQueue {
     /// Adds a notice. A blocking one of which there is one for that lock makes that one stronger.
     pub(super) fn push(&mut self, notice: Notice) {
         if let Notice::Blocking { lock, mode, .. } = notice {
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn of_blocking_notices_one_is_queued_for_a_lock_with_the_strongest_mode() {
-        let mut queue = Queue::default();
+        let mut queue = NoticeQueue::default();
         queue.push(blocking(1, Mode::Pr));
         queue.push(blocking(2, Mode::Cr));
         queue.push(blocking(1, Mode::Ex));

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rm_core::front::block_on;
 
-use super::call::{Call, CallError, Callback, Flags, LockId, Request, Target, Unlock};
+use super::call::{Call, CallError, CallTarget, Callback, Flags, LockId, Unlock, ValidCall};
 use super::driver::drive;
 use super::lock::Lock;
 use super::machine::{Follows, Left};
-use super::notice::{Completion, Notice, Queue};
+use super::notice::{Completion, Notice, NoticeQueue};
 use super::space::Space;
 
 /// The most locks and unread notices of an owner.
@@ -20,22 +20,22 @@ pub const LOCKS_MAX: usize = 1 << 20;
 /// An owner of locks in one lockspace. Cheap to clone; it ends with its last clone, and with it go its locks.
 #[derive(Clone, Debug)]
 pub struct Session {
-    owner: Arc<Owner>,
+    owner: Arc<LockOwner>,
 }
 
 /// The state that the clones of a session and the drivers of its locks share.
 #[derive(Debug)]
-pub(super) struct Owner {
+pub(super) struct LockOwner {
     space: Arc<Space>,
     /// The process that it stands for; 0: that of nobody alone.
     process: u32,
-    state: Mutex<State>,
+    state: Mutex<LockOwnerState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LockOwnerState {
     locks: BTreeMap<LockId, Owned>,
-    queue: Queue,
+    queue: NoticeQueue,
     /// Those who wait for a notice.
     readers: Vec<Waker>,
 }
@@ -57,18 +57,18 @@ impl Owned {
 
 impl Session {
     pub(super) fn new(space: Arc<Space>, process: u32) -> Self {
-        Self::of(Arc::new(Owner {
+        Self::of(Arc::new(LockOwner {
             space,
             process,
             state: Mutex::default(),
         }))
     }
 
-    pub(super) const fn of(owner: Arc<Owner>) -> Self {
+    pub(super) const fn of(owner: Arc<LockOwner>) -> Self {
         Self { owner }
     }
 
-    pub(super) const fn owner(&self) -> &Arc<Owner> {
+    pub(super) const fn owner(&self) -> &Arc<LockOwner> {
         &self.owner
     }
 
@@ -82,7 +82,7 @@ impl Session {
         let mut request = call.check()?;
         request.transaction = self.owner.space.transaction(request.number);
         match target {
-            Target::Lock(id) => {
+            CallTarget::Lock(id) => {
                 let lock = self.owner.find(id)?;
                 if self.owner.state().queue.len() >= LOCKS_MAX {
                     return Err(CallError::TooMany);
@@ -90,17 +90,17 @@ impl Session {
                 lock.convert(request, callback)?;
                 Ok(id)
             }
-            Target::Name(name) if request.flags.contains(Flags::ORPHAN) => {
+            CallTarget::Name(name) if request.flags.contains(Flags::ORPHAN) => {
                 self.adopt(&name, &request, callback)
             }
-            Target::Name(name) => self.ask(name, request, callback),
+            CallTarget::Name(name) => self.ask(name, request, callback),
         }
     }
 
     fn ask(
         &self,
         name: Box<[u8]>,
-        request: Request,
+        request: ValidCall,
         callback: Callback,
     ) -> Result<LockId, CallError> {
         let space = &self.owner.space;
@@ -134,7 +134,7 @@ impl Session {
     fn adopt(
         &self,
         name: &[u8],
-        request: &Request,
+        request: &ValidCall,
         callback: Callback,
     ) -> Result<LockId, CallError> {
         let owned = self.owner.space.take_orphan(name, request.mode)?;
@@ -186,7 +186,7 @@ impl Session {
 
     /// The next notice, for those who write their own futures.
     pub fn poll_next(&self, cx: &Context<'_>) -> Poll<Notice> {
-        self.owner.poll(cx, Queue::pop)
+        self.owner.poll(cx, NoticeQueue::pop)
     }
 
     /// The outcome of the last call about that lock, which is not told by [`next`](Self::next) then. Cancel safe.
@@ -203,8 +203,8 @@ impl Session {
     }
 }
 
-impl Owner {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl LockOwner {
+    fn state(&self) -> MutexGuard<'_, LockOwnerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -234,7 +234,11 @@ impl Owner {
         readers.into_iter().for_each(Waker::wake);
     }
 
-    fn poll<T>(&self, cx: &Context<'_>, take: impl FnOnce(&mut Queue) -> Option<T>) -> Poll<T> {
+    fn poll<T>(
+        &self,
+        cx: &Context<'_>,
+        take: impl FnOnce(&mut NoticeQueue) -> Option<T>,
+    ) -> Poll<T> {
         let mut state = self.state();
         if let Some(taken) = take(&mut state.queue) {
             return Poll::Ready(taken);
@@ -246,7 +250,7 @@ impl Owner {
     }
 }
 
-impl Drop for Owner {
+impl Drop for LockOwner {
     fn drop(&mut self) {
         let state = self.state.get_mut();
         let state = state.unwrap_or_else(PoisonError::into_inner);

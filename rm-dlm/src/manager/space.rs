@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use super::call::{CallError, LockId, NAME_MAX};
 use super::life::{JoinError, Life, Presence};
-use super::session::{Owned, Owner, Session};
+use super::session::{LockOwner, Owned, Session};
 use super::transactions::Transactions;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
@@ -27,12 +27,12 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// The lockspaces of one node.
 #[derive(Debug)]
 pub struct Manager {
-    node: Arc<Node>,
+    node: Arc<ManagerHost>,
     joined: Mutex<BTreeMap<Box<[u8]>, Joined>>,
 }
 
 /// The part of the program that the manager rests on.
-struct Node {
+struct ManagerHost {
     domain: Domain,
     spawn: Box<dyn Fn(Task) + Send + Sync>,
     transactions: Transactions,
@@ -72,7 +72,7 @@ impl Manager {
     /// lock.
     pub fn new(domain: Domain, spawn: impl Fn(Task) + Send + Sync + 'static) -> Self {
         Self {
-            node: Arc::new(Node {
+            node: Arc::new(ManagerHost {
                 domain,
                 spawn: Box::new(spawn),
                 transactions: Transactions::default(),
@@ -184,9 +184,9 @@ impl Drop for Manager {
     }
 }
 
-impl fmt::Debug for Node {
+impl fmt::Debug for ManagerHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").finish_non_exhaustive()
+        f.debug_struct("ManagerHost").finish_non_exhaustive()
     }
 }
 
@@ -250,33 +250,33 @@ impl Lockspace {
 /// The state of a lockspace.
 #[derive(Debug)]
 pub(super) struct Space {
-    node: Arc<Node>,
+    node: Arc<ManagerHost>,
     name: Box<[u8]>,
     life: Life,
     presence: Presence,
-    ids: Mutex<Ids>,
+    ids: Mutex<LockIds>,
     /// Each lock that has an owner, or was left behind, has a clone.
     count: Arc<()>,
-    orphans: Mutex<Vec<Orphan>>,
-    groups: Mutex<BTreeMap<u32, Weak<Owner>>>,
+    orphans: Mutex<Vec<OrphanLock>>,
+    groups: Mutex<BTreeMap<u32, Weak<LockOwner>>>,
 }
 
 /// The numbers of locks.
 #[derive(Debug, Default)]
-struct Ids {
+struct LockIds {
     last: u32,
     used: BTreeSet<LockId>,
 }
 
 /// A lock that an owner left behind.
 #[derive(Debug)]
-struct Orphan {
+struct OrphanLock {
     process: u32,
     owned: Owned,
 }
 
 impl Space {
-    fn new(node: Arc<Node>, name: &[u8], life: Life, presence: Presence) -> Self {
+    fn new(node: Arc<ManagerHost>, name: &[u8], life: Life, presence: Presence) -> Self {
         Self {
             node,
             name: name.into(),
@@ -289,15 +289,15 @@ impl Space {
         }
     }
 
-    fn ids(&self) -> MutexGuard<'_, Ids> {
+    fn ids(&self) -> MutexGuard<'_, LockIds> {
         self.ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn orphans(&self) -> MutexGuard<'_, Vec<Orphan>> {
+    fn orphans(&self) -> MutexGuard<'_, Vec<OrphanLock>> {
         self.orphans.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn groups(&self) -> MutexGuard<'_, BTreeMap<u32, Weak<Owner>>> {
+    fn groups(&self) -> MutexGuard<'_, BTreeMap<u32, Weak<LockOwner>>> {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -352,7 +352,7 @@ impl Space {
 
     pub(super) fn keep_orphan(&self, process: u32, owned: Owned) {
         let lock = Arc::clone(&owned.lock);
-        self.orphans().push(Orphan { process, owned });
+        self.orphans().push(OrphanLock { process, owned });
         if !lock.is_held() {
             // It was lost in that moment.
             self.forget_orphan(lock.id());
@@ -362,8 +362,9 @@ impl Space {
     /// Takes out an orphan for its new owner.
     pub(super) fn take_orphan(&self, name: &[u8], mode: Mode) -> Result<Owned, CallError> {
         let mut orphans = self.orphans();
-        let is_named = |orphan: &Orphan| orphan.owned.lock.name() == name;
-        let is_it = |orphan: &Orphan| is_named(orphan) && orphan.owned.lock.held() == Some(mode);
+        let is_named = |orphan: &OrphanLock| orphan.owned.lock.name() == name;
+        let is_it =
+            |orphan: &OrphanLock| is_named(orphan) && orphan.owned.lock.held() == Some(mode);
         if let Some(at) = orphans.iter().position(is_it) {
             return Ok(orphans.swap_remove(at).owned);
         }
@@ -388,7 +389,7 @@ impl Space {
 
     /// Releases the orphans of a process; 0: of all.
     pub(super) fn purge(&self, process: u32) {
-        let is_of = |orphan: &mut Orphan| process == 0 || orphan.process == process;
+        let is_of = |orphan: &mut OrphanLock| process == 0 || orphan.process == process;
         let purged: Vec<_> = self.orphans().extract_if(.., is_of).collect();
         purged.iter().for_each(|orphan| orphan.owned.lock.abandon());
     }

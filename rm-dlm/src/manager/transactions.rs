@@ -13,10 +13,10 @@ const NUMBERS_MAX: usize = 1 << 16;
 
 /// The transactions that programs have named.
 #[derive(Debug, Default)]
-pub(super) struct Transactions(Mutex<Named>);
+pub(super) struct Transactions(Mutex<TransactionsByXid>);
 
 #[derive(Debug, Default)]
-struct Named {
+struct TransactionsByXid {
     all: BTreeMap<u64, Transaction>,
     /// In the order in which they came.
     numbers: VecDeque<u64>,

@@ -6,7 +6,7 @@ use rm_core::inspect::{Answer, Query};
 use rm_core::view::RootId;
 
 use super::contact;
-use super::pages::Ask;
+use super::pages::Inspector;
 use crate::Operator;
 use crate::error::InspectError;
 #[cfg(feature = "http")]
@@ -14,7 +14,7 @@ use crate::node::Node;
 
 /// One of them.
 #[derive(Debug)]
-pub(crate) enum Asked {
+pub(crate) enum AskedServer {
     Operators(Box<Operator>),
     /// The server asks itself.
     #[cfg(feature = "http")]
@@ -24,7 +24,7 @@ pub(crate) enum Asked {
     Member(Node, RootId),
 }
 
-impl Asked {
+impl AskedServer {
     pub(crate) async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
         match self {
             Self::Operators(operator) => {
@@ -55,7 +55,7 @@ impl Asked {
     }
 }
 
-impl Ask for Asked {
+impl Inspector for AskedServer {
     async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
         Self::ask(self, query).await
     }

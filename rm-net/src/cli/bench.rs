@@ -29,20 +29,22 @@ const LONGEST: Duration = Duration::from_secs(60);
 
 /// The result of `bench`.
 #[derive(JsonSchema, Serialize)]
-pub(super) struct Report {
+#[schemars(rename = "Report")]
+pub(super) struct BenchReport {
     /// A lock that nobody has yet: the server is asked.
-    uncached_write: Line,
+    uncached_write: Measurement,
     /// A lock to read whose credit is cached.
-    cached_read: Line,
+    cached_read: Measurement,
     /// A lock to write whose credit is cached.
-    cached_write: Line,
+    cached_write: Measurement,
     /// A lock to write that another client has cached.
-    hand_over: Line,
+    hand_over: Measurement,
 }
 
 /// One measurement. For cached locks each sample is the mean of a batch of 1,000.
 #[derive(JsonSchema, Serialize)]
-struct Line {
+#[schemars(rename = "Line")]
+struct Measurement {
     /// How often it was measured.
     samples: u64,
     /// The median, in nanoseconds.
@@ -70,7 +72,11 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
-async fn measure(first: &Client, second: &Client, each: Duration) -> Result<Report, AcquireError> {
+async fn measure(
+    first: &Client,
+    second: &Client,
+    each: Duration,
+) -> Result<BenchReport, AcquireError> {
     let run = format!("bench/{:016x}", fastrand::u64(..));
     let uncached_write = uncached(first, &run, each).await?;
     let lock = first.rw_lock(format!("{run}/cached"));
@@ -78,16 +84,16 @@ async fn measure(first: &Client, second: &Client, each: Duration) -> Result<Repo
     let cached_write = batches(each / 2, async || lock.write().await.map(drop)).await?;
     let name = format!("{run}/hand-over");
     let hand_over = hand_over(&first.rw_lock(&name), &second.rw_lock(&name), each).await?;
-    Ok(Report {
-        uncached_write: Line::new(&uncached_write),
-        cached_read: Line::new(&cached_read),
-        cached_write: Line::new(&cached_write),
-        hand_over: Line::new(&hand_over),
+    Ok(BenchReport {
+        uncached_write: Measurement::new(&uncached_write),
+        cached_read: Measurement::new(&cached_read),
+        cached_write: Measurement::new(&cached_write),
+        hand_over: Measurement::new(&hand_over),
     })
 }
 
-async fn uncached(client: &Client, run: &str, each: Duration) -> Result<Samples, AcquireError> {
-    let mut samples = Samples::new();
+async fn uncached(client: &Client, run: &str, each: Duration) -> Result<Latencies, AcquireError> {
+    let mut samples = Latencies::new();
     let until = Instant::now() + each;
     for index in 0..FRESH_MAX {
         let lock = client.rw_lock(format!("{run}/{index}"));
@@ -104,8 +110,8 @@ async fn uncached(client: &Client, run: &str, each: Duration) -> Result<Samples,
 async fn batches(
     each: Duration,
     take: impl AsyncFn() -> Result<(), AcquireError>,
-) -> Result<Samples, AcquireError> {
-    let mut samples = Samples::new();
+) -> Result<Latencies, AcquireError> {
+    let mut samples = Latencies::new();
     let until = Instant::now() + each;
     // The first time it is not cached yet.
     take().await?;
@@ -121,8 +127,12 @@ async fn batches(
     Ok(samples)
 }
 
-async fn hand_over(one: &RwLock, other: &RwLock, each: Duration) -> Result<Samples, AcquireError> {
-    let mut samples = Samples::new();
+async fn hand_over(
+    one: &RwLock,
+    other: &RwLock,
+    each: Duration,
+) -> Result<Latencies, AcquireError> {
+    let mut samples = Latencies::new();
     let until = Instant::now() + each;
     drop(one.write().await?);
     while Instant::now() < until {
@@ -136,9 +146,9 @@ async fn hand_over(one: &RwLock, other: &RwLock, each: Duration) -> Result<Sampl
 }
 
 /// The latencies of one kind of operation.
-struct Samples(Histogram<u64>);
+struct Latencies(Histogram<u64>);
 
-impl Samples {
+impl Latencies {
     fn new() -> Self {
         let longest = LONGEST.as_nanos() as u64;
         Self(Histogram::new_with_max(longest, 3).expect("the bounds are sound"))
@@ -150,8 +160,8 @@ impl Samples {
     }
 }
 
-impl Line {
-    fn new(Samples(samples): &Samples) -> Self {
+impl Measurement {
+    fn new(Latencies(samples): &Latencies) -> Self {
         Self {
             samples: samples.len(),
             p50_ns: samples.value_at_quantile(0.5),
@@ -161,7 +171,7 @@ impl Line {
     }
 }
 
-impl Report {
+impl BenchReport {
     fn in_words(&self) -> String {
         let rows = [
             ("uncached write", &self.uncached_write),
@@ -190,10 +200,10 @@ mod tests {
 
     #[test]
     fn a_time_beyond_the_histogram_counts_as_its_longest() {
-        let mut samples = Samples::new();
+        let mut samples = Latencies::new();
         samples.add(Duration::from_nanos(20));
         samples.add(Duration::MAX);
-        let line = Line::new(&samples);
+        let line = Measurement::new(&samples);
         assert_eq!((line.samples, line.p50_ns), (2, 20));
         assert!(line.max_ns >= LONGEST.as_nanos() as u64);
     }

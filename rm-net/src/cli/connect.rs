@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::agent;
-use super::args::Wanted;
+use super::args::ModeArgs;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 use super::servers::find_suspension;
@@ -46,7 +46,7 @@ pub(crate) async fn connect_as(endpoints: &[String], name: String) -> Result<Cli
 /// The same, for as long as the locks may be waited for. Where that takes a moment, people are told why.
 pub(crate) async fn connect_for(
     endpoints: &[String],
-    wanted: &Wanted,
+    wanted: &ModeArgs,
     output: Output,
 ) -> Result<Client, Failure> {
     let timeout = match wanted.wait {

@@ -4,7 +4,7 @@
 //! it is told. This command looks on, and is done when the server has gone: alone, when nobody answers any more; in a
 //! cluster, when no view has it.
 //!
-//! JSON shape, stable: an [`Event`] a line.
+//! JSON shape, stable: an [`DrainEvent`] a line.
 
 use std::time::{Duration, Instant};
 
@@ -28,9 +28,10 @@ const LAST_STEPS: Duration = Duration::from_secs(10);
 /// An event of `drain`.
 #[derive(JsonSchema, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub(super) enum Event {
+#[schemars(rename = "Event")]
+pub(super) enum DrainEvent {
     /// It has begun. Printed anew when something changed.
-    Draining(Progress),
+    Draining(LocksLeft),
     /// It has gone. `clean`: everything had come back.
     Drained {
         /// The server, by its name.
@@ -39,12 +40,13 @@ pub(super) enum Event {
         clean: bool,
     },
     /// It is still there, and the time is over.
-    NotDrained(Progress),
+    NotDrained(LocksLeft),
 }
 
 /// The locks that a server that drains still has.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
-pub(super) struct Progress {
+#[schemars(rename = "Progress")]
+pub(super) struct LocksLeft {
     /// The node, by its name.
     node: String,
     /// `active`, `gathering`, `suspended`, `leaving` or `outside`.
@@ -58,8 +60,8 @@ pub(super) struct Progress {
 }
 
 /// The state of a server that drains, as far as it can be seen.
-enum Seen {
-    There(Progress),
+enum DrainStatus {
+    There(LocksLeft),
     Gone,
 }
 
@@ -80,35 +82,35 @@ pub(crate) async fn run(
     };
     let mut others = addresses;
     others.retain(|other| *other != address);
-    let mut last: Option<Progress> = None;
+    let mut last: Option<LocksLeft> = None;
     while began.elapsed() < args.timeout + LAST_STEPS {
         match look(&address, &mut others, &args.node).await {
-            Seen::Gone => {
+            DrainStatus::Gone => {
                 let had_loans = last.as_ref().is_some_and(|last| last.loans > 0);
                 let clean = began.elapsed() < args.timeout || !had_loans;
                 let node = args.node.clone();
-                let event = Event::Drained { node, clean };
+                let event = DrainEvent::Drained { node, clean };
                 output.print(&event, || event.in_words())?;
                 return Ok(if clean { Exit::OK } else { Exit::NOT_DONE });
             }
-            Seen::There(progress) if last.as_ref() != Some(&progress) => {
-                let event = Event::Draining(progress.clone());
+            DrainStatus::There(progress) if last.as_ref() != Some(&progress) => {
+                let event = DrainEvent::Draining(progress.clone());
                 output.print(&event, || event.in_words())?;
                 last = Some(progress);
             }
-            Seen::There(_) => {}
+            DrainStatus::There(_) => {}
         }
         tokio::time::sleep(LOOK).await;
     }
     if let Some(last) = last {
-        let event = Event::NotDrained(last);
+        let event = DrainEvent::NotDrained(last);
         output.print(&event, || event.in_words())?;
     }
     Ok(Exit::NOT_DONE)
 }
 
 /// Looks at the server, and where it does not answer, at what others say of it; who they are, it says itself.
-async fn look(address: &str, others: &mut Vec<String>, node: &str) -> Seen {
+async fn look(address: &str, others: &mut Vec<String>, node: &str) -> DrainStatus {
     if let Some((progress, view)) = ask(address, node).await {
         let is_member = view.role == NodeRole::Member;
         let members = view.view.as_ref().filter(|_| is_member);
@@ -117,7 +119,7 @@ async fn look(address: &str, others: &mut Vec<String>, node: &str) -> Seen {
                 others.push(member.address.clone());
             }
         }
-        return Seen::There(progress);
+        return DrainStatus::There(progress);
     }
     for other in others {
         if let Ok(mut operator) = contact::open(other).await {
@@ -126,7 +128,7 @@ async fn look(address: &str, others: &mut Vec<String>, node: &str) -> Seen {
             let Ok(view) = view else { continue };
             let members = view.view.as_ref().map_or(&[][..], |view| view.members());
             if members.iter().any(|member| member.name == node.as_bytes()) {
-                return Seen::There(Progress {
+                return DrainStatus::There(LocksLeft {
                     node: node.into(),
                     standing: "gone",
                     loans: 0,
@@ -134,13 +136,13 @@ async fn look(address: &str, others: &mut Vec<String>, node: &str) -> Seen {
                     standing_in_words: "gone, and still a member in the view of others",
                 });
             }
-            return Seen::Gone;
+            return DrainStatus::Gone;
         }
     }
-    Seen::Gone
+    DrainStatus::Gone
 }
 
-async fn ask(address: &str, node: &str) -> Option<(Progress, MembersView)> {
+async fn ask(address: &str, node: &str) -> Option<(LocksLeft, MembersView)> {
     let mut operator = contact::open(address).await.ok()?;
     let view = contact::members(&mut operator).await;
     let status = operator.ask(Query::Status).await;
@@ -154,7 +156,7 @@ async fn ask(address: &str, node: &str) -> Option<(Progress, MembersView)> {
         let counter = status.counters.iter().find(|(counter, _)| counter == name);
         counter.map_or(0, |(_, count)| *count)
     };
-    let progress = Progress {
+    let progress = LocksLeft {
         node: node.into(),
         standing: standing(view.standing),
         loans: count("loans"),
@@ -164,7 +166,7 @@ async fn ask(address: &str, node: &str) -> Option<(Progress, MembersView)> {
     Some((progress, view))
 }
 
-impl Event {
+impl DrainEvent {
     fn in_words(&self) -> String {
         match self {
             Self::Draining(progress) => progress.in_words(),
@@ -183,7 +185,7 @@ impl Event {
     }
 }
 
-impl Progress {
+impl LocksLeft {
     fn in_words(&self) -> String {
         let Self {
             node, loans, holds, ..

@@ -19,7 +19,8 @@ use crate::Client;
 /// An event of `hold`.
 #[derive(JsonSchema, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
-pub(super) enum Event {
+#[schemars(rename = "Event")]
+pub(super) enum HoldEvent {
     /// All are held.
     Held {
         /// The mode, such as `read` or `write`; of cached credit, how much it is; empty where it is not known.
@@ -88,7 +89,7 @@ async fn hold(
     say(&held(&taken), output)?;
     tokio::select! {
         reason = taken.lost() => {
-            say(&Event::Lost { reason }, output)?;
+            say(&HoldEvent::Lost { reason }, output)?;
             return Ok(Exit::LOST);
         }
         _ = &mut closed => {}
@@ -97,32 +98,32 @@ async fn hold(
     drop(taken);
     // So that whoever reads the line finds the locks free.
     client.close().await;
-    say(&Event::Released, output)?;
+    say(&HoldEvent::Released, output)?;
     Ok(Exit::OK)
 }
 
-fn held(taken: &Taken) -> Event {
+fn held(taken: &Taken) -> HoldEvent {
     let locks = taken.fences().into_iter().map(|(name, fence)| HeldLock {
         name: readable(name),
         name_hex: hex(name),
         fence,
         fence_text: fence.to_string(),
     });
-    Event::Held {
+    HoldEvent::Held {
         mode: taken.mode(),
         locks: locks.collect(),
     }
 }
 
-fn say(event: &Event, output: Output) -> Result<(), Failure> {
+fn say(event: &HoldEvent, output: Output) -> Result<(), Failure> {
     output.print(event, || match event {
-        Event::Held { mode, locks } => {
+        HoldEvent::Held { mode, locks } => {
             let lines = locks.iter();
             let lines =
                 lines.map(|lock| format!("held {} ({mode}), fence {}", lock.name, lock.fence));
             lines.collect::<Vec<_>>().join("\n")
         }
-        Event::Lost { reason } => format!("lost: {reason}"),
-        Event::Released => "released".into(),
+        HoldEvent::Lost { reason } => format!("lost: {reason}"),
+        HoldEvent::Released => "released".into(),
     })
 }

@@ -6,25 +6,25 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::Summary;
 
 use super::exit::Failure;
-use super::pages::{Ask, Pages};
+use super::pages::{Inspector, Pages};
 
 /// The lists of several servers, read as one.
 #[derive(Debug)]
-pub(crate) struct Merge<'a, A>(Vec<List<'a, A>>);
+pub(crate) struct Merge<'a, A>(Vec<ServerList<'a, A>>);
 
 /// One server's list.
 #[derive(Debug)]
-struct List<'a, A> {
+struct ServerList<'a, A> {
     server: &'a mut A,
     pages: Pages,
     /// Listed, and not handed on.
     ahead: Vec<Summary>,
 }
 
-impl<'a, A: Ask> Merge<'a, A> {
+impl<'a, A: Inspector> Merge<'a, A> {
     /// Begins with the first resource of these servers whose name starts with `prefix`.
     pub(crate) fn new(servers: impl Iterator<Item = &'a mut A>, prefix: &[u8]) -> Self {
-        let list = |server| List {
+        let list = |server| ServerList {
             server,
             pages: Pages::new(prefix.to_vec()),
             ahead: Vec::new(),
@@ -78,7 +78,7 @@ mod tests {
     /// A server that has these, and tells two at a time.
     struct Lists(Vec<(u32, &'static str)>);
 
-    impl Ask for Lists {
+    impl Inspector for Lists {
         async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
             let Query::List { after, .. } = query else {
                 return Ok(Answer::Unknown);

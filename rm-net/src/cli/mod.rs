@@ -32,10 +32,10 @@ use std::process::ExitCode;
 use rm_core::resource::ResourceType;
 use tokio::runtime::{Builder, Runtime};
 
-use self::args::{Command, Rmctl};
+use self::args::{Rmctl, RmctlCommand};
 use self::exit::{Exit, Failure};
 use self::output::Output;
-use crate::types::Types;
+use crate::types::TypeList;
 
 mod agent;
 mod args;
@@ -103,7 +103,7 @@ pub fn rmctl() -> ExitCode {
 /// A type of your own takes one more: `Daemon::new().register(MyType).run()`.
 #[derive(Clone, Debug, Default)]
 pub struct Daemon {
-    types: Types,
+    types: TypeList,
 }
 
 impl Daemon {
@@ -139,42 +139,49 @@ impl Daemon {
 fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
     let endpoints = &args.endpoints;
     // The demonstration brings its own server, which speaks plain text on this machine.
-    if !matches!(args.command, Command::Demo(_) | Command::DemoClient(_)) {
+    if !matches!(
+        args.command,
+        RmctlCommand::Demo(_) | RmctlCommand::DemoClient(_)
+    ) {
         #[cfg(feature = "tls")]
         connect::set_transport(args.tls.transport(None)?);
         #[cfg(not(feature = "tls"))]
         connect::set_transport(args.tls.transport()?);
     }
     match args.command {
-        Command::Completions(completions) => manual::completions(&completions),
-        Command::Man(man) => manual::pages(&man),
-        Command::Bench(bench) => threads()?.block_on(bench::run(endpoints, &bench, output)),
-        Command::Counter(args) => one_thread()?.block_on(counter::run(endpoints, &args, output)),
-        Command::Demo(demo) => one_thread()?.block_on(demo::run(&demo, output)),
+        RmctlCommand::Completions(completions) => manual::completions(&completions),
+        RmctlCommand::Man(man) => manual::pages(&man),
+        RmctlCommand::Bench(bench) => threads()?.block_on(bench::run(endpoints, &bench, output)),
+        RmctlCommand::Counter(args) => {
+            one_thread()?.block_on(counter::run(endpoints, &args, output))
+        }
+        RmctlCommand::Demo(demo) => one_thread()?.block_on(demo::run(&demo, output)),
         #[cfg(target_os = "linux")]
-        Command::Dlm(dlm) => dlm::command::run(dlm, output),
-        Command::Doctor(doctor) => one_thread()?.block_on(doctor::run(endpoints, &doctor, output)),
-        Command::Drain(drain) => one_thread()?.block_on(drain::run(endpoints, &drain, output)),
-        Command::DemoClient(client) => threads()?.block_on(demo::client::run(&client)),
-        Command::DemoServer(server) => one_thread()?.block_on(demo::server::run(&server)),
-        Command::Hold(hold) => one_thread()?.block_on(hold::run(endpoints, &hold, output)),
-        Command::Increment(increment) => increment::run(&increment.file),
-        Command::Lock(lock) => one_thread()?.block_on(lock::run(endpoints, &lock, output)),
-        Command::Ls(ls) => one_thread()?.block_on(inspect::ls(endpoints, ls, output)),
-        Command::Members => one_thread()?.block_on(members::run(endpoints, output)),
-        Command::Release(release) => {
+        RmctlCommand::Dlm(dlm) => dlm::command::run(dlm, output),
+        RmctlCommand::Doctor(doctor) => {
+            one_thread()?.block_on(doctor::run(endpoints, &doctor, output))
+        }
+        RmctlCommand::Drain(drain) => one_thread()?.block_on(drain::run(endpoints, &drain, output)),
+        RmctlCommand::DemoClient(client) => threads()?.block_on(demo::client::run(&client)),
+        RmctlCommand::DemoServer(server) => one_thread()?.block_on(demo::server::run(&server)),
+        RmctlCommand::Hold(hold) => one_thread()?.block_on(hold::run(endpoints, &hold, output)),
+        RmctlCommand::Increment(increment) => increment::run(&increment.file),
+        RmctlCommand::Lock(lock) => one_thread()?.block_on(lock::run(endpoints, &lock, output)),
+        RmctlCommand::Ls(ls) => one_thread()?.block_on(inspect::ls(endpoints, ls, output)),
+        RmctlCommand::Members => one_thread()?.block_on(members::run(endpoints, output)),
+        RmctlCommand::Release(release) => {
             one_thread()?.block_on(release::run(endpoints, &release, output))
         }
-        Command::Schema(schema) => schema::run(&schema),
-        Command::Show(show) => one_thread()?.block_on(inspect::show(endpoints, &show, output)),
-        Command::Top(top) => one_thread()?.block_on(top::run(endpoints, top, output)),
-        Command::Tree(tree) => one_thread()?.block_on(tree::run(endpoints, tree, output)),
-        Command::Op(op) => one_thread()?.block_on(op::run(endpoints, op, output)),
-        Command::Txn(txn) => one_thread()?.block_on(txn::run(endpoints, txn, output)),
-        Command::Wait(wait) => one_thread()?.block_on(wait::run(endpoints, &wait, output)),
-        Command::Watch(watch) => one_thread()?.block_on(watch::run(endpoints, &watch, output)),
-        Command::Why(why) => one_thread()?.block_on(why::run(endpoints, &why, output)),
-        Command::Status => one_thread()?.block_on(status::run(endpoints, output)),
+        RmctlCommand::Schema(schema) => schema::run(&schema),
+        RmctlCommand::Show(show) => one_thread()?.block_on(inspect::show(endpoints, &show, output)),
+        RmctlCommand::Top(top) => one_thread()?.block_on(top::run(endpoints, top, output)),
+        RmctlCommand::Tree(tree) => one_thread()?.block_on(tree::run(endpoints, tree, output)),
+        RmctlCommand::Op(op) => one_thread()?.block_on(op::run(endpoints, op, output)),
+        RmctlCommand::Txn(txn) => one_thread()?.block_on(txn::run(endpoints, txn, output)),
+        RmctlCommand::Wait(wait) => one_thread()?.block_on(wait::run(endpoints, &wait, output)),
+        RmctlCommand::Watch(watch) => one_thread()?.block_on(watch::run(endpoints, &watch, output)),
+        RmctlCommand::Why(why) => one_thread()?.block_on(why::run(endpoints, &why, output)),
+        RmctlCommand::Status => one_thread()?.block_on(status::run(endpoints, output)),
     }
 }
 

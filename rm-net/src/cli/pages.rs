@@ -17,18 +17,18 @@ use crate::{Client, Operator};
 const TYPES_MAX: usize = 256;
 
 /// A connection over which a server can be asked.
-pub(crate) trait Ask {
+pub(crate) trait Inspector {
     /// Asks something.
     async fn ask(&mut self, query: Query) -> Result<Answer, InspectError>;
 }
 
-impl Ask for Operator {
+impl Inspector for Operator {
     async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
         Self::ask(self, query).await
     }
 }
 
-impl Ask for &Client {
+impl Inspector for &Client {
     async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
         self.inspect(query).await
     }
@@ -55,7 +55,7 @@ impl Pages {
     /// The next page; `None` after the last.
     pub(crate) async fn next(
         &mut self,
-        server: &mut impl Ask,
+        server: &mut impl Inspector,
     ) -> Result<Option<Vec<Summary>>, Failure> {
         if self.is_done {
             return Ok(None);
@@ -77,7 +77,7 @@ impl Pages {
 
 /// All that is called `name`: of every type the resource of that name, and semaphores of any number of units.
 pub(crate) async fn called(
-    server: &mut impl Ask,
+    server: &mut impl Inspector,
     name: &ResourceKey,
 ) -> Result<Vec<Summary>, Failure> {
     let mut found = Vec::new();
@@ -103,7 +103,10 @@ pub(crate) async fn called(
 }
 
 /// Semaphores called `name`, whose resources have the number of units behind it.
-async fn semaphores(server: &mut impl Ask, name: &ResourceKey) -> Result<Vec<Summary>, Failure> {
+async fn semaphores(
+    server: &mut impl Inspector,
+    name: &ResourceKey,
+) -> Result<Vec<Summary>, Failure> {
     let mut prefix = name.as_bytes().to_vec();
     prefix.push(b'#');
     let mut found = Vec::new();
@@ -132,7 +135,7 @@ async fn semaphores(server: &mut impl Ask, name: &ResourceKey) -> Result<Vec<Sum
     Ok(found)
 }
 
-async fn list(server: &mut impl Ask, query: Query) -> Result<(Vec<Summary>, bool), Failure> {
+async fn list(server: &mut impl Inspector, query: Query) -> Result<(Vec<Summary>, bool), Failure> {
     match server.ask(query).await? {
         Answer::List { resources, more } => Ok((resources, more)),
         _ => Err(not_understood()),

@@ -21,7 +21,7 @@ use toml::Spanned;
 
 use super::exit::{Exit, Failure};
 use super::text_file;
-use crate::types::Types;
+use crate::types::TypeList;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,7 +37,7 @@ struct Document {
 #[serde(deny_unknown_fields)]
 struct Section {
     who: Vec<String>,
-    what: Vec<Word>,
+    what: Vec<ActionName>,
     names: Option<Vec<String>>,
     types: Option<Vec<String>>,
 }
@@ -45,7 +45,7 @@ struct Section {
 /// An action.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Word {
+enum ActionName {
     Read,
     Write,
     Inspect,
@@ -53,25 +53,25 @@ enum Word {
     Member,
 }
 
-impl From<Word> for Action {
-    fn from(word: Word) -> Self {
+impl From<ActionName> for Action {
+    fn from(word: ActionName) -> Self {
         match word {
-            Word::Read => Self::Read,
-            Word::Write => Self::Write,
-            Word::Inspect => Self::Inspect,
-            Word::Operate => Self::Operate,
-            Word::Member => Self::Member,
+            ActionName::Read => Self::Read,
+            ActionName::Write => Self::Write,
+            ActionName::Inspect => Self::Inspect,
+            ActionName::Operate => Self::Operate,
+            ActionName::Member => Self::Member,
         }
     }
 }
 
 /// The reason why a section is no rule.
-enum Wrong {
+enum BadSection {
     Rule(BadRule),
     Type { name: String },
 }
 
-impl From<BadRule> for Wrong {
+impl From<BadRule> for BadSection {
     fn from(bad: BadRule) -> Self {
         Self::Rule(bad)
     }
@@ -81,13 +81,13 @@ impl From<BadRule> for Wrong {
 ///
 /// # Errors
 /// Where it cannot be read, or does not say what rules can say.
-pub(crate) fn read(path: &Path, types: &Types) -> Result<Rules, Failure> {
+pub(crate) fn read(path: &Path, types: &TypeList) -> Result<Rules, Failure> {
     let hint = "name another file with --rules or RM_RULES";
     let text = text_file::read(path, "rules", hint)?;
     parse(path, &text, types)
 }
 
-fn parse(path: &Path, text: &str, types: &Types) -> Result<Rules, Failure> {
+fn parse(path: &Path, text: &str, types: &TypeList) -> Result<Rules, Failure> {
     let complain = |at: usize, error: &dyn Display| {
         let line = line_of(text, at);
         let error = format_args!("{}:{line}: {error}", path.display());
@@ -107,8 +107,8 @@ fn parse(path: &Path, text: &str, types: &Types) -> Result<Rules, Failure> {
         let rule = |section: Spanned<Section>| {
             let at = section.span().start;
             rule(section.into_inner(), types).map_err(|wrong| match wrong {
-                Wrong::Rule(bad) => complain(at, &bad).hint("see docs/SECURITY.md"),
-                Wrong::Type { name } => {
+                BadSection::Rule(bad) => complain(at, &bad).hint("see docs/SECURITY.md"),
+                BadSection::Type { name } => {
                     let names = types.names().collect::<Vec<_>>().join(", ");
                     complain(
                         at,
@@ -141,14 +141,14 @@ fn parse(path: &Path, text: &str, types: &Types) -> Result<Rules, Failure> {
     })
 }
 
-fn rule(section: Section, types: &Types) -> Result<Rule, Wrong> {
+fn rule(section: Section, types: &TypeList) -> Result<Rule, BadSection> {
     let what = section.what.into_iter().map(Action::from);
     let mut rule = Rule::new(section.who, what)?;
     if let Some(names) = section.names {
         rule = rule.names(names)?;
     }
     if let Some(names) = section.types {
-        let id = |name: String| types.id_of(&name).ok_or(Wrong::Type { name });
+        let id = |name: String| types.id_of(&name).ok_or(BadSection::Type { name });
         let ids = names
             .into_iter()
             .map(id)
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     fn rules(text: &str) -> Result<Rules, String> {
-        parse(Path::new("rules.toml"), text, &Types::default()).map_err(|failure| {
+        parse(Path::new("rules.toml"), text, &TypeList::default()).map_err(|failure| {
             assert_eq!(failure.exit, Exit::CONFIG);
             assert!(failure.hint.is_some(), "{}", failure.error);
             failure.error

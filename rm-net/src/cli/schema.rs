@@ -35,7 +35,7 @@ fn shape<T: JsonSchema>(command: &'static str, when: &'static str) -> Shape {
 /// All kinds, in the order of `rmctl --help`.
 fn shapes() -> Vec<Shape> {
     vec![
-        shape::<hold::Event>("hold", "one when something happens to the locks"),
+        shape::<hold::HoldEvent>("hold", "one when something happens to the locks"),
         shape::<inspect::SummaryLine>("ls", "one for each lock"),
         shape::<inspect::ShowLine>("show", "one for each type that has the name"),
         shape::<why::WhyLine>("why", "one for each type that has the name"),
@@ -46,7 +46,7 @@ fn shapes() -> Vec<Shape> {
         shape::<status::StatusLine>("status", "one for each server"),
         shape::<members::MembersLine>("members", "one"),
         shape::<release::ReleaseLine>("release", "one"),
-        shape::<drain::Event>("drain", "one when something changed, and one at the end"),
+        shape::<drain::DrainEvent>("drain", "one when something changed, and one at the end"),
         #[cfg(target_os = "linux")]
         shape::<super::dlm::command::SpaceLine>("dlm ls", "one for each lockspace"),
         shape::<op::OperationLine>(
@@ -65,9 +65,9 @@ fn shapes() -> Vec<Shape> {
         ),
         shape::<counter::CounterLine>("counter", "one"),
         shape::<doctor::finding::Finding>("doctor", "one for each thing that was looked at"),
-        shape::<bench::Report>("bench", "one"),
+        shape::<bench::BenchReport>("bench", "one"),
         shape::<demo::verdict::Verdict>("demo", "one"),
-        shape::<serve::event::Event>("rmd", "one when it is ready, and one at the end"),
+        shape::<serve::event::ServeEvent>("rmd", "one when it is ready, and one at the end"),
         shape::<output::ErrorLine<'_>>("", "one if the command failed, on standard error"),
         shape::<output::NoticeLine<'_>>("", "any number, on standard error"),
     ]
@@ -134,7 +134,7 @@ fn page(shapes: &[Shape]) -> String {
         let about = text_of(&shape.schema);
         let _ = write!(text, "\n{about} There is {}.\n", shape.when);
         let definitions = shape.schema.get("$defs").and_then(Value::as_object);
-        let page = Page {
+        let page = SchemaPage {
             definitions: definitions.cloned().unwrap_or_default(),
         };
         page.object(&shape.schema, &mut text);
@@ -149,11 +149,11 @@ fn text_of(schema: &Value) -> String {
     text.unwrap_or_default().replace('\n', " ")
 }
 
-struct Page {
+struct SchemaPage {
     definitions: Map<String, Value>,
 }
 
-impl Page {
+impl SchemaPage {
     /// The table of an object, or one for each of its variants.
     fn object(&self, schema: &Value, text: &mut String) {
         if let Some(variants) = schema.get("oneOf").and_then(Value::as_array) {

@@ -17,7 +17,7 @@ use rm_core::view::View;
 use tokio::task::JoinSet;
 
 use super::agent;
-use super::asked::Asked;
+use super::asked::AskedServer;
 use super::connect::addresses;
 use super::contact;
 use super::exit::{Exit, Failure};
@@ -48,7 +48,7 @@ pub(crate) enum Caveat {
 #[derive(Debug)]
 pub(crate) struct Servers {
     view: Option<Arc<View>>,
-    all: Vec<Server>,
+    all: Vec<ServerConnection>,
     /// The creditors of a server in the middle of a tree, where none of them answers.
     silent_above: Option<String>,
     /// The caveat of a server in the middle of a tree by way of which these were found.
@@ -57,11 +57,11 @@ pub(crate) struct Servers {
 
 /// A connection to one of them.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub(crate) struct ServerConnection {
     pub(crate) name: String,
     /// Its registration in the view; 0: it has none.
     reg: u64,
-    pub(crate) asked: Asked,
+    pub(crate) asked: AskedServer,
 }
 
 impl Servers {
@@ -71,10 +71,10 @@ impl Servers {
         let mut on_the_way = None;
         let (operator, members, silent_above) =
             look_up(&mut known, &mut on_the_way, output).await?;
-        let first = Server {
+        let first = ServerConnection {
             name: members.node.clone(),
             reg: members.reg,
-            asked: Asked::Operators(Box::new(operator)),
+            asked: AskedServer::Operators(Box::new(operator)),
         };
         let mut servers = Self {
             view: members.view.clone(),
@@ -86,10 +86,10 @@ impl Servers {
         for member in others.iter().filter(|member| member.reg != members.reg) {
             let name = String::from_utf8_lossy(&member.name).into_owned();
             match contact::open(&member.address).await {
-                Ok(operator) => servers.all.push(Server {
+                Ok(operator) => servers.all.push(ServerConnection {
                     name,
                     reg: member.reg,
-                    asked: Asked::Operators(Box::new(operator)),
+                    asked: AskedServer::Operators(Box::new(operator)),
                 }),
                 Err(failure) => output.notice(
                     "rmctl",
@@ -109,10 +109,10 @@ impl Servers {
     /// With the names of those that do not answer, or may not tell it.
     #[cfg(feature = "http")]
     pub(crate) async fn of_node(node: &Node, members: &MembersView) -> (Self, Vec<String>) {
-        let own = Server {
+        let own = ServerConnection {
             name: members.node.clone(),
             reg: members.reg,
-            asked: Asked::Own(node.clone()),
+            asked: AskedServer::Own(node.clone()),
         };
         let mut servers = Self {
             view: members.view.clone(),
@@ -124,10 +124,10 @@ impl Servers {
         let others = members.view.as_ref().map_or(&[][..], |view| view.members());
         let mut questions = JoinSet::new();
         for member in others.iter().filter(|member| member.reg != members.reg) {
-            let mut server = Server {
+            let mut server = ServerConnection {
                 name: String::from_utf8_lossy(&member.name).into_owned(),
                 reg: member.reg,
-                asked: Asked::Member(node.clone(), member.id()),
+                asked: AskedServer::Member(node.clone(), member.id()),
             };
             // All at once: one that hangs is waited for, but not one after the other.
             questions.spawn(async move {
@@ -237,7 +237,7 @@ impl Servers {
     }
 
     /// Each by itself.
-    pub(crate) fn each(&mut self) -> impl Iterator<Item = &mut Server> {
+    pub(crate) fn each(&mut self) -> impl Iterator<Item = &mut ServerConnection> {
         self.all.iter_mut()
     }
 
@@ -344,7 +344,11 @@ impl Servers {
         }
     }
 
-    fn root_of(&mut self, type_id: TypeId, key: &ResourceKey) -> Result<&mut Server, Failure> {
+    fn root_of(
+        &mut self,
+        type_id: TypeId,
+        key: &ResourceKey,
+    ) -> Result<&mut ServerConnection, Failure> {
         let root = self.view.as_ref().and_then(|view| view.root(type_id, key));
         let Some(root) = root.filter(|_| self.all.len() > 1) else {
             return Ok(&mut self.all[0]);
@@ -360,7 +364,7 @@ impl Servers {
     }
 }
 
-impl Server {
+impl ServerConnection {
     /// Returns what its state adds to its answers, if anything.
     async fn caveat(&mut self) -> Option<Caveat> {
         match self.asked.ask(Query::Members).await {

@@ -32,14 +32,15 @@ pub(super) struct WatchLine<'a> {
     /// holders.
     state: &'static str,
     /// Those that hold it, or are in the way.
-    holders: &'a [Party],
+    holders: &'a [WatchedParty],
     /// The requests that wait.
-    waits: &'a [Party],
+    waits: &'a [WatchedParty],
 }
 
 /// A party that holds or waits. What changes by itself, such as how long, is left out: it is no news.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
-struct Party {
+#[schemars(rename = "Party")]
+struct WatchedParty {
     /// The node, by its name.
     node: String,
     /// The mode, such as `read` or `write`; of cached credit, how much it is; empty where it is not known.
@@ -56,11 +57,11 @@ struct Party {
 
 /// The last known state of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
+struct WatchedResource {
     type_name: String,
     is_complete: bool,
-    holders: Vec<Party>,
-    waits: Vec<Party>,
+    holders: Vec<WatchedParty>,
+    waits: Vec<WatchedParty>,
 }
 
 pub(crate) async fn run(
@@ -70,10 +71,10 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let began = Instant::now();
     let mut lookout = Lookout::new(endpoints, &args.name, output);
-    let mut last: Vec<Seen> = Vec::new();
+    let mut last: Vec<WatchedResource> = Vec::new();
     loop {
         let graphs = lookout.look().await?;
-        let seen: Vec<Seen> = graphs.iter().map(Seen::of).collect();
+        let seen: Vec<WatchedResource> = graphs.iter().map(WatchedResource::of).collect();
         for (graph, now) in graphs.iter().zip(&seen) {
             if !last.contains(now) {
                 let line = now.line(&args.name, began.elapsed());
@@ -103,9 +104,9 @@ fn in_words(graph: &Graph, at_ms: u64) -> String {
     format!("{seconds:8.1} s  {}", render::by_whom(graph))
 }
 
-impl Seen {
+impl WatchedResource {
     fn of(graph: &Graph) -> Self {
-        let holders = graph.holders.iter().map(|holder| Party {
+        let holders = graph.holders.iter().map(|holder| WatchedParty {
             node: holder.node.clone(),
             mode: if holder.has == Has::Held {
                 holder.mode.clone()
@@ -117,7 +118,7 @@ impl Seen {
             fence_text: holder.fence.map(|fence| fence.to_string()),
             silent: holder.has == Has::Unknown,
         });
-        let waits = graph.waits.iter().map(|wait| Party {
+        let waits = graph.waits.iter().map(|wait| WatchedParty {
             node: wait.node.clone(),
             mode: wait.mode.clone(),
             label: wait.label.clone(),

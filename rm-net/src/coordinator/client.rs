@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * Every request ends within [`Client::patience`], with an answer or an error. A server is told the same limit, so what it
+//! * Every request ends within [`EtcdClient::patience`], with an answer or an error. A server is told the same limit, so what it
 //!   has not begun by then it does not begin.
 //! * A request is sent once; again only where the server refused the token and so did nothing.
 //! * Whoever drops a future of this file stops waiting. Whether the request is done then is not known.
@@ -27,7 +27,7 @@ use tonic_prost::ProstCodec;
 
 use super::config::{CoordinatorError, EtcdConfig};
 use super::generated as pb;
-use super::keys::Keys;
+use super::keys::KeyLayout;
 use super::value;
 
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
@@ -52,14 +52,14 @@ struct Login {
 
 /// The endpoints, one after the other.
 #[derive(Debug)]
-pub(super) struct Client {
+pub(super) struct EtcdClient {
     config: EtcdConfig,
     /// How long anything may take.
     patience: Duration,
     next: usize,
 }
 
-impl Client {
+impl EtcdClient {
     pub(super) const fn new(config: EtcdConfig, patience: Duration) -> Self {
         Self {
             config,
@@ -75,25 +75,25 @@ impl Client {
     }
 
     /// Connects to the next endpoint, and logs in.
-    pub(super) async fn connect(&mut self) -> Result<Connection, CoordinatorError> {
+    pub(super) async fn connect(&mut self) -> Result<EtcdConnection, CoordinatorError> {
         let endpoint = self.config.endpoints[self.next].clone();
         self.next = (self.next + 1) % self.config.endpoints.len();
-        Connection::open(&self.config, &endpoint, self.patience).await
+        EtcdConnection::open(&self.config, &endpoint, self.patience).await
     }
 }
 
 /// One connection.
 #[derive(Clone, Debug)]
-pub(super) struct Connection {
+pub(super) struct EtcdConnection {
     channel: Channel,
     endpoint: Arc<str>,
-    keys: Keys,
+    keys: KeyLayout,
     login: Option<Arc<Login>>,
     is_secure: bool,
     patience: Duration,
 }
 
-impl Connection {
+impl EtcdConnection {
     pub(super) async fn open(
         config: &EtcdConfig,
         endpoint: &str,
@@ -123,7 +123,7 @@ impl Connection {
         let connection = Self {
             channel,
             endpoint: endpoint.into(),
-            keys: Keys::new(config.prefix.clone()),
+            keys: KeyLayout::new(config.prefix.clone()),
             login,
             is_secure: config.tls.is_some(),
             patience,
@@ -132,7 +132,7 @@ impl Connection {
         Ok(connection)
     }
 
-    pub(super) fn keys(&self) -> Keys {
+    pub(super) fn keys(&self) -> KeyLayout {
         self.keys.clone()
     }
 

@@ -47,7 +47,7 @@ mod tests {
 
 #[cfg(all(test, feature = "testing"))]
 mod tests_with_etcd {
-    use super::super::client::Connection;
+    use super::super::client::EtcdConnection;
     use super::super::config::EtcdConfig;
     use super::*;
     use crate::testing::Etcd;
@@ -56,7 +56,7 @@ mod tests_with_etcd {
     async fn history_is_forgotten_where_all_keys_are_the_clusters() {
         let Some(etcd) = Etcd::start() else { return };
         let config = EtcdConfig::new("c", &etcd.endpoint()).expect("an address");
-        let connection = Connection::open(&config, &etcd.endpoint(), RETENTION).await;
+        let connection = EtcdConnection::open(&config, &etcd.endpoint(), RETENTION).await;
         let connection = connection.expect("it is there");
         let put = |key: &str, value: &str| drop(etcd.ctl(&["put", key, value]));
         for value in ["1", "2", "3"] {

@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Streaming;
 
-use super::client::{Client, Connection};
+use super::client::{EtcdClient, EtcdConnection};
 use super::compaction::Compaction;
 use super::config::{CoordinatorError, EtcdConfig};
 use super::generated::WatchResponse;
@@ -96,7 +96,7 @@ impl EtcdCoordinator {
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let member = node.lease.member_length();
         let patience = (member / 2).min(PATIENCE_MAX);
-        let driver = Driver {
+        let driver = EtcdDriver {
             core: Core {
                 clock,
                 machine,
@@ -106,7 +106,7 @@ impl EtcdCoordinator {
                 patience,
                 compaction: Compaction::default(),
             },
-            client: Client::new(config, patience),
+            client: EtcdClient::new(config, patience),
             inbox,
             pause_max: (member / 4).min(PAUSE_MAX),
             clean_up: CLEAN_UP_MIN.max(4 * member),
@@ -137,7 +137,7 @@ pub enum Departure {
 /// All its futures may be dropped at any time: what was asked is asked then, or not.
 #[derive(Clone, Debug)]
 pub struct EtcdHandle {
-    requests: mpsc::Sender<Ask>,
+    requests: mpsc::Sender<DriverRequest>,
     states: watch::Receiver<State>,
     member: Duration,
 }
@@ -145,12 +145,12 @@ pub struct EtcdHandle {
 impl EtcdHandle {
     /// Go, in good order: stay a member, but be the root of nothing. The view says when.
     pub async fn drain(&self) {
-        self.ask(Ask::Drain).await;
+        self.ask(DriverRequest::Drain).await;
     }
 
     /// Go now. Membership is given up before anybody is told. It waits until no view has this node, for up to `M`.
     pub async fn leave(&self) -> Departure {
-        self.ask(Ask::Leave).await;
+        self.ask(DriverRequest::Leave).await;
         let mut states = self.states.clone();
         let left = timeout(self.member, states.wait_for(|state| state.has_left)).await;
         match left {
@@ -161,12 +161,12 @@ impl EtcdHandle {
 
     /// Have a new epoch with the same members: for numbers that run out.
     pub async fn new_epoch(&self) {
-        self.ask(Ask::NewEpoch).await;
+        self.ask(DriverRequest::NewEpoch).await;
     }
 
     /// The process behind that registration is dead, by proof such as the exclusive lock of its data directory.
     pub async fn proof_of_death(&self, reg: u64) {
-        self.ask(Ask::Dead(reg)).await;
+        self.ask(DriverRequest::Dead(reg)).await;
     }
 
     /// Bid for resources with that weight from now on.
@@ -177,18 +177,18 @@ impl EtcdHandle {
         if !(1..=rm_core::view::WEIGHT_MAX).contains(&weight) {
             return Err(rm_core::coordination::BadRecord::Weight(weight).into());
         }
-        self.ask(Ask::Weight(weight)).await;
+        self.ask(DriverRequest::Weight(weight)).await;
         Ok(())
     }
 
-    async fn ask(&self, ask: Ask) {
+    async fn ask(&self, ask: DriverRequest) {
         // A driver that has ended has nothing to do any more.
         let _ = self.requests.send(ask).await;
     }
 }
 
 #[derive(Debug)]
-enum Ask {
+enum DriverRequest {
     Dead(u64),
     Drain,
     Leave,
@@ -198,14 +198,14 @@ enum Ask {
 
 /// The request that an answer belongs to.
 #[derive(Clone, Copy, Debug)]
-enum Ticket {
+enum RequestTag {
     Register,
     Heartbeat(Beat),
     Propose,
 }
 
 /// The result of a session's task.
-enum Outcome {
+enum TaskOutcome {
     Answer(u64, Result<Answer, CoordinatorError>),
     KeptAlive(Result<bool, CoordinatorError>),
     Compacted(Result<bool, CoordinatorError>),
@@ -223,25 +223,25 @@ struct Core {
 }
 
 impl Core {
-    fn on_ask(&mut self, ask: Ask) {
+    fn on_ask(&mut self, ask: DriverRequest) {
         let now = self.clock.now();
         match ask {
-            Ask::Dead(reg) => self.machine.on_proof_of_death(now, reg),
-            Ask::Drain => self.machine.drain(now),
-            Ask::Leave => self.machine.leave(now),
-            Ask::NewEpoch => self.machine.request_epoch(now),
+            DriverRequest::Dead(reg) => self.machine.on_proof_of_death(now, reg),
+            DriverRequest::Drain => self.machine.drain(now),
+            DriverRequest::Leave => self.machine.leave(now),
+            DriverRequest::NewEpoch => self.machine.request_epoch(now),
             // It was checked.
-            Ask::Weight(weight) => drop(self.machine.set_weight(now, weight)),
+            DriverRequest::Weight(weight) => drop(self.machine.set_weight(now, weight)),
         }
         self.publish();
     }
 
-    fn on_answer(&mut self, ticket: Ticket, answer: Answer) {
+    fn on_answer(&mut self, ticket: RequestTag, answer: Answer) {
         let now = self.clock.now();
         match ticket {
-            Ticket::Register => self.machine.on_registered(now, answer),
-            Ticket::Heartbeat(beat) => self.machine.on_heartbeat(now, beat, answer),
-            Ticket::Propose => self.machine.on_proposed(now, answer),
+            RequestTag::Register => self.machine.on_registered(now, answer),
+            RequestTag::Heartbeat(beat) => self.machine.on_heartbeat(now, beat, answer),
+            RequestTag::Propose => self.machine.on_proposed(now, answer),
         }
     }
 
@@ -313,10 +313,10 @@ impl Core {
     }
 }
 
-struct Driver {
+struct EtcdDriver {
     core: Core,
-    client: Client,
-    inbox: mpsc::Receiver<Ask>,
+    client: EtcdClient,
+    inbox: mpsc::Receiver<DriverRequest>,
     pause_max: Duration,
     /// After this etcd deletes the record of a node that is gone.
     clean_up: Duration,
@@ -324,7 +324,7 @@ struct Driver {
     lease: Option<i64>,
 }
 
-impl Driver {
+impl EtcdDriver {
     async fn run(mut self) {
         let mut failures = 0;
         loop {
@@ -374,12 +374,12 @@ impl Driver {
     }
 
     /// One session. It ends well when there is nothing more to do, else with what failed.
-    async fn serve(&mut self, opened: Opened) -> Result<(), CoordinatorError> {
+    async fn serve(&mut self, opened: OpenedSession) -> Result<(), CoordinatorError> {
         let now = self.core.clock.now();
         self.core.machine.on_connected(now);
         self.core.machine.on_store(now, opened.mirror.snapshot());
         self.core.connected = true;
-        let mut session = Session {
+        let mut session = EtcdSession {
             connection: opened.connection,
             lease: opened.lease,
             mirror: opened.mirror,
@@ -407,7 +407,7 @@ impl Driver {
     }
 
     /// The node is no member any more, or never will be: nothing of it stays at etcd.
-    async fn end(&mut self, connection: &Connection) {
+    async fn end(&mut self, connection: &EtcdConnection) {
         if let Some(lease) = self.lease.take()
             && let Err(error) = connection.revoke(lease).await
         {
@@ -419,7 +419,7 @@ impl Driver {
 /// Does what the node asks for while something else is under way. `None`: the handle is gone.
 async fn attend<T>(
     core: &mut Core,
-    inbox: &mut mpsc::Receiver<Ask>,
+    inbox: &mut mpsc::Receiver<DriverRequest>,
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let mut work = pin!(work);
@@ -432,18 +432,18 @@ async fn attend<T>(
 }
 
 /// A session that can begin.
-struct Opened {
-    connection: Connection,
+struct OpenedSession {
+    connection: EtcdConnection,
     lease: i64,
     mirror: Mirror,
     watch: Streaming<WatchResponse>,
 }
 
 async fn open(
-    client: &mut Client,
+    client: &mut EtcdClient,
     lease: Option<i64>,
     clean_up: Duration,
-) -> Result<Opened, CoordinatorError> {
+) -> Result<OpenedSession, CoordinatorError> {
     let connection = client.connect().await?;
     let lease = match lease {
         Some(lease) if connection.keep_alive(lease).await? => lease,
@@ -452,7 +452,7 @@ async fn open(
     let read = connection.read().await?;
     let mirror = Mirror::read(connection.keys(), &read)?;
     let watch = connection.watch(mirror.snapshot().revision + 1).await?;
-    Ok(Opened {
+    Ok(OpenedSession {
         connection,
         lease,
         mirror,
@@ -461,22 +461,22 @@ async fn open(
 }
 
 /// The state of one session with etcd.
-struct Session {
-    connection: Connection,
+struct EtcdSession {
+    connection: EtcdConnection,
     lease: i64,
     mirror: Mirror,
-    tasks: JoinSet<Outcome>,
-    tickets: BTreeMap<u64, Ticket>,
+    tasks: JoinSet<TaskOutcome>,
+    tickets: BTreeMap<u64, RequestTag>,
     counter: u64,
     /// A revision that the watch must bring by then.
     echo: Option<(u64, Time)>,
 }
 
-impl Session {
+impl EtcdSession {
     async fn go_on(
         &mut self,
         core: &mut Core,
-        inbox: &mut mpsc::Receiver<Ask>,
+        inbox: &mut mpsc::Receiver<DriverRequest>,
         mut watch: Streaming<WatchResponse>,
         keep_alive_every: Duration,
     ) -> Result<(), CoordinatorError> {
@@ -510,7 +510,7 @@ impl Session {
                     keep_alive_at = Instant::now() + keep_alive_every;
                     let (connection, lease) = (self.connection.clone(), self.lease);
                     self.tasks
-                        .spawn(async move { Outcome::KeptAlive(connection.keep_alive(lease).await) });
+                        .spawn(async move { TaskOutcome::KeptAlive(connection.keep_alive(lease).await) });
                     self.compact(core);
                 }
             }
@@ -521,9 +521,9 @@ impl Session {
     fn work(&mut self, core: &mut Core) {
         while let Some(command) = core.machine.poll(core.clock.now(), first_epoch()) {
             let (ticket, transaction) = match command {
-                Command::Register(it) => (Ticket::Register, it),
-                Command::Heartbeat(beat, it) => (Ticket::Heartbeat(beat), it),
-                Command::Propose(it) => (Ticket::Propose, it),
+                Command::Register(it) => (RequestTag::Register, it),
+                Command::Heartbeat(beat, it) => (RequestTag::Heartbeat(beat), it),
+                Command::Propose(it) => (RequestTag::Propose, it),
             };
             self.send(ticket, transaction);
         }
@@ -536,23 +536,27 @@ impl Session {
         if let Some(revision) = due.filter(|_| core.is_first()) {
             let connection = self.connection.clone();
             self.tasks
-                .spawn(async move { Outcome::Compacted(connection.compact(revision).await) });
+                .spawn(async move { TaskOutcome::Compacted(connection.compact(revision).await) });
         }
     }
 
-    fn send(&mut self, ticket: Ticket, transaction: Transaction) {
+    fn send(&mut self, ticket: RequestTag, transaction: Transaction) {
         self.counter += 1;
         let id = self.counter;
         self.tickets.insert(id, ticket);
         let (connection, lease) = (self.connection.clone(), self.lease);
         self.tasks.spawn(async move {
-            Outcome::Answer(id, connection.transact(&transaction, lease).await)
+            TaskOutcome::Answer(id, connection.transact(&transaction, lease).await)
         });
     }
 
-    fn on_outcome(&mut self, core: &mut Core, outcome: Outcome) -> Result<(), CoordinatorError> {
+    fn on_outcome(
+        &mut self,
+        core: &mut Core,
+        outcome: TaskOutcome,
+    ) -> Result<(), CoordinatorError> {
         match outcome {
-            Outcome::Answer(id, answer) => {
+            TaskOutcome::Answer(id, answer) => {
                 let answer = answer?;
                 let Some(ticket) = self.tickets.remove(&id) else {
                     return Ok(());
@@ -568,11 +572,11 @@ impl Session {
                 }
                 Ok(())
             }
-            Outcome::KeptAlive(Ok(true)) => Ok(()),
+            TaskOutcome::KeptAlive(Ok(true)) => Ok(()),
             // The next session makes another.
-            Outcome::KeptAlive(Ok(false)) => Err(self.connection.broken("its lease is gone")),
-            Outcome::KeptAlive(Err(error)) => Err(error),
-            Outcome::Compacted(outcome) => {
+            TaskOutcome::KeptAlive(Ok(false)) => Err(self.connection.broken("its lease is gone")),
+            TaskOutcome::KeptAlive(Err(error)) => Err(error),
+            TaskOutcome::Compacted(outcome) => {
                 // It may have no right to, or etcd has forgotten that by itself.
                 tracing::debug!(?outcome, "asked etcd to forget old history");
                 Ok(())

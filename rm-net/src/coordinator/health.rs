@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::client::Connection;
+use super::client::EtcdConnection;
 use super::config::{CoordinatorError, EtcdConfig};
 use super::driver::EtcdCoordinator;
 use super::generated::StatusResponse;
@@ -50,7 +50,7 @@ async fn check_one(
     config: &EtcdConfig,
     endpoint: &str,
 ) -> Result<EndpointHealth, CoordinatorError> {
-    let connection = Connection::open(config, endpoint, PATIENCE).await?;
+    let connection = EtcdConnection::open(config, endpoint, PATIENCE).await?;
     let status = match connection.status().await {
         // Since 3.6 only root is told. Locks need no more than the cluster's keys.
         Err(CoordinatorError::Permission { .. }) => None,

@@ -7,11 +7,11 @@ use rm_core::coordination::{Key, RecordKey};
 
 /// The place of a cluster's keys.
 #[derive(Clone, Debug)]
-pub(super) struct Keys {
+pub(super) struct KeyLayout {
     prefix: String,
 }
 
-impl Keys {
+impl KeyLayout {
     /// Below `prefix`, which ends in `/`.
     pub(super) const fn new(prefix: String) -> Self {
         Self { prefix }
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_key_is_read_as_it_was_written() {
-        let keys = Keys::new("/rm/c/".into());
+        let keys = KeyLayout::new("/rm/c/".into());
         for name in [&b"a"[..], b"a/b", b"%", b"\x00\xff", "ä".as_bytes()] {
             let key = Key::Record(RecordKey {
                 name: name.to_vec(),
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn other_keys_mean_nothing() {
-        let keys = Keys::new("/rm/c/".into());
+        let keys = KeyLayout::new("/rm/c/".into());
         for key in [
             "/rm/cc/view",
             "/rm/c/",
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_range_has_this_cluster_alone() {
-        let keys = Keys::new("/rm/c/".into());
+        let keys = KeyLayout::new("/rm/c/".into());
         let (begin, end) = (keys.begin(), keys.end());
         let inside = |key: &str| (begin.as_slice()..end.as_slice()).contains(&key.as_bytes());
         assert!(inside("/rm/c/view") && inside("/rm/c/members/\u{ff}"));

@@ -10,19 +10,19 @@ use rm_core::coordination::{Key, Snapshot, Stored};
 
 use super::CoordinatorError;
 use super::generated::{Event, KeyValue, RangeResponse, WatchResponse, event::EventType};
-use super::keys::Keys;
+use super::keys::KeyLayout;
 use super::value;
 
 /// The mirror of one cluster's keys.
 #[derive(Debug)]
 pub(super) struct Mirror {
-    keys: Keys,
+    keys: KeyLayout,
     snapshot: Snapshot,
 }
 
 impl Mirror {
     /// All that was read.
-    pub(super) fn read(keys: Keys, read: &RangeResponse) -> Result<Self, CoordinatorError> {
+    pub(super) fn read(keys: KeyLayout, read: &RangeResponse) -> Result<Self, CoordinatorError> {
         let revision = read.header.as_ref().map_or(0, |header| header.revision);
         let mut mirror = Self {
             keys,

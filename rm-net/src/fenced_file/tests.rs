@@ -4,12 +4,12 @@ use tempfile::TempDir;
 
 use super::*;
 
-const STEPS: [Step; 5] = [
-    Step::Admitted,
-    Step::ContentStaged,
-    Step::MarkStaged,
-    Step::MarkRaised,
-    Step::Replaced,
+const STEPS: [WriteStep; 5] = [
+    WriteStep::Admitted,
+    WriteStep::ContentStaged,
+    WriteStep::MarkStaged,
+    WriteStep::MarkRaised,
+    WriteStep::Replaced,
 ];
 
 fn file() -> (TempDir, FencedFile) {
@@ -19,7 +19,7 @@ fn file() -> (TempDir, FencedFile) {
 }
 
 /// A write that ends right after `last`, as if its process had been killed.
-fn die_after(file: &FencedFile, last: Step, token: u64, content: &[u8]) {
+fn die_after(file: &FencedFile, last: WriteStep, token: u64, content: &[u8]) {
     let mut died = false;
     let killed = file.replace(token, Some(content), &mut |step| {
         if step != last {
@@ -138,7 +138,11 @@ fn after_a_death_at_any_step_the_same_hold_and_later_ones_write_and_older_ones_d
 
 #[test]
 fn a_death_before_the_mark_is_raised_costs_the_older_hold_nothing() {
-    for last in [Step::Admitted, Step::ContentStaged, Step::MarkStaged] {
+    for last in [
+        WriteStep::Admitted,
+        WriteStep::ContentStaged,
+        WriteStep::MarkStaged,
+    ] {
         let (_dir, file) = file();
         file.write(101, b"old").expect("admitted");
         die_after(&file, last, 105, b"died");
@@ -174,7 +178,7 @@ fn a_reader_beside_a_writer_sees_a_whole_content_that_its_token_covers() {
         match file.read(102) {
             Ok(read) => assert_eq!(read.as_deref(), Some(&b"old"[..]), "{step:?}"),
             Err(FencedFileError::Refused { .. }) => {
-                assert!([Step::MarkRaised, Step::Replaced].contains(&step));
+                assert!([WriteStep::MarkRaised, WriteStep::Replaced].contains(&step));
             }
             Err(error) => panic!("{step:?}: {error}"),
         }

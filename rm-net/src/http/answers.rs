@@ -1,7 +1,7 @@
 //! The answers at each path, as JSON where programs read them.
 //!
 //! Shapes, stable: `/status` is what `rmctl status --json` prints, with what `rmctl members --json` prints as `cluster`;
-//! `/resources` is a [`List`] and `/resource` a [`Shown`]. Names are there twice: readable, and exactly, in hexadecimal.
+//! `/resources` is a [`ResourceList`] and `/resource` a [`Shown`]. Names are there twice: readable, and exactly, in hexadecimal.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,11 +14,11 @@ use serde::Serialize;
 use super::HttpState;
 use super::cluster;
 use super::front::{self, Front};
-use super::metrics::Look;
+use super::metrics::MetricsInput;
 use super::process::Usage;
-use super::query::{BadField, Fields};
+use super::query::{BadField, QueryFields};
 use super::ready;
-use super::routes::Reply;
+use super::routes::HttpReply;
 use crate::cli::exit::Failure;
 use crate::cli::inspect::{ShowLine, SummaryLine};
 use crate::cli::members::MembersLine;
@@ -42,7 +42,7 @@ struct Whole {
 
 /// The answer at `/resources`: those with any state, by type and name.
 #[derive(Serialize)]
-struct List {
+struct ResourceList {
     resources: Vec<Row>,
     /// What to give as `after` for those behind; null: these were the last.
     next: Option<String>,
@@ -105,9 +105,9 @@ async fn ask_members(state: &Arc<HttpState>) -> Option<MembersView> {
     }
 }
 
-pub(super) fn silent() -> Reply {
+pub(super) fn silent() -> HttpReply {
     let error = "the server does not answer now";
-    Reply::refuse(
+    HttpReply::refuse(
         StatusCode::SERVICE_UNAVAILABLE,
         error,
         "try again in a second",
@@ -115,9 +115,9 @@ pub(super) fn silent() -> Reply {
 }
 
 /// The answer where a server that was asked does not tell.
-pub(super) fn unavailable(failure: &Failure) -> Reply {
+pub(super) fn unavailable(failure: &Failure) -> HttpReply {
     let hint = failure.hint.as_deref().unwrap_or("try again in a second");
-    Reply::refuse(StatusCode::SERVICE_UNAVAILABLE, &failure.error, hint)
+    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, &failure.error, hint)
 }
 
 fn readiness_of(
@@ -138,12 +138,12 @@ async fn ask_health(state: &Arc<HttpState>) -> Option<HealthView> {
 }
 
 /// Alive: the runtime turns, and the locks inside can be taken.
-pub(super) async fn health(state: &Arc<HttpState>) -> Reply {
+pub(super) async fn health(state: &Arc<HttpState>) -> HttpReply {
     if state.pulse.beats().await {
-        return Reply::text(StatusCode::OK, "alive\n");
+        return HttpReply::text(StatusCode::OK, "alive\n");
     }
     let error = "the books cannot be read: a lock inside is stuck";
-    Reply::refuse(
+    HttpReply::refuse(
         StatusCode::SERVICE_UNAVAILABLE,
         error,
         "restart the server, and report this",
@@ -151,7 +151,7 @@ pub(super) async fn health(state: &Arc<HttpState>) -> Reply {
 }
 
 /// Ready: it lends now.
-pub(super) async fn readiness(state: &Arc<HttpState>) -> Reply {
+pub(super) async fn readiness(state: &Arc<HttpState>) -> HttpReply {
     let Some(members) = ask_members(state).await else {
         return silent();
     };
@@ -161,17 +161,17 @@ pub(super) async fn readiness(state: &Arc<HttpState>) -> Reply {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
     };
-    Reply::json(status, &readiness)
+    HttpReply::json(status, &readiness)
 }
 
-pub(super) async fn metrics(state: &Arc<HttpState>) -> Reply {
+pub(super) async fn metrics(state: &Arc<HttpState>) -> HttpReply {
     let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
         return silent();
     };
     let health = ask_health(state).await;
     let is_ready = readiness_of(state, &members, health.as_ref()).ready;
     let asked = on_a_thread(state, move |state| {
-        let look = Look {
+        let look = MetricsInput {
             status,
             members,
             health,
@@ -184,10 +184,10 @@ pub(super) async fn metrics(state: &Arc<HttpState>) -> Reply {
         state.node.publish_metrics();
         state.metrics.render(&look)
     });
-    asked.await.map_or_else(silent, Reply::metrics)
+    asked.await.map_or_else(silent, HttpReply::metrics)
 }
 
-pub(super) async fn status(state: &Arc<HttpState>) -> Reply {
+pub(super) async fn status(state: &Arc<HttpState>) -> HttpReply {
     let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
         return silent();
     };
@@ -201,10 +201,10 @@ pub(super) async fn status(state: &Arc<HttpState>) -> Reply {
         ready: readiness.ready,
         reasons: readiness.reasons,
     };
-    Reply::json(StatusCode::OK, &whole)
+    HttpReply::json(StatusCode::OK, &whole)
 }
 
-pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
+pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
     let asked = match ListQuery::parse(query) {
         Ok(asked) => asked,
         Err(error) => return misunderstood(&error),
@@ -226,12 +226,12 @@ pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Re
         summary: SummaryLine::from(summary),
         type_id: summary.type_id.0,
     });
-    let list = List {
+    let list = ResourceList {
         resources: resources.collect(),
         next,
         silent,
     };
-    Reply::json(StatusCode::OK, &list)
+    HttpReply::json(StatusCode::OK, &list)
 }
 
 /// The query of a list.
@@ -246,7 +246,7 @@ struct ListQuery {
 
 impl ListQuery {
     fn parse(query: Option<&str>) -> Result<Self, BadField> {
-        let fields = Fields::parse(query, &["prefix", "after", "limit", "of"])?;
+        let fields = QueryFields::parse(query, &["prefix", "after", "limit", "of"])?;
         let after = match fields.bytes("after") {
             [] => None,
             after => Some(cursor(after).ok_or(BadField::Value {
@@ -283,7 +283,7 @@ impl ListQuery {
 }
 
 /// The prefix of the names.
-pub(super) fn prefix(fields: &Fields) -> Result<Vec<u8>, BadField> {
+pub(super) fn prefix(fields: &QueryFields) -> Result<Vec<u8>, BadField> {
     let prefix = fields.bytes("prefix");
     // No name is longer.
     if prefix.len() > rm_core::id::NAME_BYTES_MAX {
@@ -309,7 +309,7 @@ fn cursor(text: &[u8]) -> Option<(TypeId, ResourceKey)> {
     Some((TypeId(type_id.parse().ok()?), key))
 }
 
-pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
+pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
     let (type_id, key) = match show_query(query) {
         Ok(asked) => asked,
         Err(error) => return misunderstood(&error),
@@ -321,18 +321,18 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Rep
     let Some(view) = view else {
         let error = "nobody holds this, has it cached or waits for it";
         let hint = "/resources lists what there is; a name is percent-encoded, byte by byte";
-        return Reply::refuse(StatusCode::NOT_FOUND, error, hint);
+        return HttpReply::refuse(StatusCode::NOT_FOUND, error, hint);
     };
     let shown = Shown {
         resource: ShowLine::from(&view),
         type_id: view.type_id.0,
         fronts: front::of(&view.entries),
     };
-    Reply::json(StatusCode::OK, &shown)
+    HttpReply::json(StatusCode::OK, &shown)
 }
 
 pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), BadField> {
-    let fields = Fields::parse(query, &["type", "name"])?;
+    let fields = QueryFields::parse(query, &["type", "name"])?;
     let type_id = fields.number("type")?.ok_or(BadField::Value {
         name: "type",
         what: "is missing: give the number of a type, as 'type_id' in /resources",
@@ -344,16 +344,16 @@ pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), B
     Ok((TypeId(type_id), key))
 }
 
-pub(super) fn misunderstood(error: &BadField) -> Reply {
+pub(super) fn misunderstood(error: &BadField) -> HttpReply {
     let hint = "see 'HTTP' in docs/OPERATIONS.md";
-    Reply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
+    HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
 }
 
 /// Changes what is logged, from now on until it is changed again or the server starts anew.
-pub(super) fn change_log(state: &HttpState, body: &[u8]) -> Reply {
+pub(super) fn change_log(state: &HttpState, body: &[u8]) -> HttpReply {
     let Ok(filter) = std::str::from_utf8(body) else {
         let error = "the body is no text";
-        return Reply::refuse(
+        return HttpReply::refuse(
             StatusCode::BAD_REQUEST,
             error,
             "send a log filter such as info",
@@ -365,11 +365,11 @@ pub(super) fn change_log(state: &HttpState, body: &[u8]) -> Reply {
         Ok(()) => {
             // It is an order, and as such in the log whatever the filter says.
             tracing::warn!(target: "rm::audit", before, filter, "log filter changed over HTTP");
-            Reply::text(StatusCode::OK, state.logs.filter() + "\n")
+            HttpReply::text(StatusCode::OK, state.logs.filter() + "\n")
         }
         Err(failure) => {
             let hint = failure.hint.as_deref().unwrap_or_default();
-            Reply::refuse(StatusCode::BAD_REQUEST, &failure.error, hint)
+            HttpReply::refuse(StatusCode::BAD_REQUEST, &failure.error, hint)
         }
     }
 }

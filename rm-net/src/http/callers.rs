@@ -12,14 +12,14 @@ pub(super) struct Callers(Mutex<BTreeMap<IpAddr, usize>>);
 
 /// One connection. It is not counted any more when this is dropped.
 #[derive(Debug)]
-pub(super) struct Caller {
+pub(super) struct HttpPermit {
     callers: Arc<Callers>,
     address: IpAddr,
 }
 
 impl Callers {
     /// Counts another connection from `address`; `None`: it has as many as it may.
-    pub(super) fn admit(callers: &Arc<Self>, address: IpAddr) -> Option<Caller> {
+    pub(super) fn admit(callers: &Arc<Self>, address: IpAddr) -> Option<HttpPermit> {
         let address = address.to_canonical();
         let mut counts = callers.counts();
         let count = counts.entry(address).or_default();
@@ -28,7 +28,7 @@ impl Callers {
         }
         *count += 1;
         let callers = Arc::clone(callers);
-        Some(Caller { callers, address })
+        Some(HttpPermit { callers, address })
     }
 
     fn counts(&self) -> MutexGuard<'_, BTreeMap<IpAddr, usize>> {
@@ -36,7 +36,7 @@ impl Callers {
     }
 }
 
-impl Drop for Caller {
+impl Drop for HttpPermit {
     fn drop(&mut self) {
         let mut counts = self.callers.counts();
         if let Some(count) = counts.get_mut(&self.address) {

@@ -12,12 +12,12 @@ use serde::Serialize;
 
 use super::HttpState;
 use super::answers::{self, on_a_thread};
-use super::query::{BadField, Fields};
-use super::routes::Reply;
+use super::query::{BadField, QueryFields};
+use super::routes::HttpReply;
 use crate::cli::exit::Failure;
 use crate::cli::output::{hex, readable};
 use crate::cli::servers::Servers;
-use crate::cli::top::sample::WaitLine;
+use crate::cli::top::sample::TopWaitLine;
 use crate::cli::why::follow::{Path, follow};
 use crate::cli::why::graph::Graph;
 use crate::cli::why::{WhyLine, render};
@@ -27,7 +27,7 @@ const WAITS: u32 = 50;
 
 /// The answer at `/waits`.
 #[derive(Serialize)]
-struct Waits {
+struct WaitsAnswer {
     /// The requests that have waited longest, longest first.
     waits: Vec<WaitRow>,
     /// How many more wait.
@@ -39,7 +39,7 @@ struct Waits {
 #[derive(Serialize)]
 struct WaitRow {
     #[serde(flatten)]
-    wait: WaitLine,
+    wait: TopWaitLine,
     type_id: u32,
     /// The server that lends it.
     server: String,
@@ -47,7 +47,7 @@ struct WaitRow {
 
 /// The answer at `/why`.
 #[derive(Serialize)]
-struct Why {
+struct WhyAnswer {
     #[serde(flatten)]
     why: WhyLine,
     type_id: u32,
@@ -93,7 +93,7 @@ impl Everybody {
 async fn ask<T: Send + 'static>(
     state: &Arc<HttpState>,
     work: impl AsyncFnOnce(Everybody) -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Reply> {
+) -> Result<T, HttpReply> {
     let runtime = tokio::runtime::Handle::current();
     let asked = on_a_thread(state, move |state| {
         runtime.block_on(async {
@@ -117,7 +117,7 @@ pub(super) async fn list(
     state: &Arc<HttpState>,
     query: Query,
     limit: u32,
-) -> Result<Listed, Reply> {
+) -> Result<Listed, HttpReply> {
     let listed = ask(state, async move |mut all: Everybody| {
         let (resources, more) = all.servers.list(&query, limit as usize).await?;
         Ok((resources, more, all.silent))
@@ -125,7 +125,7 @@ pub(super) async fn list(
     listed.await
 }
 
-pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
+pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
     let (prefix, limit) = match waits_query(query) {
         Ok(asked) => asked,
         Err(error) => return answers::misunderstood(&error),
@@ -144,26 +144,26 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Reply 
         waits.truncate(limit as usize);
         let waits = waits.into_iter().map(|(server, wait)| WaitRow {
             type_id: wait.type_id.0,
-            wait: WaitLine::from(wait),
+            wait: TopWaitLine::from(wait),
             server,
         });
-        Ok(Waits {
+        Ok(WaitsAnswer {
             waits: waits.collect(),
             omitted: omitted.saturating_add(beyond as u64),
             silent: all.silent,
         })
     });
     told.await
-        .map_or_else(|reply| reply, |waits| Reply::found(&waits))
+        .map_or_else(|reply| reply, |waits| HttpReply::found(&waits))
 }
 
 fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32), BadField> {
-    let fields = Fields::parse(query, &["prefix", "limit"])?;
+    let fields = QueryFields::parse(query, &["prefix", "limit"])?;
     let limit = fields.number("limit")?.unwrap_or(WAITS);
     Ok((answers::prefix(&fields)?, limit.clamp(1, TOP_MAX)))
 }
 
-pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
+pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
     let (type_id, key) = match answers::show_query(query) {
         Ok(asked) => asked,
         Err(error) => return answers::misunderstood(&error),
@@ -171,10 +171,10 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> Reply {
     let told = ask(state, async move |mut all: Everybody| {
         let graph = graph(&mut all, type_id, &key).await?;
         let paths = follow(&mut all.servers, &graph).await?;
-        Ok(Why::new(&graph, &paths, all.silent))
+        Ok(WhyAnswer::new(&graph, &paths, all.silent))
     });
     told.await
-        .map_or_else(|reply| reply, |why| Reply::found(&why))
+        .map_or_else(|reply| reply, |why| HttpReply::found(&why))
 }
 
 /// One resource with its arrows, and why there may be more than it tells.
@@ -200,7 +200,7 @@ async fn graph(all: &mut Everybody, type_id: TypeId, key: &ResourceKey) -> Resul
     Ok(graph)
 }
 
-impl Why {
+impl WhyAnswer {
     fn new(graph: &Graph, paths: &[Path], silent: Vec<String>) -> Self {
         let youngest = graph.waits.len().checked_sub(1);
         let mut next = Vec::new();

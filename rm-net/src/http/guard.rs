@@ -19,7 +19,7 @@ use hyper::{Method, StatusCode};
 
 /// The reason why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct HttpRefusal {
     pub(super) status: StatusCode,
     pub(super) error: &'static str,
     pub(super) hint: &'static str,
@@ -53,10 +53,10 @@ pub(super) fn check(
     headers: &HeaderMap,
     local: SocketAddr,
     peer: SocketAddr,
-) -> Result<(), Refused> {
+) -> Result<(), HttpRefusal> {
     let is_reading = matches!(*method, Method::GET | Method::HEAD);
     if !is_reading && !is_here(peer.ip()) {
-        return Err(Refused {
+        return Err(HttpRefusal {
             status: StatusCode::FORBIDDEN,
             error: "only this machine may change something",
             hint: "send the request on the machine where rmd runs",
@@ -68,21 +68,21 @@ pub(super) fn check(
         .filter(|_| more.is_none())
         .and_then(|host| host.to_str().ok())
     else {
-        return Err(Refused {
+        return Err(HttpRefusal {
             status: StatusCode::BAD_REQUEST,
             error: "the request has no Host header, or several",
             hint: "send one, with the address that was connected to",
         });
     };
     if (is_here(local.ip()) || !is_reading) && !is_name_of_loopback(host) {
-        return Err(Refused {
+        return Err(HttpRefusal {
             status: StatusCode::MISDIRECTED_REQUEST,
             error: "the Host header is no name of this machine's loopback",
             hint: "use http://127.0.0.1, http://[::1] or http://localhost, with the port",
         });
     }
     if !is_reading && !is_own_origin(headers, host) {
-        return Err(Refused {
+        return Err(HttpRefusal {
             status: StatusCode::FORBIDDEN,
             error: "a page of another origin sent this",
             hint: "send the request with a tool such as curl, without an Origin header",

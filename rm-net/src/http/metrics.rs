@@ -28,9 +28,9 @@ const BUCKETS: [f64; 14] = [
 
 /// One metric.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Metric {
+pub(crate) struct ServerMetric {
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ServerMetricKind,
     /// `seconds`, `bytes`, or empty: a count or a number.
     pub(crate) unit: &'static str,
     pub(crate) help: &'static str,
@@ -38,13 +38,13 @@ pub(crate) struct Metric {
 
 /// The kind of a metric: how its values behave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ServerMetricKind {
     Counter,
     Gauge,
     Histogram,
 }
 
-impl Kind {
+impl ServerMetricKind {
     /// What Prometheus calls it.
     const fn name(self) -> &'static str {
         match self {
@@ -55,19 +55,19 @@ impl Kind {
     }
 }
 
-const fn gauge_of(name: &'static str, unit: &'static str, help: &'static str) -> Metric {
-    Metric {
+const fn gauge_of(name: &'static str, unit: &'static str, help: &'static str) -> ServerMetric {
+    ServerMetric {
         name,
-        kind: Kind::Gauge,
+        kind: ServerMetricKind::Gauge,
         unit,
         help,
     }
 }
 
-const fn counter_of(name: &'static str, help: &'static str) -> Metric {
-    Metric {
+const fn counter_of(name: &'static str, help: &'static str) -> ServerMetric {
+    ServerMetric {
         name,
-        kind: Kind::Counter,
+        kind: ServerMetricKind::Counter,
         unit: "",
         help,
     }
@@ -75,15 +75,15 @@ const fn counter_of(name: &'static str, help: &'static str) -> Metric {
 
 /// How long debtors waited. The recorder would keep each wait until it is asked, and there are as many as grants: so they are
 /// counted where grants are made, and written here.
-const WAITS: Metric = Metric {
+const WAITS: ServerMetric = ServerMetric {
     name: "rmd_wait_seconds",
-    kind: Kind::Histogram,
+    kind: ServerMetricKind::Histogram,
     unit: "seconds",
     help: "how long requests of clients waited at this server until they were granted; those that it granted at once count as the shortest",
 };
 
 /// All metrics of this file.
-pub(crate) const ALL: [Metric; 41] = [
+pub(crate) const ALL: [ServerMetric; 41] = [
     gauge_of(
         "rmd_info",
         "",
@@ -254,7 +254,7 @@ impl std::fmt::Debug for Metrics {
 
 /// The data of which the metrics of a server are made.
 #[derive(Debug)]
-pub(super) struct Look {
+pub(super) struct MetricsInput {
     pub(super) status: StatusView,
     pub(super) members: MembersView,
     /// `None`: it says nothing of its machine now.
@@ -296,7 +296,7 @@ impl Metrics {
     }
 
     /// All of it as text, after a look at the server.
-    pub(super) fn render(&self, look: &Look) -> String {
+    pub(super) fn render(&self, look: &MetricsInput) -> String {
         of_server(&look.status);
         of_cluster(&look.members, look.is_ready);
         if let Some(health) = &look.health {
@@ -314,8 +314,8 @@ impl Metrics {
 }
 
 /// A histogram as Prometheus reads it: each bucket has all that are no longer than its bound.
-fn histogram(metric: &Metric, waits: &Waits) -> String {
-    let Metric { name, help, .. } = metric;
+fn histogram(metric: &ServerMetric, waits: &Waits) -> String {
+    let ServerMetric { name, help, .. } = metric;
     let bounds = Waits::BOUNDS.map(|bound| bound.as_secs_f64().to_string());
     let bounds = bounds.into_iter().chain(["+Inf".into()]);
     let mut text = format!(
@@ -339,10 +339,10 @@ fn describe() {
             _ => Unit::Count,
         };
         match metric.kind {
-            Kind::Counter => describe_counter!(metric.name, unit, metric.help),
-            Kind::Gauge => describe_gauge!(metric.name, unit, metric.help),
+            ServerMetricKind::Counter => describe_counter!(metric.name, unit, metric.help),
+            ServerMetricKind::Gauge => describe_gauge!(metric.name, unit, metric.help),
             // It is written without the recorder.
-            Kind::Histogram => {}
+            ServerMetricKind::Histogram => {}
         }
     }
 }
@@ -455,7 +455,7 @@ mod tests {
 
     use super::*;
 
-    fn look() -> Look {
+    fn look() -> MetricsInput {
         let operators = crate::operator_state::OperatorState::default();
         let mut status = StatusView {
             software: "1.2.3".into(),
@@ -464,7 +464,7 @@ mod tests {
             ..StatusView::default()
         };
         status.counters.extend(operators.counters());
-        Look {
+        MetricsInput {
             status,
             members: MembersView {
                 good_for: Some(Duration::from_secs(3)),
@@ -542,7 +542,12 @@ mod tests {
     fn names_follow_the_conventions() {
         for metric in ALL {
             let is_total = metric.name.ends_with("_total");
-            assert_eq!(is_total, metric.kind == Kind::Counter, "{}", metric.name);
+            assert_eq!(
+                is_total,
+                metric.kind == ServerMetricKind::Counter,
+                "{}",
+                metric.name
+            );
             let has_unit = metric.unit.is_empty() || metric.name.ends_with(metric.unit);
             assert!(has_unit, "{}", metric.name);
         }

@@ -34,7 +34,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::callers::{Caller, Callers};
+use self::callers::{Callers, HttpPermit};
 pub(crate) use self::certificates::Certificates;
 use self::metrics::Metrics;
 use crate::Node;
@@ -80,13 +80,13 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
 /// An address that is listened on; nothing is answered yet.
 #[derive(Debug)]
-pub(crate) struct Listener {
+pub(crate) struct HttpListener {
     listener: TcpListener,
     address: SocketAddr,
     metrics: Metrics,
 }
 
-impl Listener {
+impl HttpListener {
     /// Listens. What comes meanwhile waits until there is a node.
     ///
     /// # Errors
@@ -107,8 +107,13 @@ impl Listener {
         })
     }
 
-    /// Answers, until the [`Page`] is dropped.
-    pub(crate) fn serve(self, node: &Node, logs: &Arc<Logs>, certificates: Certificates) -> Page {
+    /// Answers, until the [`HttpServer`] is dropped.
+    pub(crate) fn serve(
+        self,
+        node: &Node,
+        logs: &Arc<Logs>,
+        certificates: Certificates,
+    ) -> HttpServer {
         let stopping = CancellationToken::new();
         let state = Arc::new(HttpState {
             node: node.clone(),
@@ -121,7 +126,7 @@ impl Listener {
             is_stopping: AtomicBool::new(false),
         });
         tokio::spawn(accept(self.listener, Arc::clone(&state), stopping.clone()));
-        Page {
+        HttpServer {
             state,
             _stop: stopping.drop_guard(),
         }
@@ -130,12 +135,12 @@ impl Listener {
 
 /// The HTTP interface while it is served. It ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct HttpServer {
     state: Arc<HttpState>,
     _stop: DropGuard,
 }
 
-impl Page {
+impl HttpServer {
     /// The address on which it is served.
     pub(crate) fn address(&self) -> SocketAddr {
         self.state.address
@@ -200,7 +205,7 @@ async fn converse(
     stream: TcpStream,
     peer: SocketAddr,
     state: Arc<HttpState>,
-    _room: (OwnedSemaphorePermit, Caller),
+    _room: (OwnedSemaphorePermit, HttpPermit),
     stopping: CancellationToken,
 ) {
     let service = service_fn(move |request| {

@@ -4,7 +4,7 @@ use percent_encoding::percent_decode_str;
 
 /// The fields of a request, each at most once.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Fields(Vec<(String, Vec<u8>)>);
+pub(super) struct QueryFields(Vec<(String, Vec<u8>)>);
 
 /// The reason why a query string cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,7 +20,7 @@ pub(super) enum BadField {
     },
 }
 
-impl Fields {
+impl QueryFields {
     /// The fields of a request that takes those in `known`.
     pub(super) fn parse(query: Option<&str>, known: &[&str]) -> Result<Self, BadField> {
         let mut fields: Vec<(String, Vec<u8>)> = Vec::new();
@@ -76,17 +76,17 @@ mod tests {
 
     #[test]
     fn names_are_any_bytes() {
-        let fields = Fields::parse(Some("type=1&name=a%ff%00%2B+b"), &KNOWN).unwrap();
+        let fields = QueryFields::parse(Some("type=1&name=a%ff%00%2B+b"), &KNOWN).unwrap();
         assert_eq!(fields.bytes("name"), b"a\xff\0++b");
         assert_eq!(fields.number("type"), Ok(Some(1)));
-        let none = Fields::parse(None, &KNOWN).unwrap();
+        let none = QueryFields::parse(None, &KNOWN).unwrap();
         assert_eq!(none.bytes("name"), b"");
         assert_eq!(none.number("type"), Ok(None));
     }
 
     #[test]
     fn what_is_not_understood_is_refused_and_not_passed_over() {
-        let parse = |query| Fields::parse(Some(query), &KNOWN);
+        let parse = |query| QueryFields::parse(Some(query), &KNOWN);
         assert!(matches!(parse("nmae=x"), Err(BadField::Unknown { .. })));
         assert_eq!(parse("name=x&name=y"), Err(BadField::Twice("name".into())));
         let many = parse("type=4294967296").unwrap();

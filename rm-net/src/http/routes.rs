@@ -37,7 +37,7 @@ const FILES: [(&str, &str, &str); 4] = [
 
 /// An answer before it is one of HTTP.
 #[derive(Debug)]
-pub(super) struct Reply {
+pub(super) struct HttpReply {
     pub(super) status: StatusCode,
     pub(super) content_type: &'static str,
     pub(super) body: Bytes,
@@ -50,7 +50,7 @@ struct Complaint<'a> {
     hint: &'a str,
 }
 
-impl Reply {
+impl HttpReply {
     pub(super) fn text(status: StatusCode, text: impl Into<Bytes>) -> Self {
         Self {
             status,
@@ -93,7 +93,7 @@ pub(super) async fn answer(
     let reply = tokio::time::timeout(REQUEST_TIME, route(state, peer, request)).await;
     let reply = reply.unwrap_or_else(|_| {
         let error = "the answer was not ready in time";
-        Reply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again later")
+        HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again later")
     });
     Metrics::count_answer(reply.status.as_u16());
     let body = if is_head { Bytes::new() } else { reply.body };
@@ -114,16 +114,16 @@ pub(super) async fn answer(
     response
 }
 
-async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incoming>) -> Reply {
+async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incoming>) -> HttpReply {
     if let Err(refused) = guard::check(request.method(), request.headers(), state.address, peer) {
-        return Reply::refuse(refused.status, refused.error, refused.hint);
+        return HttpReply::refuse(refused.status, refused.error, refused.hint);
     }
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     let is_reading = matches!(head.method, Method::GET | Method::HEAD);
     if head.method == Method::PUT && path == "/log" {
         if state.node.has_rules() {
-            return Reply::refuse(
+            return HttpReply::refuse(
                 StatusCode::FORBIDDEN,
                 "this server has rules, and HTTP does not tell who asks",
                 "set the log filter in the file of settings, or with RM_LOG, and start it again",
@@ -131,7 +131,7 @@ async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incomi
         }
         return match Limited::new(body, BODY_BYTES_MAX).collect().await {
             Ok(body) => answers::change_log(state, &body.to_bytes()),
-            Err(_) => Reply::refuse(
+            Err(_) => HttpReply::refuse(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "the body is too long, or did not come whole",
                 "send a log filter such as info,rm_net=debug",
@@ -139,16 +139,16 @@ async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incomi
         };
     }
     if !is_reading {
-        return Reply::refuse(
+        return HttpReply::refuse(
             StatusCode::METHOD_NOT_ALLOWED,
             "this can only be read",
             "send GET; what can be changed is /log, with PUT",
         );
     }
     if let Some((_, content_type, text)) = FILES.iter().find(|(file, _, _)| *file == path) {
-        return Reply {
+        return HttpReply {
             content_type,
-            ..Reply::text(StatusCode::OK, *text)
+            ..HttpReply::text(StatusCode::OK, *text)
         };
     }
     match path {
@@ -160,8 +160,8 @@ async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incomi
         "/resource" => answers::resource(state, head.uri.query()).await,
         "/waits" => cluster::waits(state, head.uri.query()).await,
         "/why" => cluster::why(state, head.uri.query()).await,
-        "/log" => Reply::text(StatusCode::OK, state.logs.filter() + "\n"),
-        _ => Reply::refuse(
+        "/log" => HttpReply::text(StatusCode::OK, state.logs.filter() + "\n"),
+        _ => HttpReply::refuse(
             StatusCode::NOT_FOUND,
             "there is nothing here",
             "there are: /, /metrics, /status, /waits, /why, /resources, /resource, /healthz, /readyz, /log",

@@ -25,7 +25,7 @@ use crate::error::StartError;
 use crate::executor::{Executor, Threads};
 use crate::maintenance;
 #[cfg(feature = "etcd")]
-use crate::member::{Member, Plan};
+use crate::member::{ClusterMember, LenderPlan};
 #[cfg(feature = "objects")]
 use crate::objects::Participant;
 #[cfg(feature = "objects")]
@@ -33,14 +33,14 @@ use crate::objects::home::{HomeSettings, ObjectHome};
 use crate::peer::WINDOW;
 #[cfg(feature = "etcd")]
 use crate::server::accept;
-use crate::server::{Limits, Place, Server};
+use crate::server::{Server, ServerLimits, TreePosition};
 #[cfg(feature = "etcd")]
 use crate::store::Anchor;
 use crate::store::Store;
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
 use crate::transport::{Address, Listeners, SOCKET_MODE_DEFAULT, Transport};
-use crate::types::Types;
+use crate::types::TypeList;
 
 use super::{Node, TRY_LIMIT, host_name};
 
@@ -55,7 +55,7 @@ pub struct NodeBuilder {
     creditors: Vec<String>,
     lease: Option<Duration>,
     domain_limits: DomainLimits,
-    limits: Limits,
+    limits: ServerLimits,
     #[cfg(feature = "etcd")]
     only_lends: bool,
     window_items: Option<usize>,
@@ -64,7 +64,7 @@ pub struct NodeBuilder {
     #[cfg(feature = "etcd")]
     etcd: Option<EtcdConfig>,
     rules: Rules,
-    types: Types,
+    types: TypeList,
     threads: Threads,
     #[cfg(feature = "objects")]
     objects: Option<HomeSettings>,
@@ -297,7 +297,7 @@ impl NodeBuilder {
     }
 
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "for the daemon"))]
-    pub(crate) fn types(mut self, types: Types) -> Self {
+    pub(crate) fn types(mut self, types: TypeList) -> Self {
         self.types = types;
         self
     }
@@ -474,7 +474,7 @@ impl NodeBuilder {
             lender.know_borrowers(borrowers.clone());
         }
         let store = Box::new(store);
-        let place = Place::Root { store, lender };
+        let place = TreePosition::Root { store, lender };
         let server = Server::new(Arc::clone(&context), config, place, self.limits);
         // Nobody else can become the root.
         server.on_good_until(Time::from_nanos(u64::MAX));
@@ -545,7 +545,7 @@ impl NodeBuilder {
             Vec::new(),
             None,
         );
-        let plan = Plan {
+        let plan = LenderPlan {
             name: context.name.clone(),
             terms,
             types: self.types.clone(),
@@ -555,14 +555,14 @@ impl NodeBuilder {
             },
             domain_limits: self.domain_limits,
             try_limit: TRY_LIMIT.min(terms.length() / 8),
-            limits: Limits {
+            limits: ServerLimits {
                 idle: self.only_lends.then_some(context.party),
                 ..self.limits
             },
             coordinator,
             anchor,
         };
-        let member = Member::new(plan, Arc::clone(&cluster), handle, states);
+        let member = ClusterMember::new(plan, Arc::clone(&cluster), handle, states);
         executor.spawn(cluster.run());
         executor.spawn(Arc::clone(&member).run());
         maintenance::run_for_client(&context);
@@ -598,7 +598,7 @@ impl NodeBuilder {
         );
         // Of this run alone: what it lends ends with it.
         let config = self.creditor_config(&context, terms, context.party.boot.0);
-        let place = Place::Middle {
+        let place = TreePosition::Middle {
             creditor: self.creditors.join(","),
         };
         let server = Server::new(Arc::clone(&context), config, place, self.limits);

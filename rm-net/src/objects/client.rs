@@ -37,12 +37,12 @@ pub(crate) struct ObjectClient {
     number: u64,
     /// The stamp of the last one.
     stamp: AtomicU64,
-    known: Mutex<Known>,
+    known: Mutex<KnownHomes>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
-    links: HashMap<String, Arc<Link>>,
+struct KnownHomes {
+    links: HashMap<String, Arc<HomeLink>>,
     addresses: BTreeMap<String, String>,
     /// Whoever has that of a name connects to it.
     turns: HashMap<String, Arc<tokio::sync::Mutex<()>>>,
@@ -50,7 +50,7 @@ struct Known {
 
 /// A connection to one home.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct HomeLink {
     pub(super) node: String,
     /// The identity of the home.
     pub(super) home: HomeId,
@@ -65,7 +65,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Link {
+impl HomeLink {
     /// Asks the home. `None`: the connection is over, and whether the home has heard it is not known.
     pub(super) async fn ask(&self, question: Question) -> Option<Answer> {
         self.question(question)?.await.ok()
@@ -140,7 +140,7 @@ impl ObjectClient {
     }
 
     /// The connection to the home of that name. Of many who want it at once, one makes it.
-    pub(super) async fn link(self: &Arc<Self>, node: &str) -> Result<Arc<Link>, CommitError> {
+    pub(super) async fn link(self: &Arc<Self>, node: &str) -> Result<Arc<HomeLink>, CommitError> {
         let open = || {
             let known = lock(&self.known);
             let link = known.links.get(node);
@@ -211,7 +211,7 @@ impl ObjectClient {
     }
 
     /// The connection to any home.
-    pub(super) async fn any_link(self: &Arc<Self>) -> Result<Arc<Link>, CommitError> {
+    pub(super) async fn any_link(self: &Arc<Self>) -> Result<Arc<HomeLink>, CommitError> {
         let mut last = String::new();
         for endpoint in &self.endpoints {
             match self.call(endpoint).await {
@@ -223,7 +223,7 @@ impl ObjectClient {
     }
 
     /// Connects to the home at that address, and learns of others.
-    async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<Link>, String> {
+    async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<HomeLink>, String> {
         let dialling = connection::dial(&self.transport, address);
         let opened = timeout(DIALLING, dialling).await;
         let opened = opened.map_err(|_| format!("no answer from {address} within {DIALLING:?}"))?;
@@ -269,7 +269,7 @@ impl ObjectClient {
             }
         };
         let home = wire::home_in(&introduction.home).map_err(|error| error.to_string())?;
-        let link = Arc::new(Link {
+        let link = Arc::new(HomeLink {
             node: introduction.node,
             home,
             outlet,

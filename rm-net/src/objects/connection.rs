@@ -35,13 +35,16 @@ pub(crate) fn is_for_objects(name: &[u8]) -> bool {
 }
 
 /// A connection that was welcomed, and what was read behind the welcome.
-pub(crate) struct Opened {
+pub(crate) struct WelcomedConnection {
     pub(crate) stream: Stream,
     pub(crate) input: BytesMut,
 }
 
 /// Connects to the server at `address`. Cancel safe.
-pub(crate) async fn dial(transport: &Transport, address: &str) -> Result<Opened, ConnectError> {
+pub(crate) async fn dial(
+    transport: &Transport,
+    address: &str,
+) -> Result<WelcomedConnection, ConnectError> {
     let unreachable = |last: String| ConnectError::Unreachable {
         endpoints: address.into(),
         last,
@@ -72,7 +75,7 @@ pub(crate) async fn dial(transport: &Transport, address: &str) -> Result<Opened,
             Some(Packet {
                 body: Body::Welcome(_),
                 ..
-            }) => return Ok(Opened { stream, input }),
+            }) => return Ok(WelcomedConnection { stream, input }),
             Some(Packet {
                 body: Body::Refuse { code, text },
                 ..
@@ -110,12 +113,12 @@ pub(crate) async fn say(stream: &Stream, body: Body) -> io::Result<()> {
 /// Hands over what comes, and writes what is to be said, until either side ends it, or `f` does. Nothing is handed over while `room`
 /// has less than it [weighs](wire::weight).
 pub(crate) async fn converse(
-    opened: Opened,
+    opened: WelcomedConnection,
     inlet: Inlet,
     room: &Semaphore,
     mut f: impl FnMut(Said) -> Result<(), String>,
 ) -> String {
-    let Opened { stream, mut input } = opened;
+    let WelcomedConnection { stream, mut input } = opened;
     let stream = Arc::new(stream);
     let reading = async {
         loop {

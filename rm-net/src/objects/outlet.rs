@@ -26,13 +26,13 @@ const WRITING: Duration = Duration::from_secs(120);
 
 /// Something that is to be written.
 #[derive(Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct OutletItem {
     pub(crate) said: Said,
     /// The room that the request took which this answers: free when it is written.
     pub(crate) room: Option<OwnedSemaphorePermit>,
 }
 
-impl From<Said> for Outgoing {
+impl From<Said> for OutletItem {
     fn from(said: Said) -> Self {
         Self { said, room: None }
     }
@@ -42,7 +42,7 @@ impl From<Said> for Outgoing {
 #[derive(Clone, Debug)]
 pub(crate) struct Outlet {
     // Dropped before the word that there may be no other.
-    queue: mpsc::Sender<Outgoing>,
+    queue: mpsc::Sender<OutletItem>,
     last_word: Arc<LastWord>,
 }
 
@@ -59,21 +59,21 @@ impl Drop for LastWord {
 /// The end of an [`Outlet`] that a connection takes over.
 #[derive(Debug)]
 pub(crate) struct Inlet {
-    queue: mpsc::Receiver<Outgoing>,
+    queue: mpsc::Receiver<OutletItem>,
     writer: Arc<Writer>,
 }
 
 #[derive(Debug, Default)]
 struct Writer {
     /// While there is a connection.
-    output: Mutex<Option<Output>>,
+    output: Mutex<Option<OutletBuffer>>,
     work: Notify,
 }
 
 #[derive(Debug)]
-struct Output {
+struct OutletBuffer {
     stream: Arc<Stream>,
-    queue: mpsc::Receiver<Outgoing>,
+    queue: mpsc::Receiver<OutletItem>,
     bytes: BytesMut,
     rooms: Vec<OwnedSemaphorePermit>,
     /// The bytes that were written so far.
@@ -82,7 +82,7 @@ struct Output {
 
 /// The result of writing.
 #[derive(Debug)]
-enum Wrote {
+enum OutletProgress {
     All,
     /// The socket takes no more at the moment, or somebody else writes.
     Blocked,
@@ -103,7 +103,7 @@ pub(crate) fn outlet(max: usize) -> (Outlet, Inlet) {
 
 impl Outlet {
     /// Says something: it is written at once, if the socket takes it. Returns whether there was room and a connection.
-    pub(crate) fn say(&self, outgoing: impl Into<Outgoing>) -> bool {
+    pub(crate) fn say(&self, outgoing: impl Into<OutletItem>) -> bool {
         let has_room = self.put(outgoing);
         if has_room {
             self.write();
@@ -112,13 +112,13 @@ impl Outlet {
     }
 
     /// Queues something: it is written when somebody [writes](Self::write), or [wakes](Self::wake) the task.
-    pub(crate) fn put(&self, outgoing: impl Into<Outgoing>) -> bool {
+    pub(crate) fn put(&self, outgoing: impl Into<OutletItem>) -> bool {
         self.queue.try_send(outgoing.into()).is_ok()
     }
 
     /// Writes what is queued, as far as the socket takes it; the task does the rest.
     pub(crate) fn write(&self) {
-        if !matches!(self.last_word.0.write(), Ok(Wrote::All)) {
+        if !matches!(self.last_word.0.write(), Ok(OutletProgress::All)) {
             self.wake();
         }
     }
@@ -140,21 +140,21 @@ impl Outlet {
 }
 
 impl Writer {
-    fn write(&self) -> io::Result<Wrote> {
+    fn write(&self) -> io::Result<OutletProgress> {
         let mut output = match self.output.try_lock() {
             Ok(output) => output,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             // Whoever writes may have looked before this was queued: let the task look again.
-            Err(TryLockError::WouldBlock) => return Ok(Wrote::Blocked),
+            Err(TryLockError::WouldBlock) => return Ok(OutletProgress::Blocked),
         };
         match &mut *output {
             Some(output) => output.write(),
             // It is written first when there is a connection.
-            None => Ok(Wrote::All),
+            None => Ok(OutletProgress::All),
         }
     }
 
-    fn set(&self, output: Option<Output>) {
+    fn set(&self, output: Option<OutletBuffer>) {
         *self.output.lock().unwrap_or_else(PoisonError::into_inner) = output;
     }
 
@@ -173,15 +173,15 @@ impl Writer {
     }
 }
 
-impl Output {
-    fn write(&mut self) -> io::Result<Wrote> {
+impl OutletBuffer {
+    fn write(&mut self) -> io::Result<OutletProgress> {
         loop {
             let is_over = self.fill();
             if self.bytes.is_empty() {
                 self.rooms.clear();
                 return match self.stream.try_flush() {
-                    Ok(()) if is_over => Ok(Wrote::Over),
-                    Ok(()) => Ok(Wrote::All),
+                    Ok(()) if is_over => Ok(OutletProgress::Over),
+                    Ok(()) => Ok(OutletProgress::All),
                     Err(error) => blocked(error),
                 };
             }
@@ -218,9 +218,9 @@ impl Output {
     }
 }
 
-fn blocked(error: io::Error) -> io::Result<Wrote> {
+fn blocked(error: io::Error) -> io::Result<OutletProgress> {
     match error.kind() {
-        io::ErrorKind::WouldBlock => Ok(Wrote::Blocked),
+        io::ErrorKind::WouldBlock => Ok(OutletProgress::Blocked),
         _ => Err(error),
     }
 }
@@ -238,7 +238,7 @@ impl Inlet {
     /// Writes what nobody else has written, until the connection is over. Returns why it is.
     pub(super) async fn run(self, stream: Arc<Stream>) -> String {
         let Self { queue, writer } = self;
-        writer.set(Some(Output {
+        writer.set(Some(OutletBuffer {
             stream: Arc::clone(&stream),
             queue,
             bytes: BytesMut::new(),
@@ -254,14 +254,14 @@ impl Inlet {
                 last = now;
             }
             match wrote {
-                Ok(Wrote::All) => {
+                Ok(OutletProgress::All) => {
                     let is_quiet = timeout(PING, writer.work.notified()).await.is_err();
                     if is_quiet && writer.wrote() == last.0 {
                         writer.ping();
                     }
                     last.1 = Instant::now();
                 }
-                Ok(Wrote::Blocked) => {
+                Ok(OutletProgress::Blocked) => {
                     let ready = async {
                         tokio::select! {
                             ready = stream.writable() => ready,
@@ -274,7 +274,7 @@ impl Inlet {
                         Err(_) => return format!("the other side read nothing for {WRITING:?}"),
                     }
                 }
-                Ok(Wrote::Over) => return "nothing is to be said any more".into(),
+                Ok(OutletProgress::Over) => return "nothing is to be said any more".into(),
                 Err(error) => return error.to_string(),
             }
         }

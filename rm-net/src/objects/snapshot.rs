@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::client::ObjectClient;
 use super::error::CommitError;
-use super::transaction::{Ended, TIMEOUT, Transaction};
+use super::transaction::{TIMEOUT, Transaction, TransactionEnd};
 use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
 use super::wire::{self, pb};
@@ -65,11 +65,11 @@ impl Snapshot {
         let new = Transaction::new(Arc::clone(&self.client)).label("snapshot");
         let reading = self.objects.iter().fold(new, Transaction::read);
         match Box::pin(reading.run()).await? {
-            Ended::Read(seen) => {
+            TransactionEnd::Read(seen) => {
                 let seen = seen.into_iter().map(|seen| (seen.object.clone(), seen));
                 self.in_order(seen.collect())
             }
-            Ended::Committed(_) => Err(nonsense()),
+            TransactionEnd::Committed(_) => Err(nonsense()),
         }
     }
 

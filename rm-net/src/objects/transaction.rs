@@ -9,7 +9,7 @@ use std::time::Duration;
 use rm_txn::{Key, Operation, Part, Step, TransactionId, Value, Version, is_writer};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::client::{Link, ObjectClient};
+use super::client::{HomeLink, ObjectClient};
 use super::error::CommitError;
 use super::operation::Operation as NamedOperation;
 use super::wire::pb::request::Question;
@@ -73,7 +73,7 @@ pub struct Committed {
 }
 
 /// The result of a transaction.
-pub(super) enum Ended {
+pub(super) enum TransactionEnd {
     Committed(Committed),
     Read(Vec<Seen>),
 }
@@ -269,7 +269,7 @@ impl Transaction {
     }
 
     /// Brings it to its coordinator, and again where the connection breaks, until it is decided.
-    pub(super) async fn run(self) -> Result<Ended, CommitError> {
+    pub(super) async fn run(self) -> Result<TransactionEnd, CommitError> {
         self.check()?;
         let client = Arc::clone(&self.client);
         let ended = client.executor.run(self.bring());
@@ -279,7 +279,7 @@ impl Transaction {
         })
     }
 
-    async fn bring(self) -> Result<Ended, CommitError> {
+    async fn bring(self) -> Result<TransactionEnd, CommitError> {
         let first = self.steps.keys().next().expect("it does something");
         let node = Arc::clone(self.coordinator.as_ref().unwrap_or(first));
         let until = Instant::now() + self.timeout;
@@ -325,11 +325,11 @@ impl Transaction {
         }
     }
 
-    fn ended(&self, answer: Answer, node: &str) -> Result<Ended, CommitError> {
+    fn ended(&self, answer: Answer, node: &str) -> Result<TransactionEnd, CommitError> {
         let id = self.id;
         match answer {
-            Answer::Committed(version) => Ok(Ended::Committed(Committed { id, version })),
-            Answer::Values(values) => Ok(Ended::Read(super::snapshot::seen_in(values)?)),
+            Answer::Committed(version) => Ok(TransactionEnd::Committed(Committed { id, version })),
+            Answer::Values(values) => Ok(TransactionEnd::Read(super::snapshot::seen_in(values)?)),
             Answer::Failure(failure) if failure.code() == pb::failure::Code::Forgotten => {
                 let node = node.into();
                 Err(CommitError::Unknown { id, node })
@@ -344,7 +344,7 @@ impl Transaction {
 }
 
 /// A guard that withdraws a transaction when nobody waits for it any more.
-struct Withdrawal<'a>(Option<(&'a Link, TransactionId)>);
+struct Withdrawal<'a>(Option<(&'a HomeLink, TransactionId)>);
 
 impl Drop for Withdrawal<'_> {
     fn drop(&mut self) {
@@ -362,9 +362,9 @@ impl IntoFuture for Transaction {
         Box::pin(async move {
             let (id, version) = (self.id, 0);
             Ok(match self.run().await? {
-                Ended::Committed(committed) => committed,
+                TransactionEnd::Committed(committed) => committed,
                 // It only expected something, and that was so.
-                Ended::Read(_) => Committed { id, version },
+                TransactionEnd::Read(_) => Committed { id, version },
             })
         })
     }

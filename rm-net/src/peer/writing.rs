@@ -11,7 +11,7 @@ use tokio_util::codec::Encoder as _;
 
 use super::Peer;
 use crate::clock::{look_at_clock, stamp_now};
-use crate::connection::{Connection, Output};
+use crate::connection::{Connection, WriteBuffer};
 
 /// So many bytes are gathered before they are written.
 const WRITE_BYTES: usize = 64 << 10;
@@ -85,7 +85,7 @@ impl Peer {
         self.write_to(connection, output)
     }
 
-    fn write_to(&self, connection: &Connection, mut output: MutexGuard<'_, Output>) -> Wrote {
+    fn write_to(&self, connection: &Connection, mut output: MutexGuard<'_, WriteBuffer>) -> Wrote {
         loop {
             if output.bytes.is_empty() && !self.fill(connection.number, &mut output) {
                 // What the stream took, and the socket did not.
@@ -113,7 +113,7 @@ impl Peer {
     }
 
     /// Gathers what is to be said over the connection of that number. Returns whether there was anything.
-    fn fill(&self, connection: u64, output: &mut Output) -> bool {
+    fn fill(&self, connection: u64, output: &mut WriteBuffer) -> bool {
         while output.bytes.len() < WRITE_BYTES {
             let mut state = self.state();
             let mut membership = Membership::Suspended;
@@ -147,7 +147,7 @@ impl Peer {
         !output.bytes.is_empty()
     }
 
-    fn encode(&self, body: Body, tells: bool, output: &mut Output) {
+    fn encode(&self, body: Body, tells: bool, output: &mut WriteBuffer) {
         let packet = Packet {
             // A creditor speaks under the view that it has told.
             epoch: match &body {

@@ -130,7 +130,7 @@ impl Server {
         let unasked = peers.len().saturating_sub(ASKED_MAX);
         peers.truncate(ASKED_MAX);
         let patience = patience(asker);
-        let mut gathered = Gathered::new(view);
+        let mut gathered = PartialAnswer::new(view);
         gathered.omit(unasked);
         let mut asked = tokio::task::JoinSet::new();
         for peer in peers {
@@ -221,13 +221,13 @@ fn patience(asker: Option<&Peer>) -> Duration {
 ///
 /// **Bound.** No more than twice [`ENTRIES_MAX`] entries are kept, whatever they say.
 #[derive(Debug)]
-struct Gathered {
+struct PartialAnswer {
     view: ResourceView,
     /// Where each request stands that waits here.
     waits: HashMap<Order, usize>,
 }
 
-impl Gathered {
+impl PartialAnswer {
     fn new(view: ResourceView) -> Self {
         let mut gathered = Self {
             view,
@@ -399,7 +399,7 @@ mod tests {
         let waits = (0..ENTRIES_MAX as u64).map(wait).collect();
         let caches = vec![entry(EntryKind::Caches, "c"); ENTRIES_MAX];
         for crowd in [waits, caches] {
-            let mut gathered = Gathered::new(view(crowd));
+            let mut gathered = PartialAnswer::new(view(crowd));
             gathered.add("a", view(vec![entry(EntryKind::Holds, "a")]));
             let told = gathered.finish();
             assert_eq!(told.entries.len(), ENTRIES_MAX);
@@ -410,7 +410,7 @@ mod tests {
 
     #[test]
     fn what_debtors_say_is_cut_while_it_comes_and_each_request_counts_once() {
-        let mut gathered = Gathered::new(view(vec![wait(0)]));
+        let mut gathered = PartialAnswer::new(view(vec![wait(0)]));
         for debtor in 0..64 {
             let theirs = (0..256).map(|number| wait(debtor * 256 + number));
             gathered.add("hostile", view(theirs.collect()));
@@ -425,7 +425,7 @@ mod tests {
     fn a_debtor_that_leaves_something_out_or_is_silent_is_known_to() {
         let mut theirs = view(Vec::new());
         theirs.omitted = u32::MAX;
-        let mut gathered = Gathered::new(view(Vec::new()));
+        let mut gathered = PartialAnswer::new(view(Vec::new()));
         gathered.omit(1);
         gathered.add("a", theirs);
         gathered.add_silent("b", None);

@@ -14,12 +14,12 @@ use crate::clock::stamp_now;
 use crate::peer::{Conduct, Handler, Peer};
 
 /// The handler of one session at a server.
-pub(super) struct Events<'a> {
+pub(super) struct ServerHandler<'a> {
     pub(super) server: &'a Arc<Server>,
     pub(super) peer: &'a Arc<Peer>,
 }
 
-impl Handler for Events<'_> {
+impl Handler for ServerHandler<'_> {
     fn on_head(&mut self, now: Time, packet: &Packet) {
         let Self { server, peer } = *self;
         server.context.standing.observe(packet.stamp);

@@ -7,11 +7,11 @@ use rm_core::front::Host as _;
 use rm_core::inspect::NodeRole;
 
 use super::Server;
-use crate::store::Notes;
+use crate::store::LoanNotes;
 
 impl Server {
     /// Changes what is noted on disk, where that may wait.
-    pub(super) fn note(self: &Arc<Self>, change: impl FnOnce(&mut Notes) + Send + 'static) {
+    pub(super) fn note(self: &Arc<Self>, change: impl FnOnce(&mut LoanNotes) + Send + 'static) {
         if self.role == NodeRole::Standalone {
             let server = Arc::clone(self);
             self.context
@@ -40,7 +40,7 @@ impl Server {
         };
         self.end_sessions_beyond_rules(&domain);
         // A member's are the coordinator's.
-        let is_ours = matches!(*self.notes(), Notes::Disk(_));
+        let is_ours = matches!(*self.notes(), LoanNotes::Disk(_));
         if is_ours && domain.needs_epoch() {
             let epoch = self.notes().next_epoch();
             match epoch {
@@ -80,7 +80,7 @@ impl Server {
     /// next start need not wait.
     pub(crate) fn close_store(&self) -> std::io::Result<bool> {
         let noted = self.note_all_back();
-        *self.notes() = Notes::Closed;
+        *self.notes() = LoanNotes::Closed;
         noted
     }
 }

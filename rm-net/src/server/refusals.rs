@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 
 /// The latest lines of the log about refusals.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Mutex<Period>);
+pub(super) struct RefusalLog(Mutex<Period>);
 
 #[derive(Debug)]
 struct Period {
@@ -33,7 +33,7 @@ impl Default for Period {
     }
 }
 
-impl Refusals {
+impl RefusalLog {
     /// One more. If it is to be logged: how many before it were not.
     #[must_use]
     pub(super) fn note(&self, now: Time) -> Option<u64> {
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_flood_fills_a_few_lines_and_the_next_one_tells_of_the_rest() {
-        let refusals = Refusals::default();
+        let refusals = RefusalLog::default();
         let at = |seconds: u64| Time::from_nanos(seconds * 1_000_000_000);
         let said = (0..1_000).filter(|_| refusals.note(at(5)).is_some());
         assert_eq!(said.count(), LINES_MAX as usize);

@@ -22,10 +22,10 @@ const NAMED_MAX: usize = 8;
 
 /// The clients whose clocks are known to be wrong, by their last renewals.
 #[derive(Debug, Default)]
-pub(super) struct WrongClocks(Mutex<Vec<Seen>>);
+pub(super) struct WrongClocks(Mutex<Vec<WrongClock>>);
 
 #[derive(Debug)]
-struct Seen {
+struct WrongClock {
     node: String,
     off: Off,
     at: Time,
@@ -74,7 +74,7 @@ impl WrongClocks {
         if seen.len() == NAMED_MAX {
             seen.remove(0);
         }
-        seen.push(Seen {
+        seen.push(WrongClock {
             node: node.to_owned(),
             off,
             at: now,
@@ -88,7 +88,7 @@ impl WrongClocks {
         let fresh = seen
             .iter()
             .filter(|seen| now.since(seen.at) < FORGOTTEN_AFTER);
-        let told = fresh.map(|Seen { node, off, .. }| {
+        let told = fresh.map(|WrongClock { node, off, .. }| {
             format!("{WARNING}{node} is {off}: its requests are served out of turn")
         });
         told.collect()

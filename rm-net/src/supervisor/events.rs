@@ -13,7 +13,7 @@ use rm_core::view::{RootId, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Phase, SessionOutcome, SupervisedMember, Supervisor, own_phase, set};
+use super::{ClientPhase, SessionOutcome, SupervisedMember, Supervisor, own_phase, set};
 use crate::cluster_sessions::ClusterSessions;
 use crate::context::NodeContext;
 use crate::error::ConnectError;
@@ -24,11 +24,11 @@ use crate::server::{Server, commands};
 use crate::transport;
 
 /// The effects of one session's packets and ticks on the client.
-pub(super) struct Events<'a> {
+pub(super) struct ClientHandler<'a> {
     reconnector: &'a Reconnector,
     context: Arc<NodeContext>,
     peer: Arc<Peer>,
-    pub(super) phase: watch::Sender<Phase>,
+    pub(super) phase: watch::Sender<ClientPhase>,
     endpoint: String,
     lease: Duration,
     /// Who answers there, and with which registration.
@@ -50,7 +50,7 @@ pub(super) struct Events<'a> {
     pub(super) left: watch::Sender<Option<CancellationToken>>,
 }
 
-impl<'a> Events<'a> {
+impl<'a> ClientHandler<'a> {
     /// Those of a session that is about to begin.
     pub(super) fn new(
         supervisor: &mut Supervisor,
@@ -111,7 +111,7 @@ impl<'a> Events<'a> {
                 let why = self.reason(&why);
                 tracing::info!(endpoint = self.endpoint, why, "connecting again");
                 self.cluster.stay_until_settled();
-                self.set(Phase::Connecting {
+                self.set(ClientPhase::Connecting {
                     last: self.reason(&why),
                     refused: None,
                 });
@@ -128,7 +128,7 @@ impl<'a> Events<'a> {
                     "the session cannot go on"
                 );
                 self.renewals.withhold();
-                self.set(Phase::Connecting {
+                self.set(ClientPhase::Connecting {
                     last: self.reason(&why),
                     refused: None,
                 });
@@ -161,7 +161,7 @@ impl<'a> Events<'a> {
                 self.refused = self.refusal(&why).or(self.refused.take());
                 // What is for good is told when the other endpoints were asked, too.
                 let refused = self.refused.clone().filter(ConnectError::may_pass);
-                self.set(Phase::Connecting {
+                self.set(ClientPhase::Connecting {
                     last: self.reason(&why),
                     refused,
                 });
@@ -204,7 +204,7 @@ impl<'a> Events<'a> {
     }
 
     fn on_connected(&self) {
-        self.set(Phase::Connected {
+        self.set(ClientPhase::Connected {
             peer: self.peer.id,
             lease: self.lease,
         });
@@ -230,12 +230,12 @@ impl<'a> Events<'a> {
         }
     }
 
-    fn set(&self, phase: Phase) {
+    fn set(&self, phase: ClientPhase) {
         set(&self.phase, &self.cluster, self.member.as_ref(), phase);
     }
 }
 
-impl Handler for Events<'_> {
+impl Handler for ClientHandler<'_> {
     fn on_head(&mut self, _: Time, packet: &Packet) {
         if self.member.is_none() {
             self.context.standing.set_epoch(packet.epoch);

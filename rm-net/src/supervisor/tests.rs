@@ -125,8 +125,8 @@ async fn a_lease_that_a_user_found_past_is_not_revived_and_a_new_session_begins(
     let mut server = within(accept()).await;
     within(server.welcome()).await;
     within(server.renew()).await;
-    let connected = phase.wait_for(|phase| matches!(phase, Phase::Connected { .. }));
-    let Phase::Connected { peer, .. } = *within(connected).await.expect("running") else {
+    let connected = phase.wait_for(|phase| matches!(phase, ClientPhase::Connected { .. }));
+    let ClientPhase::Connected { peer, .. } = *within(connected).await.expect("running") else {
         unreachable!("waited for");
     };
     let peer = context.peers.get(peer).expect("connected");

@@ -63,7 +63,7 @@ enum Listener {
 #[derive(Debug)]
 pub(crate) struct Caller {
     socket: Socket,
-    from: Origin,
+    from: CallerAddress,
     #[cfg(feature = "tls")]
     transport: Transport,
 }
@@ -76,7 +76,7 @@ enum Socket {
 
 /// The origin of a call, for people.
 #[derive(Clone, Debug)]
-pub(crate) enum Origin {
+pub(crate) enum CallerAddress {
     Tcp(SocketAddr),
     Unix,
 }
@@ -89,7 +89,7 @@ pub(crate) struct Unopened {
     pub(crate) stream: Option<Stream>,
 }
 
-impl Display for Origin {
+impl Display for CallerAddress {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(address) => address.fmt(f),
@@ -127,11 +127,11 @@ impl Listeners {
         for (address, text) in Self::parse(texts)?.into_iter().zip(texts) {
             let bound = bind(&address, mode, &transport).await;
             let socket = bound.map_err(|refused| match refused {
-                Refused::System(source) => StartError::Listen {
+                ListenError::System(source) => StartError::Listen {
                     address: text.clone(),
                     source,
                 },
-                Refused::Strangers => StartError::Insecure {
+                ListenError::Strangers => StartError::Insecure {
                     address: text.clone(),
                 },
             })?;
@@ -174,17 +174,17 @@ impl Listeners {
         })
     }
 
-    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Socket, Origin)>> {
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Socket, CallerAddress)>> {
         // Relaxed: only fairness rests on it.
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         for index in 0..self.sockets.len() {
             let accepted = match &self.sockets[first.wrapping_add(index) % self.sockets.len()] {
                 Listener::Tcp(socket) => socket
                     .poll_accept(cx)
-                    .map_ok(|(stream, from)| (Socket::Tcp(stream), Origin::Tcp(from))),
+                    .map_ok(|(stream, from)| (Socket::Tcp(stream), CallerAddress::Tcp(from))),
                 Listener::Unix { socket, .. } => socket
                     .poll_accept(cx)
-                    .map_ok(|(stream, _)| (Socket::Unix(stream), Origin::Unix)),
+                    .map_ok(|(stream, _)| (Socket::Unix(stream), CallerAddress::Unix)),
             };
             if accepted.is_ready() {
                 return accepted;
@@ -195,7 +195,7 @@ impl Listeners {
 }
 
 impl Caller {
-    pub(crate) fn from(&self) -> Origin {
+    pub(crate) fn from(&self) -> CallerAddress {
         self.from.clone()
     }
 
@@ -251,26 +251,30 @@ async fn open_tls(
 }
 
 /// The reason why an address is not listened on.
-enum Refused {
+enum ListenError {
     /// Others could reach it, and nobody would have to prove who it is.
     Strangers,
     System(io::Error),
 }
 
-impl From<io::Error> for Refused {
+impl From<io::Error> for ListenError {
     fn from(error: io::Error) -> Self {
         Self::System(error)
     }
 }
 
-async fn bind(address: &Address, mode: u32, transport: &Transport) -> Result<Listener, Refused> {
+async fn bind(
+    address: &Address,
+    mode: u32,
+    transport: &Transport,
+) -> Result<Listener, ListenError> {
     match address {
         Address::Tcp(address) => {
             let mut last = None;
             for socket in resolve::resolve(address).await? {
                 let is_local = socket.ip().to_canonical().is_loopback();
                 if !is_local && !transport.knows_callers() && !transport.trusts_network() {
-                    return Err(Refused::Strangers);
+                    return Err(ListenError::Strangers);
                 }
                 match TcpListener::bind(socket).await {
                     Ok(listener) => return Ok(Listener::Tcp(listener)),
@@ -278,7 +282,7 @@ async fn bind(address: &Address, mode: u32, transport: &Transport) -> Result<Lis
                 }
             }
             let none = || io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-            Err(Refused::System(last.unwrap_or_else(none)))
+            Err(ListenError::System(last.unwrap_or_else(none)))
         }
         Address::Unix(path) => {
             let (socket, file) = unix::listen(path, mode).await?;

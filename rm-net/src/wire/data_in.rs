@@ -27,11 +27,11 @@ thread_local! {
 
 /// The bytes of a message that are still to be read. Each method takes the field of that number, if it is the next one.
 #[derive(Clone, Copy)]
-struct Fields<'a>(&'a [u8]);
+struct FieldReader<'a>(&'a [u8]);
 
 /// The packet that all of `bytes` say, if it is a usual one.
 pub(super) fn packet(bytes: &[u8]) -> Option<Packet> {
-    let mut fields = Fields(bytes);
+    let mut fields = FieldReader(bytes);
     let epoch = fields.number(1)?;
     let stamp = fields.fixed(2)?;
     let field = *fields.0.first()? >> 3;
@@ -62,7 +62,7 @@ pub(super) fn packet(bytes: &[u8]) -> Option<Packet> {
     })
 }
 
-fn data(data: &mut Fields<'_>) -> Option<Body> {
+fn data(data: &mut FieldReader<'_>) -> Option<Body> {
     let (ack, first) = (data.number(1)?, data.number(2)?);
     let mut items = Vec::new();
     while let Some(one) = data.message(3)? {
@@ -77,7 +77,7 @@ fn data(data: &mut Fields<'_>) -> Option<Body> {
     (items.len() <= ITEMS_MAX).then_some(Body::Data { ack, first, items })
 }
 
-fn item(mut fields: Fields<'_>) -> Option<Item> {
+fn item(mut fields: FieldReader<'_>) -> Option<Item> {
     let type_id = TypeId(fields.number(1)?.try_into().ok()?);
     let key = ResourceKey::new(fields.bytes(2)?).ok()?;
     let message = match *fields.0.first()? >> 3 {
@@ -117,7 +117,7 @@ fn item(mut fields: Fields<'_>) -> Option<Item> {
     })
 }
 
-fn want(mut it: Fields<'_>) -> Option<Want<Opaque>> {
+fn want(mut it: FieldReader<'_>) -> Option<Want<Opaque>> {
     let want = Want {
         order: order(&mut it, 1)?,
         version: Version(it.number(2)?),
@@ -136,7 +136,7 @@ fn want(mut it: Fields<'_>) -> Option<Want<Opaque>> {
     Some(want)
 }
 
-fn grant(mut it: Fields<'_>) -> Option<Grant<Opaque>> {
+fn grant(mut it: FieldReader<'_>) -> Option<Grant<Opaque>> {
     let grant = Grant {
         loan: loan(&mut it, 1)?,
         order: order(&mut it, 2)?,
@@ -152,7 +152,7 @@ fn grant(mut it: Fields<'_>) -> Option<Grant<Opaque>> {
     Some(grant)
 }
 
-fn steps(fields: &mut Fields<'_>, field: u8) -> Option<Steps<Opaque>> {
+fn steps(fields: &mut FieldReader<'_>, field: u8) -> Option<Steps<Opaque>> {
     let mut steps = Steps::new();
     while let Some(mut it) = fields.message(field)? {
         let step = Step {
@@ -168,7 +168,7 @@ fn steps(fields: &mut Fields<'_>, field: u8) -> Option<Steps<Opaque>> {
     Some(steps)
 }
 
-fn order(fields: &mut Fields<'_>, field: u8) -> Option<Order> {
+fn order(fields: &mut FieldReader<'_>, field: u8) -> Option<Order> {
     let mut it = fields.message(field)??;
     let order = Order {
         class: if it.flag(1)? {
@@ -187,7 +187,7 @@ fn order(fields: &mut Fields<'_>, field: u8) -> Option<Order> {
     Some(order)
 }
 
-fn loan(fields: &mut Fields<'_>, field: u8) -> Option<LoanId> {
+fn loan(fields: &mut FieldReader<'_>, field: u8) -> Option<LoanId> {
     let mut it = fields.message(field)??;
     let loan = LoanId {
         epoch: it.number(1)?.try_into().ok()?,
@@ -197,7 +197,7 @@ fn loan(fields: &mut Fields<'_>, field: u8) -> Option<LoanId> {
     Some(loan)
 }
 
-fn note(fields: &mut Fields<'_>, field: u8) -> Option<Option<Arc<Note>>> {
+fn note(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Arc<Note>>> {
     let Some(mut it) = fields.message(field)? else {
         return Some(None);
     };
@@ -221,20 +221,20 @@ fn note(fields: &mut Fields<'_>, field: u8) -> Option<Option<Arc<Note>>> {
     Some(Some(note))
 }
 
-fn credit(fields: &mut Fields<'_>, field: u8) -> Option<Opaque> {
+fn credit(fields: &mut FieldReader<'_>, field: u8) -> Option<Opaque> {
     let bytes = fields.bytes(field)?;
     (bytes.len() <= CREDIT_BYTES_MAX).then(|| Opaque(SmallVec::from_slice(bytes)))
 }
 
 /// A number that is no colour is left to the schema's structs.
-fn colour(fields: &mut Fields<'_>, field: u8) -> Option<Option<Colour>> {
+fn colour(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Colour>> {
     Some(match fields.optional(field)? {
         Some(number) => Some(Colour(number.try_into().ok()?)),
         None => None,
     })
 }
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     /// Whether the next field is that one, of that kind. Takes its key.
     fn is_next(&mut self, field: u8, kind: u8) -> bool {
         match self.0 {

@@ -150,4 +150,4 @@ pub struct BadMark {
 /// The example of that page, which is compiled and run.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/FENCING.md")]
-struct Page;
+struct FencingPage;

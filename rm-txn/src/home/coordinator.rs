@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::participant::{Guest, GuestState};
-use super::{Home, Owner, Reminder, Turn};
+use super::{Home, HomeTransition, Locker, Reminder};
 use crate::id::{Attempt, HomeId, PartId, TransactionId, Version};
 use crate::message::{Effect, Say};
 use crate::storage::{Applied, CommitRecord, Known, Storage};
@@ -130,7 +130,7 @@ impl Home {
     }
 }
 
-impl<S: Storage> Turn<'_, S> {
+impl<S: Storage> HomeTransition<'_, S> {
     pub(super) fn run(&mut self, request: Request) {
         let transaction = request.id;
         match self.home.standing(transaction, self.storage) {
@@ -207,7 +207,7 @@ impl<S: Storage> Turn<'_, S> {
                 return self.refuse(transaction, Refusal::Busy { by });
             }
         }
-        self.ask(Owner::Part(id), wanted);
+        self.ask(Locker::Part(id), wanted);
     }
 
     /// Its own objects are locked.
@@ -293,7 +293,7 @@ impl<S: Storage> Turn<'_, S> {
         }
         let id = self.home.own_part(transaction);
         match applied {
-            Applied::Now => self.release(Owner::Part(id)),
+            Applied::Now => self.release(Locker::Part(id)),
             Applied::Later => {
                 let state = GuestState::Applying;
                 self.home.guests.insert(id, Guest { attempt, state });
@@ -312,7 +312,7 @@ impl<S: Storage> Turn<'_, S> {
                 self.send(*home, transaction, running.attempt, Say::Unlock);
             }
         }
-        self.release(Owner::Part(self.home.own_part(transaction)));
+        self.release(Locker::Part(self.home.own_part(transaction)));
         Some(running)
     }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{Owner, Reminder, Turn};
+use super::{HomeTransition, Locker, Reminder};
 use crate::id::{Attempt, HomeId, PartId, TransactionId, Version};
 use crate::locks::Wanted;
 use crate::message::{Effect, Say};
@@ -47,7 +47,7 @@ impl GuestState {
     }
 }
 
-impl<S: Storage> Turn<'_, S> {
+impl<S: Storage> HomeTransition<'_, S> {
     /// All attempts of that coordinator below this one are over everywhere.
     pub(super) fn on_over(&mut self, coordinator: HomeId, over: Attempt) {
         let known = self.home.over.entry(coordinator).or_default();
@@ -116,7 +116,7 @@ impl<S: Storage> Turn<'_, S> {
         self.home.guests.insert(id, Guest { attempt, state });
         self.effects
             .push(Effect::Remind(Reminder::Ask(id, attempt)));
-        self.ask(Owner::Part(id), wanted);
+        self.ask(Locker::Part(id), wanted);
     }
 
     /// Whoever is in the way of a part that comes now; and whether it may wait, though it has locks elsewhere: if all of them only
@@ -124,12 +124,12 @@ impl<S: Storage> Turn<'_, S> {
     fn obstacle(&self, wanted: &Wanted) -> Option<(Option<TransactionId>, bool)> {
         let obstacles = self.home.locks.obstacles(wanted);
         let first = obstacles.first?;
-        let is_applying = |owner: &Owner| match owner {
-            Owner::Part(id) => {
+        let is_applying = |owner: &Locker| match owner {
+            Locker::Part(id) => {
                 let guest = self.home.guests.get(id);
                 guest.is_some_and(|guest| guest.state == GuestState::Applying)
             }
-            Owner::Read(_) => false,
+            Locker::Read(_) => false,
         };
         let may_wait = !obstacles.is_queued && obstacles.holders.iter().all(is_applying);
         Some((first.transaction(), may_wait))
@@ -203,7 +203,7 @@ impl<S: Storage> Turn<'_, S> {
         if guest.is_some_and(|guest| guest.state == GuestState::Prepared) {
             self.storage.abandon(id);
         }
-        self.release(Owner::Part(id));
+        self.release(Locker::Part(id));
     }
 
     pub(super) fn on_commit(&mut self, id: PartId, attempt: Attempt, version: Version) {
@@ -249,6 +249,6 @@ impl<S: Storage> Turn<'_, S> {
         } else {
             (self.home.done).insert((id.coordinator, attempt, id.transaction));
         }
-        self.release(Owner::Part(id));
+        self.release(Locker::Part(id));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::participant::GuestState;
-use super::{Home, Owner};
+use super::{Home, Locker};
 use crate::id::{Attempt, HomeId, Key, TransactionId};
 
 /// A transaction that is under way at a home.
@@ -103,7 +103,7 @@ impl Home {
             coordinator,
             transaction,
         };
-        let wanted = self.locks.wanted_by(Owner::Part(id));
+        let wanted = self.locks.wanted_by(Locker::Part(id));
         let keys = wanted.iter().flat_map(|wanted| wanted.iter());
         PendingView {
             transaction,

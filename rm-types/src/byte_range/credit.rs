@@ -54,7 +54,7 @@ impl RangeCredit {
     }
 
     /// So many shares of each byte of a span.
-    pub(super) fn of(span: Span, shares: u64) -> Self {
+    pub(super) fn of(span: ByteSpan, shares: u64) -> Self {
         let mut credit = Self::default();
         credit.push(span.first, span.last, shares);
         credit
@@ -68,8 +68,8 @@ impl RangeCredit {
     }
 
     /// From the first byte it has anything of to the last.
-    pub(super) fn span(&self) -> Option<Span> {
-        Some(Span {
+    pub(super) fn span(&self) -> Option<ByteSpan> {
+        Some(ByteSpan {
             first: self.pieces.first()?.first,
             last: self.pieces.last()?.last,
         })
@@ -218,19 +218,19 @@ impl Credit for RangeCredit {
 
 /// The bytes from `first` to `last`, both included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Span {
+pub(super) struct ByteSpan {
     pub(super) first: u64,
     pub(super) last: u64,
 }
 
-impl Span {
+impl ByteSpan {
     pub(super) const fn contains(self, other: Self) -> bool {
         self.first <= other.first && other.last <= self.last
     }
 }
 
 /// The bytes of a range; `None` if there are none.
-pub(super) fn span(range: &impl RangeBounds<u64>) -> Option<Span> {
+pub(super) fn span(range: &impl RangeBounds<u64>) -> Option<ByteSpan> {
     let first = match range.start_bound() {
         Bound::Included(&first) => first,
         Bound::Excluded(&before) => before.checked_add(1)?,
@@ -241,11 +241,11 @@ pub(super) fn span(range: &impl RangeBounds<u64>) -> Option<Span> {
         Bound::Excluded(&end) => end.checked_sub(1)?,
         Bound::Unbounded => u64::MAX,
     };
-    (first <= last).then_some(Span { first, last })
+    (first <= last).then_some(ByteSpan { first, last })
 }
 
 /// Bytes of which one credit has the count `a` each and another one `b`.
-struct Run {
+struct Overlap {
     first: u64,
     last: u64,
     a: u64,
@@ -254,7 +254,7 @@ struct Run {
 
 /// All bytes there are, as runs in which both credits have one count: at most one more than twice their pieces
 /// together.
-fn runs(a: &RangeCredit, b: &RangeCredit) -> impl Iterator<Item = Run> {
+fn runs(a: &RangeCredit, b: &RangeCredit) -> impl Iterator<Item = Overlap> {
     let (mut a, mut b) = (Cursor(&a.pieces), Cursor(&b.pieces));
     let mut next = Some(0);
     core::iter::from_fn(move || {
@@ -262,7 +262,7 @@ fn runs(a: &RangeCredit, b: &RangeCredit) -> impl Iterator<Item = Run> {
         let ((a, a_last), (b, b_last)) = (a.at(first), b.at(first));
         let last = a_last.min(b_last);
         next = last.checked_add(1);
-        Some(Run { first, last, a, b })
+        Some(Overlap { first, last, a, b })
     })
 }
 

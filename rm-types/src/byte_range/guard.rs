@@ -8,7 +8,7 @@ use rm_core::credit::Credit;
 use rm_core::front::{AcquireError, Handle, Held, Patience, Resource};
 use thiserror::Error;
 
-use super::credit::{ByteRangeType, RangeCredit, Span, span};
+use super::credit::{ByteRangeType, ByteSpan, RangeCredit, span};
 use crate::request::{Outcome, sealed};
 
 /// The mode in which a byte is held.
@@ -67,7 +67,7 @@ impl<R: Deref<Target = Resource<ByteRangeType>>> Guard<R> {
     /// Its bytes.
     #[must_use]
     pub fn range(&self) -> RangeInclusive<u64> {
-        let Span { first, last } = self.span();
+        let ByteSpan { first, last } = self.span();
         first..=last
     }
 
@@ -101,7 +101,7 @@ impl<R: Deref<Target = Resource<ByteRangeType>>> Guard<R> {
     where
         R: Clone,
     {
-        let Span { first, last } = self.span();
+        let ByteSpan { first, last } = self.span();
         if at <= first || at > last {
             return Err(self.bad_range());
         }
@@ -117,7 +117,7 @@ impl<R: Deref<Target = Resource<ByteRangeType>>> Guard<R> {
     /// is no fencing number for both together at the moment. Then both are as they were.
     pub fn merge(&mut self, other: Self) -> Result<(), Self> {
         let (one, two) = (self.span(), other.span());
-        let touch = |a: Span, b: Span| a.last.checked_add(1) == Some(b.first);
+        let touch = |a: ByteSpan, b: ByteSpan| a.last.checked_add(1) == Some(b.first);
         let Some(both) = self.credit.join(&other.credit) else {
             return Err(other);
         };
@@ -177,7 +177,7 @@ impl<R: Deref<Target = Resource<ByteRangeType>>> Guard<R> {
 
     async fn convert(
         &mut self,
-        part: Result<Span, BadRange>,
+        part: Result<ByteSpan, BadRange>,
         patience: Patience,
     ) -> Result<(), AcquireError> {
         let part = part.map_err(|_| AcquireError::BadRequest {
@@ -206,18 +206,18 @@ impl<R: Deref<Target = Resource<ByteRangeType>>> Guard<R> {
         mode.shares(self.held.resource().capital())
     }
 
-    fn span(&self) -> Span {
+    fn span(&self) -> ByteSpan {
         self.credit.span().expect("a guard has one byte at least")
     }
 
-    fn part(&self, range: &impl RangeBounds<u64>) -> Result<Span, BadRange> {
+    fn part(&self, range: &impl RangeBounds<u64>) -> Result<ByteSpan, BadRange> {
         span(range)
             .filter(|part| self.span().contains(*part))
             .ok_or_else(|| self.bad_range())
     }
 
     fn bad_range(&self) -> BadRange {
-        let Span { first, last } = self.span();
+        let ByteSpan { first, last } = self.span();
         BadRange { first, last }
     }
 }

@@ -56,7 +56,7 @@ fn the_founder_knows_that_nothing_is_lent() {
     let history = founder(&mut PseudoDebtors::new());
     assert_eq!(
         history.stance(at(0), TYPE, &key(&["a"])),
-        Stance::Active(Absent::Free)
+        Stance::Active(MissingBook::Free)
     );
     assert_eq!(history.grace(at(0)), Duration::ZERO);
 }
@@ -70,9 +70,9 @@ fn a_root_of_a_later_view_of_which_nobody_tells_waits_a_lease() {
     history.activate(at(10), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
     let until = at(10).after(LeaseTerms::wait(L));
     let stance = |now| history.stance(now, TYPE, &key);
-    assert!(matches!(stance(at(11)), Stance::Active(Absent::Unknown(_, end)) if end == until));
+    assert!(matches!(stance(at(11)), Stance::Active(MissingBook::Unknown(_, end)) if end == until));
     // Nothing is lent any more; but a value may be lost.
-    assert_eq!(stance(until), Stance::Active(Absent::Doubtful));
+    assert_eq!(stance(until), Stance::Active(MissingBook::Doubtful));
 }
 
 #[test]
@@ -88,7 +88,10 @@ fn what_moves_to_a_newcomer_without_a_book_is_free_there_at_once() {
     assert_eq!(b.stance(at(5), TYPE, &moved), Stance::Gathering);
     let told = vec![(id("a", 1), at(5), a.reported(at(5), false))];
     b.activate(at(5), told, Duration::ZERO, &mut pseudo_debtors);
-    assert_eq!(b.stance(at(5), TYPE, &moved), Stance::Active(Absent::Free));
+    assert_eq!(
+        b.stance(at(5), TYPE, &moved),
+        Stance::Active(MissingBook::Free)
+    );
     assert_eq!(b.grace(at(5)), Duration::ZERO);
     // And from there to the next.
     let mut c = History::new(id("c", 3));
@@ -102,7 +105,10 @@ fn what_moves_to_a_newcomer_without_a_book_is_free_there_at_once() {
     ];
     c.activate(at(6), told, Duration::ZERO, &mut pseudo_debtors);
     let moved = key(&["a", "b", "c"]);
-    assert_eq!(c.stance(at(6), TYPE, &moved), Stance::Active(Absent::Free));
+    assert_eq!(
+        c.stance(at(6), TYPE, &moved),
+        Stance::Active(MissingBook::Free)
+    );
 }
 
 #[test]
@@ -115,7 +121,7 @@ fn what_a_dead_root_had_is_unknown_and_what_others_had_is_not() {
     a.activate(at(100), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
     let lost = a.stance(at(100), TYPE, &key(&["a", "b"]));
     assert!(
-        matches!(lost, Stance::Active(Absent::Unknown(..))),
+        matches!(lost, Stance::Active(MissingBook::Unknown(..))),
         "{lost:?}"
     );
     let kept = (0..).map(|n: u32| ResourceKey::new(n.to_string().as_bytes()).unwrap());
@@ -124,7 +130,7 @@ fn what_a_dead_root_had_is_unknown_and_what_others_had_is_not() {
         .into_iter()
         .find(|key| two.root_id(TYPE, key) == Some(id("a", 1)));
     let kept = a.stance(at(100), TYPE, &kept.unwrap());
-    assert_eq!(kept, Stance::Active(Absent::Free));
+    assert_eq!(kept, Stance::Active(MissingBook::Free));
     assert!(a.grace(at(100)) >= L);
 }
 
@@ -143,7 +149,7 @@ fn the_word_of_a_former_root_counts_for_nothing_once_its_successor_died() {
     if back == Some(id("a", 1)) {
         let stance = a.stance(at(2), TYPE, &moved);
         assert!(
-            matches!(stance, Stance::Active(Absent::Unknown(..))),
+            matches!(stance, Stance::Active(MissingBook::Unknown(..))),
             "{stance:?}"
         );
     }
@@ -163,7 +169,7 @@ fn a_resource_that_went_away_and_came_back_unopened_is_still_known() {
     // It was given to `b`, which is no member any more: it may have opened them after all.
     assert!(matches!(
         a.stance(at(9), TYPE, &moved),
-        Stance::Active(Absent::Unknown(..))
+        Stance::Active(MissingBook::Unknown(..))
     ));
 }
 
@@ -179,7 +185,7 @@ fn a_member_that_was_active_stays_so_over_views_that_it_skips() {
     a.adopt(two);
     assert_eq!(
         a.stance(at(1), TYPE, &kept.unwrap()),
-        Stance::Active(Absent::Free)
+        Stance::Active(MissingBook::Free)
     );
 }
 
@@ -208,7 +214,10 @@ fn members_that_join_before_the_founder_has_opened_its_books_wait_for_nothing() 
     ];
     c.activate(at(1), others, Duration::ZERO, &mut pseudo_debtors);
     let came = key(&["a", "b", "c"]);
-    assert_eq!(c.stance(at(1), TYPE, &came), Stance::Active(Absent::Free));
+    assert_eq!(
+        c.stance(at(1), TYPE, &came),
+        Stance::Active(MissingBook::Free)
+    );
     assert_eq!(c.grace(at(1)), Duration::ZERO);
 }
 
@@ -222,7 +231,7 @@ fn a_member_of_a_young_cluster_that_is_gone_may_have_lent_something() {
     c.activate(at(1), others, Duration::ZERO, &mut pseudo_debtors);
     let came = key(&["a", "c"]);
     let stance = c.stance(at(1), TYPE, &came);
-    assert!(matches!(stance, Stance::Active(Absent::Unknown(..))));
+    assert!(matches!(stance, Stance::Active(MissingBook::Unknown(..))));
 }
 
 /// The coordinator's records are read as they are.

@@ -17,11 +17,11 @@ use core::mem;
 use core::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use super::{Inner, Resource};
+use super::{Resource, ResourceState};
 use crate::front::debtors::Concern;
 use crate::front::eviction::{Age, Tick};
-use crate::front::routes::Link;
-use crate::front::slots::{Slots, State};
+use crate::front::routes::CreditorLink;
+use crate::front::slots::{SlotState, Slots};
 use crate::front::totals::Totals;
 use crate::front::visits;
 use crate::id::PeerId;
@@ -32,8 +32,8 @@ use crate::sync::{MutexGuard, Ordering};
 use crate::time::Time;
 
 /// The contents of a resource's mutex: its book, awake or hibernated.
-pub(super) enum Book<T: ResourceType> {
-    Awake(Box<Inner<T>>),
+pub(super) enum ResourceCell<T: ResourceType> {
+    Awake(Box<ResourceState<T>>),
     Hibernated(Hibernated<T>),
 }
 
@@ -41,7 +41,7 @@ pub(super) enum Book<T: ResourceType> {
 pub(super) struct Hibernated<T: ResourceType> {
     owner: CompactOwner<T::Credit>,
     policy: Policy,
-    link: Option<Arc<Link>>,
+    link: Option<Arc<CreditorLink>>,
     age: Age,
     seen: u32,
     /// The holder's, or else the next caller's: so that no token is given twice.
@@ -51,26 +51,26 @@ pub(super) struct Hibernated<T: ResourceType> {
 }
 
 /// A locked book, awake.
-pub(in crate::front) struct LockedBook<'a, T: ResourceType>(MutexGuard<'a, Book<T>>);
+pub(in crate::front) struct LockedBook<'a, T: ResourceType>(MutexGuard<'a, ResourceCell<T>>);
 
 impl<T: ResourceType> Deref for LockedBook<'_, T> {
-    type Target = Inner<T>;
+    type Target = ResourceState<T>;
 
     #[inline]
-    fn deref(&self) -> &Inner<T> {
+    fn deref(&self) -> &ResourceState<T> {
         match &*self.0 {
-            Book::Awake(inner) => inner,
-            Book::Hibernated(_) => unreachable!("it was woken when it was locked"),
+            ResourceCell::Awake(inner) => inner,
+            ResourceCell::Hibernated(_) => unreachable!("it was woken when it was locked"),
         }
     }
 }
 
 impl<T: ResourceType> DerefMut for LockedBook<'_, T> {
     #[inline]
-    fn deref_mut(&mut self) -> &mut Inner<T> {
+    fn deref_mut(&mut self) -> &mut ResourceState<T> {
         match &mut *self.0 {
-            Book::Awake(inner) => inner,
-            Book::Hibernated(_) => unreachable!("it was woken when it was locked"),
+            ResourceCell::Awake(inner) => inner,
+            ResourceCell::Hibernated(_) => unreachable!("it was woken when it was locked"),
         }
     }
 }
@@ -91,28 +91,28 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn wake(&self) -> LockedBook<'_, T> {
         visits::count(1);
         let mut book = self.inner.lock();
-        if let Book::Hibernated(hibernated) = &*book {
+        if let ResourceCell::Hibernated(hibernated) = &*book {
             let inner = self.woken(hibernated);
-            *book = Book::Awake(inner);
+            *book = ResourceCell::Awake(inner);
         }
         LockedBook(book)
     }
 
     #[cold]
-    fn woken(&self, hibernated: &Hibernated<T>) -> Box<Inner<T>> {
+    fn woken(&self, hibernated: &Hibernated<T>) -> Box<ResourceState<T>> {
         let settings = Arc::clone(&self.context.owner_settings);
         let epoch = self.context.epoch();
         let owner = Owner::restore(settings, self.capital.clone(), epoch, &hibernated.owner);
-        let mut inner = Box::new(Inner {
+        let mut inner = Box::new(ResourceState {
             link: hibernated.link.clone(),
             age: hibernated.age,
             seen: hibernated.seen,
             slots: Slots::after(hibernated.generation),
-            ..Inner::new(owner.with_policy(hibernated.policy))
+            ..ResourceState::new(owner.with_policy(hibernated.policy))
         });
         if let Some(hold) = &hibernated.hold {
             let fence = inner.owner.restore_hold(inner.slots.vacant(), hold);
-            inner.slots.insert(State::Held(fence));
+            inner.slots.insert(SlotState::Held(fence));
             inner.asked_acquires = 1;
         }
         inner
@@ -120,7 +120,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Hibernates it, if nothing happens in it and it was not used since the reclaimer's last visit. Returns what it had,
     /// to be dropped without a lock.
-    pub(in crate::front) fn hibernate(&self) -> Option<Box<Inner<T>>> {
+    pub(in crate::front) fn hibernate(&self) -> Option<Box<ResourceState<T>>> {
         let mut inner = self.lock();
         // Relaxed: the mutex is held by whoever sets it.
         let is_used = inner.leave_closed() || self.used.load(Ordering::Relaxed);
@@ -144,14 +144,14 @@ impl<T: ResourceType> Resource<T> {
         &self,
         mut inner: LockedBook<'_, T>,
         hibernated: Hibernated<T>,
-    ) -> Option<Box<Inner<T>>> {
+    ) -> Option<Box<ResourceState<T>>> {
         inner.asked_acquires -= u64::from(hibernated.hold.is_some());
         if let Some(armed) = inner.armed.take() {
             self.context.timers.remove(armed);
         }
-        match mem::replace(&mut *inner.0, Book::Hibernated(hibernated)) {
-            Book::Awake(inner) => Some(inner),
-            Book::Hibernated(_) => None,
+        match mem::replace(&mut *inner.0, ResourceCell::Hibernated(hibernated)) {
+            ResourceCell::Awake(inner) => Some(inner),
+            ResourceCell::Hibernated(_) => None,
         }
     }
 
@@ -159,8 +159,8 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::front) fn hibernated(&self) -> Option<HibernatedSummary> {
         visits::count(1);
         match &*self.inner.lock() {
-            Book::Awake(_) => None,
-            Book::Hibernated(hibernated) => Some(HibernatedSummary {
+            ResourceCell::Awake(_) => None,
+            ResourceCell::Hibernated(hibernated) => Some(HibernatedSummary {
                 age: hibernated.age,
                 has_spare: hibernated.owner.has_spare(),
                 debtors: hibernated.owner.debtors(),
@@ -172,7 +172,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// A visit of the reclaimer to a hibernated book that is held: it is in use, and so does not age.
     pub(in crate::front) fn visit_held(&self, now: Tick) {
-        if let Book::Hibernated(hibernated) = &mut *self.inner.lock() {
+        if let ResourceCell::Hibernated(hibernated) = &mut *self.inner.lock() {
             hibernated.age.on_held(now);
             // Relaxed: the mutex is held by whoever sets it.
             self.used.store(false, Ordering::Relaxed);
@@ -183,13 +183,15 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::front) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {
-            (Book::Awake(inner), Concern::Known) => inner.owner.is_concerned_with(debtor),
-            (Book::Awake(inner), Concern::Waits) => {
+            (ResourceCell::Awake(inner), Concern::Known) => inner.owner.is_concerned_with(debtor),
+            (ResourceCell::Awake(inner), Concern::Waits) => {
                 let mut waiting = inner.owner.waiting();
                 waiting.any(|waiting| waiting.debtor == Some(debtor))
             }
-            (Book::Hibernated(hibernated), Concern::Known) => hibernated.owner.lends_to(debtor),
-            (Book::Hibernated(_), Concern::Waits) => false,
+            (ResourceCell::Hibernated(hibernated), Concern::Known) => {
+                hibernated.owner.lends_to(debtor)
+            }
+            (ResourceCell::Hibernated(_), Concern::Waits) => false,
         }
     }
 
@@ -209,7 +211,7 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-impl<T: ResourceType> Inner<T> {
+impl<T: ResourceType> ResourceState<T> {
     /// Returns what is left of it when it hibernates, if it may.
     pub(super) fn hibernated(&self) -> Option<Hibernated<T>> {
         let Self {

@@ -9,11 +9,11 @@
 use core::task::{Poll, Waker};
 use core::time::Duration;
 
-use super::{Claim, Clock, Inner, Resource};
+use super::{ClockPrecision, HoldKey, Resource, ResourceState};
 use crate::credit::Credit;
 use crate::error::{Denied, LostReason};
 use crate::front::ask::Patience;
-use crate::front::slots::State;
+use crate::front::slots::SlotState;
 use crate::id::{Class, Token};
 use crate::owner::Conversion;
 use crate::resource::ResourceType;
@@ -21,15 +21,15 @@ use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// The credit that a hold has. Nothing, once it was lost.
-    pub(in crate::front) fn credit_of(&self, claim: Claim) -> T::Credit {
-        let transition = self.enter(Clock::Recent);
+    pub(in crate::front) fn credit_of(&self, claim: HoldKey) -> T::Credit {
+        let transition = self.enter(ClockPrecision::Recent);
         let held = transition.inner.held(transition.inner.token(claim));
         self.leave(transition);
         held.map_or_else(|_| T::Credit::empty(), |(credit, _)| credit)
     }
 
     /// The token of a claim's hold, with a slot of its own from here on; `None` where others share it.
-    pub(in crate::front) fn own(&self, claim: Claim) -> Option<Token> {
+    pub(in crate::front) fn own(&self, claim: HoldKey) -> Option<Token> {
         let mut inner = self.lock();
         let token = inner.adopt(self, claim);
         self.unlock(inner);
@@ -45,7 +45,7 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::front) fn convert_at_once(&self, token: Token, to: &T::Level) -> Option<u64> {
         let (mut inner, now) = self.lock_in_good_time();
         now?;
-        let is_held = matches!(inner.slots.state(token), Some(State::Held(_)));
+        let is_held = matches!(inner.slots.state(token), Some(SlotState::Held(_)));
         if !is_held || inner.slots.is_shared(token) {
             return None;
         }
@@ -66,10 +66,10 @@ impl<T: ResourceType> Resource<T> {
         let now = transition.now;
         // One whose future was forgotten is over.
         transition.inner.end_conversion(now, token);
-        if let Some(State::Held(fence)) = transition.inner.slots.state(token) {
+        if let Some(SlotState::Held(fence)) = transition.inner.slots.state(token) {
             let fence = *fence;
             transition.inner.slots.convert(token, fence, waker);
-            let Inner { owner, fx, .. } = &mut *transition.inner;
+            let ResourceState { owner, fx, .. } = &mut *transition.inner;
             let order = self.context.next_order(Class::Convert, Duration::ZERO);
             let conversion = Conversion {
                 try_only: patience == Patience::Try,
@@ -94,7 +94,7 @@ impl<T: ResourceType> Resource<T> {
         token: Token,
         waker: &Waker,
     ) -> Poll<Result<u64, Denied>> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let poll = transition.inner.converted(token);
         if poll.is_pending() {
             transition.inner.slots.wait(token, waker);
@@ -106,7 +106,7 @@ impl<T: ResourceType> Resource<T> {
     /// The caller no longer looks for the outcome of its conversion: the hold is what it was before, `from`.
     /// Returns its fencing token from now on.
     pub(in crate::front) fn withdraw(&self, token: Token, from: &T::Credit) -> Option<u64> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
         // If it was granted in the meantime, the caller never saw it.
@@ -118,7 +118,7 @@ impl<T: ResourceType> Resource<T> {
     /// Makes a hold what it has in common with `keep`. Returns its fencing token from now on; `None` where it was
     /// lost.
     pub(in crate::front) fn reduce(&self, token: Token, keep: &T::Credit) -> Option<u64> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
         let fence = transition.inner.reduce(now, token, keep);
@@ -128,20 +128,20 @@ impl<T: ResourceType> Resource<T> {
 
     /// Gives what a hold has in common with `part` a hold of its own. Of one that was lost both parts are lost.
     pub(in crate::front) fn split(&self, token: Token, part: &T::Credit) -> Token {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
         let inner = &mut *transition.inner;
         let new = match inner.held(token) {
             Ok((credit, fence)) => {
-                let new = inner.slots.insert(State::Held(fence));
+                let new = inner.slots.insert(SlotState::Held(fence));
                 if let Some(transaction) = inner.slots.transaction(token).cloned() {
                     inner.slots.join(new, &transaction);
                 }
                 inner.owner.split_hold(token, &part.meet(&credit), new);
                 new
             }
-            Err(why) => inner.slots.insert(State::Lost(why)),
+            Err(why) => inner.slots.insert(SlotState::Lost(why)),
         };
         self.leave(transition);
         new
@@ -150,7 +150,7 @@ impl<T: ResourceType> Resource<T> {
     /// Makes the hold `from` part of the hold `into`. Returns its fencing token from now on; `None` where one of
     /// them was lost, or there is no number for both: then they are as they were.
     pub(in crate::front) fn merge(&self, into: Token, from: Token) -> Option<u64> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         for token in [into, from] {
             transition.inner.end_conversion(now, token);
@@ -162,7 +162,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// The node keeps a hold: its caller will not release it.
     pub(in crate::front) fn keep(&self, token: Token) -> Result<(), LostReason> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
         let inner = &mut *transition.inner;
@@ -180,7 +180,7 @@ impl<T: ResourceType> Resource<T> {
     /// The credit that the node keeps without a caller: see [`Held::keep`](crate::front::Held::keep).
     #[must_use]
     pub fn kept(&self) -> T::Credit {
-        let transition = self.enter(Clock::Exact);
+        let transition = self.enter(ClockPrecision::Exact);
         let kept = transition.inner.kept();
         self.leave(transition);
         kept
@@ -191,7 +191,7 @@ impl<T: ResourceType> Resource<T> {
     /// # Errors
     /// What the node keeps, where `part` is no part of it. Then nothing was given back.
     pub fn give_back(&self, part: &T::Credit) -> Result<(), T::Credit> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         let kept = transition.inner.kept();
         let result = if kept.covers(part) {
@@ -205,7 +205,7 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-impl<T: ResourceType> Inner<T> {
+impl<T: ResourceType> ResourceState<T> {
     /// The credit that a hold has, and its fencing token.
     fn held(&self, token: Token) -> Result<(T::Credit, u64), LostReason> {
         match self.owner.hold(token) {
@@ -217,15 +217,15 @@ impl<T: ResourceType> Inner<T> {
     /// Returns what became of a conversion. A failure is seen once.
     fn converted(&mut self, token: Token) -> Poll<Result<u64, Denied>> {
         match self.slots.state(token) {
-            Some(State::Converting(_) | State::Waiting) => Poll::Pending,
-            Some(State::Held(fence)) => Poll::Ready(Ok(*fence)),
-            Some(State::Unconverted(fence, why)) => {
+            Some(SlotState::Converting(_) | SlotState::Waiting) => Poll::Pending,
+            Some(SlotState::Held(fence)) => Poll::Ready(Ok(*fence)),
+            Some(SlotState::Unconverted(fence, why)) => {
                 let (fence, why) = (*fence, (**why).clone());
                 self.slots.resume(token, fence);
                 Poll::Ready(Err(why))
             }
-            Some(State::Lost(why)) => Poll::Ready(Err(Denied::Lost(*why))),
-            Some(State::Denied(_)) | None => {
+            Some(SlotState::Lost(why)) => Poll::Ready(Err(Denied::Lost(*why))),
+            Some(SlotState::Denied(_)) | None => {
                 Poll::Ready(Err(Denied::Lost(LostReason::SessionEnded)))
             }
         }
@@ -234,12 +234,12 @@ impl<T: ResourceType> Inner<T> {
     /// A conversion that waits is withdrawn; one that failed is forgotten.
     fn end_conversion(&mut self, now: Time, token: Token) {
         let fence = match self.slots.state(token) {
-            Some(State::Converting(fence)) => {
+            Some(SlotState::Converting(fence)) => {
                 let fence = *fence;
                 self.owner.cancel(now, token, &mut self.fx);
                 fence
             }
-            Some(State::Unconverted(fence, _)) => *fence,
+            Some(SlotState::Unconverted(fence, _)) => *fence,
             _ => return,
         };
         self.slots.resume(token, fence);

@@ -1,12 +1,12 @@
 //! A simulator's view of a resource, without an input: nothing becomes due by it.
 
-use super::{Claim, Resource};
+use super::{HoldKey, Resource};
 use crate::resource::ResourceType;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// The time until which a hold may be used, by this node's clock; `None` where its loss is known.
-    pub(in crate::front) fn valid_until(&self, claim: Claim) -> Option<Time> {
+    pub(in crate::front) fn valid_until(&self, claim: HoldKey) -> Option<Time> {
         let inner = self.lock();
         let is_lost = inner.why_lost(inner.token(claim)).is_some();
         let until = inner.trusted_until();
@@ -23,7 +23,7 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-impl<T: ResourceType> super::Inner<T> {
+impl<T: ResourceType> super::ResourceState<T> {
     fn trusted_until(&self) -> Time {
         match &self.link {
             Some(link) => link.lease.deadline().unwrap_or(Time::ZERO),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tracing::Level;
 
-use super::{Clock, Inner, Resource};
+use super::{ClockPrecision, Resource, ResourceState};
 use crate::access::Access;
 use crate::credit::Opaque;
 use crate::effect::{Effect, Effects};
@@ -58,7 +58,7 @@ impl<T: ResourceType> Resource<T> {
         let is_silent = asked.is_some() && self.context.silent.has(from);
         let mut transition = match asked {
             Some(_) => self.enter_to_ask(),
-            None => self.enter(Clock::Exact),
+            None => self.enter(ClockPrecision::Exact),
         };
         transition.let_go = let_go;
         let (inner, now) = (&mut *transition.inner, transition.now);
@@ -115,7 +115,7 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-impl<T: ResourceType> Inner<T> {
+impl<T: ResourceType> ResourceState<T> {
     fn set_silent(&mut self, now: Time, debtor: PeerId, is_silent: bool) {
         let Self { owner, fx, .. } = self;
         if is_silent {

@@ -3,10 +3,10 @@
 use core::sync::atomic::{AtomicU32, Ordering};
 use core::task::{Poll, Waker};
 
-use super::{Claim, Clock, Resource};
+use super::{ClockPrecision, HoldKey, Resource};
 use crate::effect::Conflict;
 use crate::error::LostReason;
-use crate::front::slots::Watch;
+use crate::front::slots::WatcherId;
 use crate::front::waiter::Waiter;
 use crate::owner::Hold;
 use crate::resource::ResourceType;
@@ -16,12 +16,12 @@ impl<T: ResourceType> Resource<T> {
     /// Returns who began to wait for a hold and was not told of; if nobody, `waker` is woken when somebody does.
     pub(in crate::front) fn poll_wanted(
         &self,
-        claim: Claim,
+        claim: HoldKey,
         told: &AtomicU32,
-        watch: &mut Option<Watch>,
+        watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<Result<Waiter, LostReason>> {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let inner = &mut *transition.inner;
         let token = inner.token(claim);
         // Relaxed: see the field of the hold.
@@ -56,7 +56,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Whether somebody waits for a hold.
-    pub(in crate::front) fn is_wanted(&self, claim: Claim) -> bool {
+    pub(in crate::front) fn is_wanted(&self, claim: HoldKey) -> bool {
         let inner = self.lock();
         let hold = inner.owner.hold(inner.token(claim));
         let is_wanted = hold.is_some_and(Hold::is_wanted);
@@ -72,10 +72,10 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::front) fn poll_leaving(
         &self,
         seen: u64,
-        watch: &mut Option<Watch>,
+        watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<()> {
-        let mut transition = self.enter(Clock::Recent);
+        let mut transition = self.enter(ClockPrecision::Recent);
         let slots = &mut transition.inner.slots;
         let poll = if slots.departures() == seen {
             *watch = Some(slots.watch_leaving(*watch, waker));
@@ -87,8 +87,8 @@ impl<T: ResourceType> Resource<T> {
         poll
     }
 
-    pub(in crate::front) fn unwatch_leaving(&self, watch: Watch) {
-        let mut transition = self.enter(Clock::Recent);
+    pub(in crate::front) fn unwatch_leaving(&self, watch: WatcherId) {
+        let mut transition = self.enter(ClockPrecision::Recent);
         transition.inner.slots.unwatch_leaving(watch);
         self.leave(transition);
     }

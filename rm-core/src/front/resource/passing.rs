@@ -10,20 +10,20 @@
 
 use crate::front::context::DomainContext;
 use crate::front::gate::{
-    Contention, FOR_EVER, FastPath, Gate, Inside, Lease, Opening, Pass, Refused,
+    Contention, FOR_EVER, FastPath, Gate, GateRefusal, GateTerms, Inside, Lease, Pass,
 };
-use crate::front::slots::State;
+use crate::front::slots::SlotState;
 use crate::id::Token;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::time::Time;
 
 use super::hibernate::LockedBook;
-use super::{Clock, Inner, Resource};
+use super::{ClockPrecision, Resource, ResourceState};
 
 /// The claim by which a holder is known to its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::front) enum Claim {
+pub(in crate::front) enum HoldKey {
     /// It came by the gate, and leaves by it.
     Gate(Pass),
     /// It has a slot.
@@ -80,8 +80,8 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::front) fn pass(&self, path: FastPath) -> Option<(Pass, u64)> {
         match self.gate.enter(path, &*self.context) {
             Ok(entered) => Some(entered),
-            Err(Refused::Shut) => None,
-            Err(Refused::Last) => {
+            Err(GateRefusal::Shut) => None,
+            Err(GateRefusal::Last) => {
                 self.settle();
                 None
             }
@@ -100,14 +100,14 @@ impl<T: ResourceType> Resource<T> {
     ///
     /// # Panics
     /// If that guard came by the gate alone.
-    pub(in crate::front) fn share(&self, claim: Claim) -> Claim {
+    pub(in crate::front) fn share(&self, claim: HoldKey) -> HoldKey {
         match claim {
-            Claim::Gate(pass @ Pass::Shared(_)) => {
+            HoldKey::Gate(pass @ Pass::Shared(_)) => {
                 self.gate.share(pass);
                 claim
             }
-            Claim::Gate(Pass::Alone) => panic!("who is inside alone shares with nobody"),
-            Claim::Slot(token) => {
+            HoldKey::Gate(Pass::Alone) => panic!("who is inside alone shares with nobody"),
+            HoldKey::Slot(token) => {
                 let mut inner = self.lock();
                 inner.slots.share(token);
                 self.unlock(inner);
@@ -118,14 +118,14 @@ impl<T: ResourceType> Resource<T> {
 
     /// Whether what came by the gate is surely not lost, without the lock.
     #[inline]
-    pub(in crate::front) fn is_good_inside(&self, claim: Claim) -> bool {
-        matches!(claim, Claim::Gate(_)) && self.gate.is_good(&*self.context)
+    pub(in crate::front) fn is_good_inside(&self, claim: HoldKey) -> bool {
+        matches!(claim, HoldKey::Gate(_)) && self.gate.is_good(&*self.context)
     }
 
     /// The last of those inside has left, and the gate is closed.
     #[cold]
     fn settle(&self) {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);
         if let Some(Booked { token, .. }) = inner.passing.booked
             && self.gate.is_empty()
@@ -155,12 +155,12 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-impl<T: ResourceType> Inner<T> {
+impl<T: ResourceType> ResourceState<T> {
     /// The token of a claim's hold. The gate is closed.
-    pub(in crate::front) fn token(&self, claim: Claim) -> Token {
+    pub(in crate::front) fn token(&self, claim: HoldKey) -> Token {
         match claim {
-            Claim::Slot(token) => token,
-            Claim::Gate(_) => {
+            HoldKey::Slot(token) => token,
+            HoldKey::Gate(_) => {
                 let booked = self.passing.booked.as_ref();
                 booked.expect("who is inside has a hold in the book").token
             }
@@ -172,16 +172,16 @@ impl<T: ResourceType> Inner<T> {
     pub(in crate::front) fn adopt(
         &mut self,
         resource: &Resource<T>,
-        claim: Claim,
+        claim: HoldKey,
     ) -> Option<Token> {
         match claim {
-            Claim::Slot(token) => (!self.slots.is_shared(token)).then_some(token),
-            Claim::Gate(Pass::Alone) => {
+            HoldKey::Slot(token) => (!self.slots.is_shared(token)).then_some(token),
+            HoldKey::Gate(Pass::Alone) => {
                 let booked = self.passing.booked.take();
                 resource.gate.forget_alone();
                 Some(booked.expect("who is inside has a hold in the book").token)
             }
-            Claim::Gate(Pass::Shared(_)) => None,
+            HoldKey::Gate(Pass::Shared(_)) => None,
         }
     }
 
@@ -222,7 +222,7 @@ impl<T: ResourceType> Inner<T> {
             FastPath::Sole => clock - 1,
         };
         let level = level_of::<T>(path, capital).expect("it came by that path");
-        let token = self.slots.insert(State::Held(fence));
+        let token = self.slots.insert(SlotState::Held(fence));
         let since = self.passing.opened_at;
         self.owner.book_in(since, token, &level, fence);
         self.passing.booked = Some(Booked { token, path });
@@ -241,7 +241,7 @@ impl<T: ResourceType> Inner<T> {
                 (link.session, deadline.min(FOR_EVER - 1))
             }
         };
-        let opening = Opening {
+        let opening = GateTerms {
             sole,
             // A sole holder looks at one word.
             sharded: self.passing.contention.is_hot() && entrant != Some(FastPath::Sole),
@@ -267,7 +267,7 @@ impl<T: ResourceType> Inner<T> {
             }
             // More may share their hold, unless it was lost or they are too many to count.
             Some(Booked { token, path }) => {
-                let is_held = matches!(self.slots.state(token), Some(State::Held(_)));
+                let is_held = matches!(self.slots.state(token), Some(SlotState::Held(_)));
                 let has_room = path == FastPath::Shared && !self.passing.is_full;
                 (has_room && is_held && self.owner.is_quiet()).then_some(false)
             }
@@ -321,7 +321,7 @@ impl<T: ResourceType> Inner<T> {
     /// A hold is over, whose slot may tell that it was lost before.
     pub(super) fn end(&mut self, now: Time, token: Token) {
         // The future of a conversion that was forgotten, not dropped, has withdrawn nothing.
-        if let Some(State::Held(_) | State::Converting(_) | State::Unconverted(..)) =
+        if let Some(SlotState::Held(_) | SlotState::Converting(_) | SlotState::Unconverted(..)) =
             self.slots.remove(token)
         {
             self.owner.release(now, token, &mut self.fx);

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use super::transition::Transition;
-use super::{Clock, Inner, Resource};
+use super::{ClockPrecision, Resource, ResourceState};
 use crate::credit::Credit as _;
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
 use crate::front::context::DomainContext;
-use crate::front::routes::{Adoption, Connect, Link, OpenClaim};
+use crate::front::routes::{Adoption, Connect, CreditorLink, OpenClaim};
 use crate::id::PeerId;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
@@ -35,7 +35,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// There is a session with a creditor: it is to be connected over that, if it has none.
-    pub(super) fn enqueue(&self, link: &Link) {
+    pub(super) fn enqueue(&self, link: &CreditorLink) {
         // A hibernated one has one.
         if self.hibernated().is_some() {
             return;
@@ -51,7 +51,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Locks it for a request. If the resource still waits to be connected, that comes first.
     pub(super) fn enter_to_ask(&self) -> Transition<'_, T> {
-        self.ready_to_ask(self.enter(Clock::Exact))
+        self.ready_to_ask(self.enter(ClockPrecision::Exact))
     }
 
     /// The same for whoever has the lock.
@@ -105,7 +105,7 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> Connect for Resource<T> {
-    fn connect_over(&self, link: &Arc<Link>) {
+    fn connect_over(&self, link: &Arc<CreditorLink>) {
         self.input(|inner, now| inner.connect_if_cut_off(self, now, Some(link.peer)));
     }
 
@@ -126,7 +126,7 @@ impl<T: ResourceType> Connect for Resource<T> {
     }
 }
 
-impl<T: ResourceType> Inner<T> {
+impl<T: ResourceType> ResourceState<T> {
     /// Whether it has no session with its root.
     pub(super) fn is_cut_off(&self) -> bool {
         !self.owner.is_root() && self.owner.creditor().is_none()
@@ -160,7 +160,7 @@ impl<T: ResourceType> Inner<T> {
     }
 
     /// There is a session with its root: what is orphaned is claimed, and what waits is asked for.
-    fn connect(&mut self, now: Time, link: Arc<Link>) {
+    fn connect(&mut self, now: Time, link: Arc<CreditorLink>) {
         let since = self.seen;
         self.owner
             .on_creditor_up(now, link.peer, since, &mut self.fx);

@@ -11,14 +11,14 @@ use smallvec::SmallVec;
 use tracing::Level;
 
 use super::hibernate::LockedBook;
-use super::{Inner, Resource};
+use super::{Resource, ResourceState};
 use crate::credit::Opaque;
 use crate::effect::Effect;
 use crate::error::LostReason;
 use crate::front::context::DomainContext;
 use crate::front::drain_report::Draining;
 use crate::front::foreign::shielded;
-use crate::front::slots::State;
+use crate::front::slots::SlotState;
 use crate::front::trace::{self, Happened};
 use crate::id::{Note, PeerId};
 use crate::message::Message;
@@ -29,7 +29,7 @@ use crate::time::Time;
 
 /// The precision with which an input needs the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Clock {
+pub(super) enum ClockPrecision {
     /// The present one: something is measured from it.
     Exact,
     /// Any recent one, where no lease depends on it.
@@ -63,15 +63,15 @@ pub(super) struct Deferred {
 
 impl<T: ResourceType> Resource<T> {
     /// One input to the owner, from lock to wake.
-    pub(super) fn input(&self, f: impl FnOnce(&mut Inner<T>, Time)) {
-        let mut transition = self.enter(Clock::Exact);
+    pub(super) fn input(&self, f: impl FnOnce(&mut ResourceState<T>, Time)) {
+        let mut transition = self.enter(ClockPrecision::Exact);
         f(&mut transition.inner, transition.now);
         self.leave(transition);
     }
 
     /// An outside fact for the owner that is no use of the resource: what is idle stays so.
-    pub(super) fn input_unused(&self, f: impl FnOnce(&mut Inner<T>, Time)) {
-        let mut transition = self.enter_unused(Clock::Exact);
+    pub(super) fn input_unused(&self, f: impl FnOnce(&mut ResourceState<T>, Time)) {
+        let mut transition = self.enter_unused(ClockPrecision::Exact);
         f(&mut transition.inner, transition.now);
         self.leave(transition);
     }
@@ -80,22 +80,26 @@ impl<T: ResourceType> Resource<T> {
     ///
     /// Where no lease bounds what is held here, nothing is due for time, and a recent time will do for inputs
     /// that only note when they were.
-    pub(super) fn enter(&self, clock: Clock) -> Transition<'_, T> {
+    pub(super) fn enter(&self, clock: ClockPrecision) -> Transition<'_, T> {
         let transition = self.enter_unused(clock);
         // Relaxed: a hint for the reclaimer.
         self.used.store(true, Ordering::Relaxed);
         transition
     }
 
-    fn enter_unused(&self, clock: Clock) -> Transition<'_, T> {
+    fn enter_unused(&self, clock: ClockPrecision) -> Transition<'_, T> {
         self.begin(self.lock(), clock)
     }
 
     /// The same for whoever has the lock.
-    pub(super) fn begin<'a>(&'a self, inner: LockedBook<'a, T>, clock: Clock) -> Transition<'a, T> {
+    pub(super) fn begin<'a>(
+        &'a self,
+        inner: LockedBook<'a, T>,
+        clock: ClockPrecision,
+    ) -> Transition<'a, T> {
         let now = match clock {
-            Clock::Recent if inner.link.is_none() => self.context.recent(),
-            Clock::Exact | Clock::Recent => self.context.host.now(),
+            ClockPrecision::Recent if inner.link.is_none() => self.context.recent(),
+            ClockPrecision::Exact | ClockPrecision::Recent => self.context.host.now(),
         };
         let mut transition = Transition {
             inner,
@@ -160,7 +164,7 @@ impl<T: ResourceType> Resource<T> {
         if inner.fx.is_empty() && inner.owner.next_deadline().is_none() {
             return;
         }
-        let Inner {
+        let ResourceState {
             owner,
             slots,
             fx,
@@ -175,12 +179,12 @@ impl<T: ResourceType> Resource<T> {
                     if let Some(who) = &*let_go {
                         slots.note_let_go(token, Arc::clone(who));
                     }
-                    slots.set(token, State::Held(fence))
+                    slots.set(token, SlotState::Held(fence))
                 }
                 Effect::Leaving => slots.depart(),
                 Effect::Lost { token, why } => {
                     after.on_lost(why);
-                    let wake = slots.set(token, State::Lost(why));
+                    let wake = slots.set(token, SlotState::Lost(why));
                     if let Some(index) = kept.iter().position(|&one| one == token) {
                         // Nobody else will let go of it.
                         kept.swap_remove(index);

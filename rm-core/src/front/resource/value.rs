@@ -4,15 +4,15 @@
 
 use std::sync::Arc;
 
-use super::{Claim, Clock, Resource};
+use super::{ClockPrecision, HoldKey, Resource};
 use crate::error::LostReason;
 use crate::resource::ResourceType;
 use crate::value::{Value, WriteError};
 
 impl<T: ResourceType> Resource<T> {
     /// The value, as a holder may rely on it.
-    pub(in crate::front) fn value(&self, claim: Claim) -> Result<Option<Arc<Value>>, LostReason> {
-        let transition = self.enter(Clock::Recent);
+    pub(in crate::front) fn value(&self, claim: HoldKey) -> Result<Option<Arc<Value>>, LostReason> {
+        let transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let value = match transition.inner.why_lost(token) {
             Some(why) => Err(why),
@@ -25,9 +25,9 @@ impl<T: ResourceType> Resource<T> {
     /// The value as this node knows it, for a holder that does not keep others from writing.
     pub(in crate::front) fn known_value(
         &self,
-        claim: Claim,
+        claim: HoldKey,
     ) -> Result<Option<Arc<Value>>, LostReason> {
-        let transition = self.enter(Clock::Recent);
+        let transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let value = match transition.inner.why_lost(token) {
             Some(why) => Err(why),
@@ -38,8 +38,8 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Makes the value doubtful, for a holder who may write it.
-    pub(in crate::front) fn doubt_value(&self, claim: Claim) -> Result<(), WriteError> {
-        let mut transition = self.enter(Clock::Recent);
+    pub(in crate::front) fn doubt_value(&self, claim: HoldKey) -> Result<(), WriteError> {
+        let mut transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let doubted = match transition.inner.why_lost(token) {
             Some(why) => Err(why.into()),
@@ -50,8 +50,12 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Writes the value for a holder of everything.
-    pub(in crate::front) fn set_value(&self, claim: Claim, bytes: &[u8]) -> Result<(), WriteError> {
-        let mut transition = self.enter(Clock::Recent);
+    pub(in crate::front) fn set_value(
+        &self,
+        claim: HoldKey,
+        bytes: &[u8],
+    ) -> Result<(), WriteError> {
+        let mut transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let written = match transition.inner.why_lost(token) {
             Some(why) => Err(why.into()),

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use super::{Clock, Inner, Resource};
-use crate::front::eviction::{Age, Found, Use};
-use crate::front::routes::Link;
+use super::{ClockPrecision, Resource, ResourceState};
+use crate::front::eviction::{Age, Occupancy, Use};
+use crate::front::routes::CreditorLink;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::sync::Ordering;
 
 impl<T: ResourceType> Resource<T> {
     /// A resource that was compact goes on: what it had borrowed is good for as long as `link` is trusted.
-    pub(in crate::front) fn go_on(&self, link: Option<Arc<Link>>, age: Age, seen: u32) {
+    pub(in crate::front) fn go_on(&self, link: Option<Arc<CreditorLink>>, age: Age, seen: u32) {
         let mut inner = self.wake();
         inner.link = link;
         inner.age = age;
@@ -19,7 +19,10 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// A look of the reclaimer, which is no use.
-    pub(in crate::front) fn visit<R>(&self, f: impl FnOnce(Found, &mut Age, &Owner<T>) -> R) -> R {
+    pub(in crate::front) fn visit<R>(
+        &self,
+        f: impl FnOnce(Occupancy, &mut Age, &Owner<T>) -> R,
+    ) -> R {
         let mut inner = self.lock();
         // It stays closed, so that the next use shows.
         let was_open = inner.leave_closed();
@@ -28,7 +31,7 @@ impl<T: ResourceType> Resource<T> {
         // Relaxed: the mutex is held by whoever sets it.
         let was_used = self.used.swap(false, Ordering::Relaxed) || was_open;
         let is_only_held = !was_used && !inner.slots.is_empty() && inner.hibernated().is_some();
-        let Inner {
+        let ResourceState {
             owner, slots, age, ..
         } = &mut *inner;
         let used = if !slots.is_empty() {
@@ -39,7 +42,7 @@ impl<T: ResourceType> Resource<T> {
             Use::No
         };
         f(
-            Found {
+            Occupancy {
                 used,
                 from_cache,
                 is_only_held,
@@ -51,7 +54,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Queues what sends its spare credit home. The caller flushes, once for many.
     pub(in crate::front) fn send_home(&self) {
-        let mut transition = self.enter(Clock::Exact);
+        let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);
         inner.owner.return_spare(now, &mut inner.fx);
         self.apply(&mut transition);

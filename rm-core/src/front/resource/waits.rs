@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use super::{Inner, Resource};
+use super::{Resource, ResourceState};
 use crate::circle::follow::{Obstacles, Older, Wait};
 use crate::circle::{Circle, Look};
 use crate::credit::Opaque;
 use crate::effect::Effect;
 use crate::error::Denied;
-use crate::front::transaction_state::{Search, TransactionState};
+use crate::front::transaction_state::{DeadlockSearch, TransactionState};
 use crate::id::{Order, PeerId, Token};
-use crate::owner::{Blocked, Side};
+use crate::owner::{AskedFrom, Blocked};
 use crate::resource::ResourceType;
 use crate::time::Time;
 
@@ -30,9 +30,9 @@ impl<T: ResourceType> Resource<T> {
             level: &level,
             want: look.want,
             from: match from {
-                Some(peer) if creditor == Some(peer) => Side::Creditor,
-                Some(peer) => Side::Debtor(peer),
-                None => Side::Here,
+                Some(peer) if creditor == Some(peer) => AskedFrom::Creditor,
+                Some(peer) => AskedFrom::Debtor(peer),
+                None => AskedFrom::Here,
             },
             turn: look.number,
         });
@@ -89,7 +89,7 @@ impl<T: ResourceType> Resource<T> {
         wait
     }
 
-    fn wait_of(&self, inner: &Inner<T>, token: Token) -> Option<Wait> {
+    fn wait_of(&self, inner: &ResourceState<T>, token: Token) -> Option<Wait> {
         let waiting = inner.owner.asked_by(token)?;
         Some(Wait {
             request: waiting.order,
@@ -126,14 +126,14 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-impl<T: ResourceType> Inner<T> {
+impl<T: ResourceType> ResourceState<T> {
     /// A request or conversion of a transaction begins to wait. Returns whether the node's timer is to be set anew.
     pub(super) fn search(&mut self, resource: &Resource<T>, token: Token, now: Time) -> bool {
         let Some(transaction) = self.slots.transaction(token) else {
             return false;
         };
         let name = (T::ID, &resource.key);
-        let (search, is_first) = Search::begin(transaction, name, token, now);
+        let (search, is_first) = DeadlockSearch::begin(transaction, name, token, now);
         self.slots.search(token, search);
         is_first
     }

@@ -10,7 +10,7 @@ use crate::access::Access;
 use crate::credit::Opaque;
 use crate::front::eviction::Age;
 use crate::front::hot_keys::Moved;
-use crate::front::shard::{CompactResource, Numbers, Place};
+use crate::front::shard::{CompactResource, HighWaterMarks, ShardEntry};
 use crate::id::PeerId;
 use crate::message::{Message, Want};
 use crate::owner::FirstLoan;
@@ -45,7 +45,7 @@ impl<T: ResourceType> Table<T> {
         let Some(first) = first.filter(|_| self.take_room(from)) else {
             return false;
         };
-        locked.insert(Place::Compact(Box::new(CompactResource {
+        locked.insert(ShardEntry::Compact(Box::new(CompactResource {
             key: key.clone(),
             age: Age::default(),
             owner: first.book,
@@ -82,7 +82,7 @@ impl<T: ResourceType> Table<T> {
         now: Time,
         (from, may_have): (PeerId, Access),
         item: &Item,
-        numbers: Numbers,
+        numbers: HighWaterMarks,
     ) -> Option<FirstLoan<T::Credit>> {
         let context = &self.context;
         let ends = context.is_shut() || context.wound_up_types.of(T::ID).is_some();

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use super::{Absent, SHARDS, Table, VALUE_HOME_WEIGHT, VALUES_HOME_BYTES_MAX};
+use super::{NoResource, SHARDS, Table, VALUE_HOME_WEIGHT, VALUES_HOME_BYTES_MAX};
 use crate::credit::Opaque;
 use crate::error::PeerMisbehaved;
 use crate::front::any::AnyTable;
@@ -15,7 +15,7 @@ use crate::front::drain_report::{Draining, WindUpReport};
 use crate::front::node_event::NodeEvent;
 use crate::front::resource::Resource;
 use crate::front::routes::{Adoption, Connect};
-use crate::front::shard::{Place, Shard};
+use crate::front::shard::{Shard, ShardEntry};
 use crate::front::totals::Totals;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::message::{Blockers, Message};
@@ -65,8 +65,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));
                 }
             }
-            Err(Absent::Crowded) => drop(self.context.turn_away(from, item, Blockers::new())),
-            Err(Absent::Unwelcome) => {}
+            Err(NoResource::Crowded) => drop(self.context.turn_away(from, item, Blockers::new())),
+            Err(NoResource::Unwelcome) => {}
         }
         Ok(())
     }
@@ -223,8 +223,8 @@ impl<T: ResourceType> Table<T> {
     /// Wakes the compact resources of a shard that have another root by a new view.
     fn wake_moved(&self, shard: &mut Shard<T>, adoption: &Adoption) {
         let seen = core::mem::replace(&mut shard.seen, adoption.view.epoch());
-        let moved = |place: &Place<T>| {
-            let Place::Compact(compact) = place else {
+        let moved = |place: &ShardEntry<T>| {
+            let ShardEntry::Compact(compact) = place else {
                 return false;
             };
             let former = compact.owner.creditor();
@@ -241,10 +241,10 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Takes out the compact resources of a shard that borrowed over a session that is over, to be dropped without its lock.
-    fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<Place<T>> {
+    fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
         // Nothing was held of it, so nobody needs to be told.
         let lost = shard.take_compact(|compact| compact.owner.creditor() == Some(peer));
-        let lost: Vec<_> = lost.into_iter().map(Place::Compact).collect();
+        let lost: Vec<_> = lost.into_iter().map(ShardEntry::Compact).collect();
         for place in &lost {
             self.on_gone(shard, place);
         }

@@ -11,7 +11,7 @@ use super::super::effect::{
 };
 use super::super::link::unexpected;
 use super::super::packet::{Body, RefuseCode, WIRE_VERSION, Welcome};
-use super::{DebtorSession, State};
+use super::{DebtorSession, DebtorState};
 
 /// A further connection on which hello was, or will be, said.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl DebtorSession {
         if self.expire(now, fx) {
             return;
         }
-        if let State::Live(live) = &mut self.state
+        if let DebtorState::Live(live) = &mut self.state
             && !self.link.is_over()
         {
             let patience = live.patience.min(live.terms.length() / 4);
@@ -79,7 +79,7 @@ impl DebtorSession {
     }
 
     fn on_welcome_back(&mut self, now: Time, welcome: &Welcome, fx: &mut SessionEffects) {
-        let State::Live(live) = &mut self.state else {
+        let DebtorState::Live(live) = &mut self.state else {
             return;
         };
         let is_same = (welcome.version, welcome.reg, welcome.boot, welcome.lease)

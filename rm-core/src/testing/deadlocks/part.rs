@@ -10,7 +10,7 @@ use crate::credit::Opaque;
 use crate::effect::{Effect, Effects};
 use crate::id::{LoanId, Order, PeerId, Token};
 use crate::message::Message;
-use crate::owner::{Blocked, InTheWay, Owner, Request, Settings, Side};
+use crate::owner::{AskedFrom, Blocked, Owner, OwnerObstacles, Request, Settings};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::testing::any_key;
@@ -124,16 +124,21 @@ impl<T: ResourceType> Part<T> {
     }
 
     /// The sure obstacles of the request at which a look is.
-    pub(super) fn in_the_way(&self, node: usize, from: Option<PeerId>, look: &Look) -> InTheWay {
+    pub(super) fn in_the_way(
+        &self,
+        node: usize,
+        from: Option<PeerId>,
+        look: &Look,
+    ) -> OwnerObstacles {
         let level = look.level.read_level::<T::Credit, T::Level>();
         let level = level.expect("nobody sends nonsense");
         self.owners[node].in_the_way(Blocked {
             level: &level,
             want: look.want,
             from: match from {
-                Some(ROOT) => Side::Creditor,
-                Some(peer) => Side::Debtor(peer),
-                None => Side::Here,
+                Some(ROOT) => AskedFrom::Creditor,
+                Some(peer) => AskedFrom::Debtor(peer),
+                None => AskedFrom::Here,
             },
             turn: look.number,
         })

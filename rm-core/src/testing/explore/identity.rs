@@ -13,7 +13,7 @@ use super::world::{Phase, Plan, World};
 use crate::credit::{Colour, Credit};
 use crate::message::{Claim, Claimed, Grant, Message, Steps, Want};
 use crate::owner::view::{
-    Clocks, LinkNumbers, NumberKind, OWN_LINK, hash_order, hash_step, hash_value,
+    FenceHashing, LinkNumbers, NumberKind, OWN_LINK, hash_order, hash_step, hash_value,
 };
 use crate::resource::ResourceType;
 
@@ -90,11 +90,11 @@ impl World {
             );
             scratch.add(client.holds.number());
             scratch.add(number_of(client.colour));
-            if plan.clocks == Clocks::Kept {
+            if plan.clocks == FenceHashing::Kept {
                 scratch.add_long(client.fence);
             }
         }
-        if plan.clocks == Clocks::Kept {
+        if plan.clocks == FenceHashing::Kept {
             for &((credit, colour), fence) in &self.ended {
                 scratch.add(credit.number());
                 scratch.add(number_of(colour));
@@ -112,11 +112,17 @@ fn number_of(colour: Option<Colour>) -> u32 {
 /// Hashes a message, all but the numbers of its link: they are noted. Like an owner, it is taken apart field by field.
 pub(super) fn hash_message<C: Credit, L: Hash>(
     message: &Message<C, L>,
-    clocks: Clocks,
+    clocks: FenceHashing,
     numbers: &mut LinkNumbers,
     state: &mut Xxh3,
 ) {
-    let fenced = |fence: &u64| if clocks == Clocks::Kept { *fence } else { 0 };
+    let fenced = |fence: &u64| {
+        if clocks == FenceHashing::Kept {
+            *fence
+        } else {
+            0
+        }
+    };
     match message {
         Message::AskLimit { loan } => {
             numbers.note_loan(OWN_LINK, *loan);
@@ -208,7 +214,7 @@ pub(super) fn hash_message<C: Credit, L: Hash>(
 
 fn hash_claim<C: Credit>(
     claim: &Claim<C>,
-    clocks: Clocks,
+    clocks: FenceHashing,
     numbers: &mut LinkNumbers,
     state: &mut Xxh3,
 ) {
@@ -221,7 +227,11 @@ fn hash_claim<C: Credit>(
         colour,
     } = claim;
     numbers.note_loan(OWN_LINK, *loan);
-    let fence = if clocks == Clocks::Kept { *fence } else { 0 };
+    let fence = if clocks == FenceHashing::Kept {
+        *fence
+    } else {
+        0
+    };
     (13_u8, epoch, amount, fence, colour).hash(state);
     hash_value(value.as_ref(), clocks, state);
 }

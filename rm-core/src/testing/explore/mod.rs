@@ -81,7 +81,7 @@ use self::store::Registers;
 use self::world::Plan;
 pub use self::world::Reduction;
 use crate::owner::Settings;
-use crate::owner::view::Clocks;
+use crate::owner::view::FenceHashing;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::testing::any_key;
@@ -116,7 +116,7 @@ impl<T: ResourceType> Explorer<T> {
                 orders: Vec::new(),
                 capital: resource_type.capital(&any_key()),
                 settings: Arc::new(Settings::default().with_policy(Policy::Exact)),
-                clocks: Clocks::Forgotten,
+                clocks: FenceHashing::Forgotten,
                 registers: Registers::AsTheyCome,
                 reduction: Reduction::PersistentSets,
             },
@@ -175,7 +175,7 @@ impl<T: ResourceType> Explorer<T> {
     /// that rise, instead of one way to each state.
     #[must_use]
     pub fn with_fences(mut self) -> Self {
-        self.plan.clocks = Clocks::Kept;
+        self.plan.clocks = FenceHashing::Kept;
         self
     }
 

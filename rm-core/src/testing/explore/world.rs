@@ -17,7 +17,7 @@ use crate::credit::{Colour, Credit, Level};
 use crate::effect::Effects;
 use crate::error::Denied;
 use crate::id::{LoanId, Order, PeerId, Token};
-use crate::owner::view::Clocks;
+use crate::owner::view::FenceHashing;
 use crate::owner::{Conversion, Owner, Request, Settings};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::colours::{differ, kept, level};
@@ -33,7 +33,7 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) orders: Vec<Order>,
     pub(super) capital: T::Credit,
     pub(super) settings: Arc<Settings>,
-    pub(super) clocks: Clocks,
+    pub(super) clocks: FenceHashing,
     pub(super) registers: Registers,
     pub(super) reduction: Reduction,
 }

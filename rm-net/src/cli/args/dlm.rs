@@ -10,7 +10,7 @@ use rm_dlm::packet::Name;
 
 use super::parse::parse_mode;
 use crate::cli::dlm;
-use crate::cli::dlm::lost::OnLost;
+use crate::cli::dlm::lost::LossPolicy;
 
 /// The flags by which an agent serves programs of `libdlm`.
 #[derive(Args, Debug)]
@@ -55,7 +55,7 @@ pub(crate) struct ServingArgs {
         default_value = "kill",
         help_heading = "Programs of libdlm"
     )]
-    pub(crate) dlm_on_lost: OnLost,
+    pub(crate) dlm_on_lost: LossPolicy,
 }
 
 #[derive(Args, Debug)]

@@ -63,11 +63,11 @@ pub(crate) struct Rmctl {
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
     #[command(subcommand)]
-    pub(crate) command: Command,
+    pub(crate) command: RmctlCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum RmctlCommand {
     /// Run a command while holding locks
     Lock(LockArgs),
     /// Take locks and hold them until standard input ends or a signal comes
@@ -128,7 +128,7 @@ pub(crate) enum Command {
 
 /// In which mode locks are wanted, and for how long.
 #[derive(Args, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct ModeArgs {
     /// Take the locks shared: other holders may share them
     #[arg(short, long, conflicts_with = "exclusive")]
     pub(crate) shared: bool,
@@ -152,7 +152,7 @@ pub(crate) struct Wanted {
     pub(crate) label: Option<String>,
 }
 
-impl Wanted {
+impl ModeArgs {
     /// Whether it waits for nobody. Like flock: a wait of 0 is a try.
     pub(crate) fn is_try(&self) -> bool {
         self.nonblock || self.wait == Some(Duration::ZERO)
@@ -166,7 +166,7 @@ impl Wanted {
 )]
 pub(crate) struct LockArgs {
     #[command(flatten)]
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: ModeArgs,
     /// The names are files of this host, which are locked without a server: beside flock and programs that call fcntl
     #[arg(long, conflicts_with_all = ["mode", "label"])]
     pub(crate) file: bool,
@@ -226,7 +226,7 @@ pub(crate) enum OnLost {
 #[derive(Args, Debug)]
 pub(crate) struct HoldArgs {
     #[command(flatten)]
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: ModeArgs,
     /// The names of the locks, 1 to 255 bytes each. Several are taken all or none
     #[arg(required = true, value_name = "NAME", value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) names: Vec<ResourceKey>,
@@ -350,7 +350,7 @@ mod tests {
     fn lock(args: &[&str]) -> Result<LockArgs, clap::Error> {
         let all = ["rmctl", "lock"].iter().chain(args);
         Rmctl::try_parse_from(all).map(|rmctl| match rmctl.command {
-            Command::Lock(lock) => lock,
+            RmctlCommand::Lock(lock) => lock,
             other => panic!("parsed as {other:?}"),
         })
     }
@@ -394,7 +394,7 @@ mod tests {
         let all = ["rmctl", "lock"].map(OsString::from);
         let all = all.into_iter().chain([name, "--".into(), "cmd".into()]);
         let rmctl = Rmctl::try_parse_from(all).unwrap();
-        let Command::Lock(args) = rmctl.command else {
+        let RmctlCommand::Lock(args) = rmctl.command else {
             panic!("not a lock")
         };
         assert_eq!(args.names[0].as_bytes(), [0xff, b'/', 0x80]);

@@ -11,7 +11,7 @@ use rm_rwlock::{AcquireError, RwLock};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::tally::{ClientLine, Counts, Tally, Wrong};
+use super::tally::{ClientLine, DemoCounts, DemoFault, Tally};
 use super::{ledger, volumes};
 use crate::Client;
 use crate::cli::args::DemoClientArgs;
@@ -92,7 +92,7 @@ impl Worker {
 
     fn report(&self, is_finished: bool) -> Result<(), Failure> {
         let totals = self.client.totals();
-        let counts = Counts {
+        let counts = DemoCounts {
             remote_acquires: totals.asked_acquires,
             cached_acquires: totals.cached_acquires,
             ..self.tally.counts()
@@ -182,8 +182,8 @@ impl Worker {
         &self,
         lock: &RwLock,
         label: &str,
-        work: impl AsyncFnOnce(Option<u64>) -> Result<(), Wrong>,
-    ) -> Result<(), Wrong> {
+        work: impl AsyncFnOnce(Option<u64>) -> Result<(), DemoFault>,
+    ) -> Result<(), DemoFault> {
         if !self.with_locks {
             return work(None).await;
         }
@@ -201,8 +201,8 @@ impl Worker {
         &self,
         lock: &RwLock,
         label: &str,
-        work: impl AsyncFnOnce(Option<u64>) -> Result<(), Wrong>,
-    ) -> Result<(), Wrong> {
+        work: impl AsyncFnOnce(Option<u64>) -> Result<(), DemoFault>,
+    ) -> Result<(), DemoFault> {
         if !self.with_locks {
             return work(None).await;
         }
@@ -224,15 +224,15 @@ async fn rest(pauses: u32) {
     }
 }
 
-fn not_had(error: &AcquireError) -> Wrong {
-    Wrong::Failure(format!("a lock was not had: {error}"))
+fn not_had(error: &AcquireError) -> DemoFault {
+    DemoFault::Failure(format!("a lock was not had: {error}"))
 }
 
-fn still_valid(is_valid: bool, label: &str) -> Result<(), Wrong> {
+fn still_valid(is_valid: bool, label: &str) -> Result<(), DemoFault> {
     if is_valid {
         Ok(())
     } else {
-        Err(Wrong::Failure(format!(
+        Err(DemoFault::Failure(format!(
             "the lock was lost during '{label}'"
         )))
     }

@@ -10,7 +10,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use super::client::pause;
-use super::tally::Wrong;
+use super::tally::DemoFault;
 
 /// The lock of the file.
 pub(super) const LOCK: &str = "demo/ledger";
@@ -43,8 +43,8 @@ pub(super) fn read(dir: &Path) -> Result<Ledger, String> {
 }
 
 /// A reader's work, under a lock with that token (none under sabotage).
-pub(super) fn audit(dir: &Path, fence: Option<u64>) -> Result<(), Wrong> {
-    let ledger = read(dir).map_err(Wrong::Violation)?;
+pub(super) fn audit(dir: &Path, fence: Option<u64>) -> Result<(), DemoFault> {
+    let ledger = read(dir).map_err(DemoFault::Violation)?;
     ledger.check_fence(fence)
 }
 
@@ -53,8 +53,8 @@ pub(super) async fn transfer(
     dir: &Path,
     fence: Option<u64>,
     random: &mut fastrand::Rng,
-) -> Result<(), Wrong> {
-    let mut ledger = read(dir).map_err(Wrong::Violation)?;
+) -> Result<(), DemoFault> {
+    let mut ledger = read(dir).map_err(DemoFault::Violation)?;
     ledger.check_fence(fence)?;
     pause().await;
     let (from, to) = (random.usize(..ACCOUNTS), random.usize(..ACCOUNTS));
@@ -64,7 +64,7 @@ pub(super) async fn transfer(
     ledger.transfers += 1;
     ledger.fence = fence.unwrap_or(ledger.fence);
     let stored = store(&dir.join(FILE), &ledger.to_text()).await;
-    stored.map_err(|error| Wrong::Failure(format!("the ledger cannot be written: {error}")))
+    stored.map_err(|error| DemoFault::Failure(format!("the ledger cannot be written: {error}")))
 }
 
 async fn store(path: &Path, text: &str) -> io::Result<()> {
@@ -84,9 +84,9 @@ impl Ledger {
         }
     }
 
-    fn check_fence(&self, fence: Option<u64>) -> Result<(), Wrong> {
+    fn check_fence(&self, fence: Option<u64>) -> Result<(), DemoFault> {
         match fence {
-            Some(fence) if fence <= self.fence => Err(Wrong::Violation(format!(
+            Some(fence) if fence <= self.fence => Err(DemoFault::Violation(format!(
                 "the ledger was written with token {}, and a later lock has {fence}",
                 self.fence
             ))),
@@ -165,7 +165,7 @@ mod tests {
         ledger.fence = 7;
         assert!(matches!(
             ledger.check_fence(Some(7)),
-            Err(Wrong::Violation(_))
+            Err(DemoFault::Violation(_))
         ));
         assert!(ledger.check_fence(Some(8)).is_ok());
     }

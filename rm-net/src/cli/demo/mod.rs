@@ -41,8 +41,8 @@ mod tally;
 pub(super) mod verdict;
 mod volumes;
 
-use self::process::{Clients, Server};
-use self::tally::Counts;
+use self::process::{ClientProcesses, ServerProcess};
+use self::tally::DemoCounts;
 use self::verdict::Verdict;
 
 /// How long a part of the demonstration may take beyond its time before it counts as stuck.
@@ -102,9 +102,9 @@ async fn perform(args: &DemoArgs, dir: &Path, output: Output) -> Result<Verdict,
         .and_then(|()| volumes::found(&files));
     prepared.map_err(|error| Failure::system("cannot write to the temporary directory", &error))?;
 
-    let mut server = Server::start(&dir.join("server")).await?;
+    let mut server = ServerProcess::start(&dir.join("server")).await?;
     let judge = connect_as(std::slice::from_ref(&server.address), "demo-judge".into()).await?;
-    let mut clients = Clients::start(args, &server.address, &files)?;
+    let mut clients = ClientProcesses::start(args, &server.address, &files)?;
     explain(args, &server.address, output);
     follow(&mut clients, args, output).await?;
 
@@ -132,12 +132,16 @@ fn explain(args: &DemoArgs, address: &str, output: Output) {
 }
 
 /// Shows the counters, a line a second, until every client has finished.
-async fn follow(clients: &mut Clients, args: &DemoArgs, output: Output) -> Result<(), Failure> {
+async fn follow(
+    clients: &mut ClientProcesses,
+    args: &DemoArgs,
+    output: Output,
+) -> Result<(), Failure> {
     let start = Instant::now();
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
-    let mut before = Counts::default();
+    let mut before = DemoCounts::default();
     let work = async {
         loop {
             tokio::select! {

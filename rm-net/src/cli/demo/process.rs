@@ -13,7 +13,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::tally::{ClientLine, Counts};
+use super::tally::{ClientLine, DemoCounts};
 use super::{PATIENCE, ServerReady};
 use crate::cli::args::DemoArgs;
 use crate::cli::exit::{Exit, Failure};
@@ -23,13 +23,13 @@ const LINES_MAX: usize = 64;
 
 /// The server process.
 #[derive(Debug)]
-pub(super) struct Server {
+pub(super) struct ServerProcess {
     pub(super) address: String,
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Server {
+impl ServerProcess {
     /// Starts it, and waits until it listens.
     pub(super) async fn start(dir: &Path) -> Result<Self, Failure> {
         let (child, mut lines) = start("__demo-server", ["--dir".as_ref(), dir.as_os_str()])?;
@@ -61,14 +61,14 @@ impl Server {
 
 /// The client processes, and what they have counted so far.
 #[derive(Debug)]
-pub(super) struct Clients {
+pub(super) struct ClientProcesses {
     // Kept for their standard input: while it is open, they go on.
     _children: Vec<Child>,
     lines: mpsc::Receiver<(usize, Result<ClientLine, Failure>)>,
     latest: Vec<ClientLine>,
 }
 
-impl Clients {
+impl ClientProcesses {
     pub(super) fn start(args: &DemoArgs, address: &str, dir: &Path) -> Result<Self, Failure> {
         let (line, lines) = mpsc::channel(LINES_MAX);
         let mut children = Vec::new();
@@ -100,8 +100,8 @@ impl Clients {
     }
 
     /// The sums over all clients.
-    pub(super) fn counts(&self) -> Counts {
-        let mut sum = Counts::default();
+    pub(super) fn counts(&self) -> DemoCounts {
+        let mut sum = DemoCounts::default();
         for line in &self.latest {
             sum.add(&line.counts);
         }

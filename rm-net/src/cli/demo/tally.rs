@@ -11,7 +11,7 @@ const DESCRIBED_MAX: usize = 3;
 
 /// Counters, of one client or of all.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-pub(super) struct Counts {
+pub(super) struct DemoCounts {
     /// Work done under read locks.
     pub(super) reads: u64,
     /// Work done under write locks.
@@ -35,12 +35,12 @@ pub(super) struct Counts {
 /// A line from a client process.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct ClientLine {
-    pub(super) counts: Counts,
+    pub(super) counts: DemoCounts,
     /// Whether it was the last: the work is done, and the client has said goodbye.
     pub(super) is_finished: bool,
 }
 
-impl Counts {
+impl DemoCounts {
     pub(super) fn add(&mut self, other: &Self) {
         self.reads += other.reads;
         self.writes += other.writes;
@@ -64,12 +64,12 @@ impl Counts {
 /// The counters of one client, counted by its tasks.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    counts: Mutex<Counts>,
+    counts: Mutex<DemoCounts>,
 }
 
 /// The kind of fault in one piece of work.
 #[derive(Debug)]
-pub(super) enum Wrong {
+pub(super) enum DemoFault {
     /// The file was as it must not be.
     Violation(String),
     /// The work could not be done.
@@ -78,19 +78,19 @@ pub(super) enum Wrong {
 
 impl Tally {
     /// The counts up to now.
-    pub(super) fn counts(&self) -> Counts {
+    pub(super) fn counts(&self) -> DemoCounts {
         self.with(|counts| counts.clone())
     }
 
     /// Counts with `count`, and what went wrong, if it did.
-    pub(super) fn count(&self, done: Result<(), Wrong>, count: impl FnOnce(&mut Counts)) {
+    pub(super) fn count(&self, done: Result<(), DemoFault>, count: impl FnOnce(&mut DemoCounts)) {
         self.with(|counts| match done {
             Ok(()) => count(counts),
-            Err(Wrong::Violation(what)) => {
+            Err(DemoFault::Violation(what)) => {
                 counts.violations += 1;
                 counts.describe(what);
             }
-            Err(Wrong::Failure(what)) => {
+            Err(DemoFault::Failure(what)) => {
                 counts.failures += 1;
                 counts.describe(what);
             }
@@ -103,14 +103,14 @@ impl Tally {
         self.with(|counts| counts.writer_wait_ms_max = counts.writer_wait_ms_max.max(waited));
     }
 
-    fn with<R>(&self, count: impl FnOnce(&mut Counts) -> R) -> R {
+    fn with<R>(&self, count: impl FnOnce(&mut DemoCounts) -> R) -> R {
         // Counting leaves nothing half done: a poisoned lock is as good as any.
         count(&mut self.counts.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// The line of one second.
-pub(super) fn live(elapsed: Duration, before: &Counts, now: &Counts) -> String {
+pub(super) fn live(elapsed: Duration, before: &DemoCounts, now: &DemoCounts) -> String {
     let acquires = now.cached_acquires + now.remote_acquires;
     let cached = (100 * now.cached_acquires)
         .checked_div(acquires)
@@ -135,7 +135,7 @@ mod tests {
     fn violations_are_all_counted_and_the_first_described() {
         let tally = Tally::default();
         for index in 0..9 {
-            let wrong = Wrong::Violation(format!("number {index}"));
+            let wrong = DemoFault::Violation(format!("number {index}"));
             tally.count(Err(wrong), |counts| counts.reads += 1);
         }
         tally.count(Ok(()), |counts| counts.reads += 1);
@@ -146,12 +146,12 @@ mod tests {
 
     #[test]
     fn sums_add_up_and_the_longest_wait_is_the_longest_of_all() {
-        let mut sum = Counts::default();
+        let mut sum = DemoCounts::default();
         for (reads, writer_wait_ms_max) in [(1, 30), (2, 10)] {
-            sum.add(&Counts {
+            sum.add(&DemoCounts {
                 reads,
                 writer_wait_ms_max,
-                ..Counts::default()
+                ..DemoCounts::default()
             });
         }
         assert_eq!((sum.reads, sum.writer_wait_ms_max), (3, 30));

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::Books;
 use super::ledger::Ledger;
-use super::tally::Counts;
+use super::tally::DemoCounts;
 use crate::cli::output::{BAD, GOOD, PLAIN};
 
 /// The verdict of `demo`. The first seven keys are its stable shape; more may follow.
@@ -34,7 +34,7 @@ pub(in crate::cli) struct Verdict {
 }
 
 impl Verdict {
-    pub(super) fn new(counts: &Counts, books: &Books) -> Self {
+    pub(super) fn new(counts: &DemoCounts, books: &Books) -> Self {
         let mut described = counts.described.clone();
         if !books.is_balanced() {
             described.push(format!(
@@ -131,15 +131,15 @@ mod tests {
     use super::*;
     use crate::cli::output;
 
-    fn counts() -> Counts {
-        Counts {
+    fn counts() -> DemoCounts {
+        DemoCounts {
             reads: 1,
             writes: 2,
             transfers: 2,
             remote_acquires: 3,
             cached_acquires: 4,
             writer_wait_ms_max: 5,
-            ..Counts::default()
+            ..DemoCounts::default()
         }
     }
 
@@ -149,7 +149,7 @@ mod tests {
         Ok(ledger)
     }
 
-    fn judge(counts: &Counts, books: &Books, ledger: &Result<Ledger, String>) -> Verdict {
+    fn judge(counts: &DemoCounts, books: &Books, ledger: &Result<Ledger, String>) -> Verdict {
         let mut verdict = Verdict::new(counts, books);
         verdict.judge_ledger(ledger, counts.transfers);
         verdict
@@ -188,7 +188,7 @@ mod tests {
             loans: 1,
             ..Books::default()
         };
-        let idle = Counts::default();
+        let idle = DemoCounts::default();
         for verdict in [
             judge(&counts(), &unbalanced, &ledger(2)),
             judge(&idle, &Books::default(), &ledger(0)),

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::client::pause;
-use super::tally::Wrong;
+use super::tally::DemoFault;
 
 /// How many volumes there are.
 pub(super) const VOLUMES: usize = 4;
@@ -36,7 +36,7 @@ pub(super) async fn create_snapshot(
     volume: usize,
     snapshot: &str,
     fence: Option<u64>,
-) -> Result<(), Wrong> {
+) -> Result<(), DemoFault> {
     let source = path(dir, volume);
     let before = load(&source)?;
     let copy = dir.join(snapshot);
@@ -47,13 +47,13 @@ pub(super) async fn create_snapshot(
     fs::remove_file(&copy).map_err(|error| unusable(&copy, &error))?;
     if after.bytes != before.bytes || copied.bytes != before.bytes {
         let what = format!("volume {volume} changed while it was copied");
-        return Err(Wrong::Violation(what));
+        return Err(DemoFault::Violation(what));
     }
     before.check_fence(volume, fence)
 }
 
 /// A writer's work: deletes `volume` and founds it anew.
-pub(super) async fn delete(dir: &Path, volume: usize, fence: Option<u64>) -> Result<(), Wrong> {
+pub(super) async fn delete(dir: &Path, volume: usize, fence: Option<u64>) -> Result<(), DemoFault> {
     let path = path(dir, volume);
     let old = load(&path)?;
     old.check_fence(volume, fence)?;
@@ -78,9 +78,9 @@ struct Image {
 }
 
 impl Image {
-    fn check_fence(&self, volume: usize, fence: Option<u64>) -> Result<(), Wrong> {
+    fn check_fence(&self, volume: usize, fence: Option<u64>) -> Result<(), DemoFault> {
         match fence {
-            Some(fence) if fence <= self.fence => Err(Wrong::Violation(format!(
+            Some(fence) if fence <= self.fence => Err(DemoFault::Violation(format!(
                 "volume {volume} was written with token {}, and a later lock has {fence}",
                 self.fence
             ))),
@@ -89,9 +89,9 @@ impl Image {
     }
 }
 
-fn load(path: &Path) -> Result<Image, Wrong> {
+fn load(path: &Path) -> Result<Image, DemoFault> {
     let bytes = fs::read(path).map_err(|error| unusable(path, &error))?;
-    parse(bytes).ok_or_else(|| Wrong::Violation(format!("{} is half deleted", name(path))))
+    parse(bytes).ok_or_else(|| DemoFault::Violation(format!("{} is half deleted", name(path))))
 }
 
 fn parse(bytes: Vec<u8>) -> Option<Image> {
@@ -134,11 +134,11 @@ async fn write_in_steps(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// A file that is not there was deleted under our feet; anything else is the system's fault.
-fn unusable(path: &Path, error: &io::Error) -> Wrong {
+fn unusable(path: &Path, error: &io::Error) -> DemoFault {
     let what = format!("{}: {error}", name(path));
     match error.kind() {
-        io::ErrorKind::NotFound => Wrong::Violation(what),
-        _ => Wrong::Failure(what),
+        io::ErrorKind::NotFound => DemoFault::Violation(what),
+        _ => DemoFault::Failure(what),
     }
 }
 

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::NO_DAEMON;
 use super::files::Files;
-use super::socket::Caller;
+use super::socket::DlmCaller;
 use crate::cli::args::{DlmArgs, DlmCommand};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, hex, readable};
@@ -48,8 +48,8 @@ pub(in crate::cli) fn run(args: DlmArgs, output: Output) -> Result<Exit, Failure
     }
 }
 
-fn connect(socket: &Path) -> Result<Caller, Failure> {
-    Caller::connect(socket).map_err(|error| {
+fn connect(socket: &Path) -> Result<DlmCaller, Failure> {
+    DlmCaller::connect(socket).map_err(|error| {
         let (exit, what) = match error.kind() {
             io::ErrorKind::PermissionDenied => (Exit::DENIED, "this user may not open"),
             _ => (Exit::UNAVAILABLE, "nobody answers at"),
@@ -59,7 +59,7 @@ fn connect(socket: &Path) -> Result<Caller, Failure> {
     })
 }
 
-fn call(daemon: &Caller, request: Request) -> Result<Answer, Failure> {
+fn call(daemon: &DlmCaller, request: Request) -> Result<Answer, Failure> {
     let mut room = [0; PACKET_MAX];
     let answer = daemon.call(&request.encode(), &mut room);
     let answer = answer.map_err(|error| Failure::system("the daemon does not answer", &error))?;

@@ -18,14 +18,14 @@ use tokio::sync::watch::Receiver;
 
 use super::server::{Ending, LOOK_AT_END};
 use crate::cli::args::OnLost as OfCommand;
-use crate::cli::lock::watch::Watch;
+use crate::cli::lock::watch::LeaseWatch;
 
 /// The longest time between two looks at the lease, and the shortest.
 const LOOKS: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1)];
 
 /// The treatment of programs whose locks are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum OnLost {
+pub(crate) enum LossPolicy {
     /// SIGTERM shortly before, SIGKILL at the end.
     Kill,
     /// Their connection is closed at the end, and no more.
@@ -34,7 +34,7 @@ pub(crate) enum OnLost {
     Command(String),
 }
 
-impl FromStr for OnLost {
+impl FromStr for LossPolicy {
     type Err = Infallible;
 
     fn from_str(text: &str) -> Result<Self, Infallible> {
@@ -52,13 +52,13 @@ pub(super) async fn watch_program(
     space: &Lockspace,
     session: &Session,
     process: Pid,
-    on_lost: &OnLost,
+    on_lost: &LossPolicy,
     mut ending: Receiver<Ending>,
 ) {
     // By a number alone another process might be meant.
     let program = pidfd_open(process, PidfdFlags::empty());
     let send = |signal| {
-        if *on_lost == OnLost::Close || !session.holds_any() {
+        if *on_lost == LossPolicy::Close || !session.holds_any() {
             return;
         }
         tracing::error!(%process, ?signal, "a program loses its locks, or is about to");
@@ -69,7 +69,7 @@ pub(super) async fn watch_program(
         }
     };
     let lease = space.valid_for().unwrap_or(Duration::MAX);
-    let mut watch = Watch::new(OfCommand::Kill, lease);
+    let mut watch = LeaseWatch::new(OfCommand::Kill, lease);
     while !watch.is_over() {
         let left = space.valid_for();
         if let Some(signal) = watch.look(left).and_then(|action| action.signal) {
@@ -91,8 +91,12 @@ pub(super) async fn watch_program(
 }
 
 /// Runs the operator's command, if there is one, when this host is about to lose locks.
-pub(super) async fn watch_host(domain: &Domain, manager: &Manager, on_lost: &OnLost) -> Infallible {
-    let OnLost::Command(command) = on_lost else {
+pub(super) async fn watch_host(
+    domain: &Domain,
+    manager: &Manager,
+    on_lost: &LossPolicy,
+) -> Infallible {
+    let LossPolicy::Command(command) = on_lost else {
         return std::future::pending().await;
     };
     let (mut lease, mut was_good, mut had_locks) = (Duration::ZERO, true, false);

@@ -12,7 +12,7 @@
 use std::path::PathBuf;
 
 use self::files::HOST_NUMBER;
-pub(in crate::cli) use self::server::Server;
+pub(in crate::cli) use self::server::DlmServer;
 use super::agent;
 
 pub(in crate::cli) mod command;

@@ -18,11 +18,11 @@ use rustix::process::Pid;
 use tokio::sync::oneshot;
 
 use super::lost;
-use super::server::Shared;
-use super::socket::Socket;
+use super::server::DlmContext;
+use super::socket::PacketSocket;
 
 /// Serves a connection until its program closes it, or says what is no call.
-pub(super) async fn serve(shared: Arc<Shared>, socket: Socket) -> io::Result<()> {
+pub(super) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::Result<()> {
     let process = socket.process()?;
     // One more byte than any packet has shows a longer one.
     let mut room = [0; PACKET_MAX + 1];
@@ -70,7 +70,7 @@ fn answer(result: Result<u64, Code>) -> Answer {
 }
 
 /// Opens a lockspace, which this host joins if that is wanted.
-async fn enter(shared: &Shared, open: &packet::Open) -> Result<Lockspace, Code> {
+async fn enter(shared: &DlmContext, open: &packet::Open) -> Result<Lockspace, Code> {
     let name = open.name.as_slice();
     let how = match open.how {
         0 => return shared.manager.find(name).ok_or(Code::NotFound),
@@ -87,7 +87,7 @@ async fn enter(shared: &Shared, open: &packet::Open) -> Result<Lockspace, Code> 
     })
 }
 
-fn leave(shared: &Shared, leave: &packet::Leave) -> Result<u64, Code> {
+fn leave(shared: &DlmContext, leave: &packet::Leave) -> Result<u64, Code> {
     let left = shared
         .manager
         .leave(leave.name.as_slice(), leave.is_forced != 0);
@@ -99,14 +99,14 @@ fn leave(shared: &Shared, leave: &packet::Leave) -> Result<u64, Code> {
 
 /// A program that has opened a lockspace.
 struct Program {
-    shared: Arc<Shared>,
+    shared: Arc<DlmContext>,
     space: Lockspace,
     session: Session,
     process: Pid,
 }
 
 impl Program {
-    fn new(shared: Arc<Shared>, space: Lockspace, process: Pid) -> Self {
+    fn new(shared: Arc<DlmContext>, space: Lockspace, process: Pid) -> Self {
         let number = process.as_raw_nonzero().get().cast_unsigned();
         Self {
             session: space.session(number),
@@ -116,7 +116,7 @@ impl Program {
         }
     }
 
-    async fn run(self, calls: Socket) -> io::Result<()> {
+    async fn run(self, calls: PacketSocket) -> io::Result<()> {
         let (send, attached) = oneshot::channel();
         let waiting = self.shared.wait_for_notices(self.process, send);
         calls.send(&answer(Ok(waiting.number())).encode()).await?;
@@ -138,7 +138,7 @@ impl Program {
     }
 
     /// Answers its calls until it has closed the socket, or wants to leave the lockspace.
-    async fn answer(&self, calls: &Socket) -> io::Result<Option<packet::Leave>> {
+    async fn answer(&self, calls: &PacketSocket) -> io::Result<Option<packet::Leave>> {
         let mut room = [0; PACKET_MAX + 1];
         loop {
             let request = match calls.receive(&mut room).await? {
@@ -215,7 +215,7 @@ impl Program {
     }
 
     /// Sends notices, once it has said where.
-    async fn tell(&self, attached: oneshot::Receiver<Socket>) -> io::Result<()> {
+    async fn tell(&self, attached: oneshot::Receiver<PacketSocket>) -> io::Result<()> {
         let Ok(socket) = attached.await else {
             return std::future::pending().await;
         };

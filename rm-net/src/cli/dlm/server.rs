@@ -15,9 +15,9 @@ use tokio::sync::watch::Sender;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::files::Files;
-use super::lost::{self, OnLost};
+use super::lost::{self, LossPolicy};
 use super::program;
-use super::socket::{Listener, Socket};
+use super::socket::{DlmListener, PacketSocket};
 use crate::cli::args::ServingArgs;
 
 /// The pause after a connection could not be accepted, such as for want of files.
@@ -33,17 +33,17 @@ const LOOK_TOGETHER: Duration = Duration::from_secs(10);
 
 /// The daemon's side of `libdlm`. Programs are served until it is dropped.
 #[derive(Debug)]
-pub(in crate::cli) struct Server {
+pub(in crate::cli) struct DlmServer {
     task: AbortHandle,
-    shared: Arc<Shared>,
+    shared: Arc<DlmContext>,
 }
 
-impl Server {
+impl DlmServer {
     /// Listens, and serves programs with locks of `domain`.
     pub(in crate::cli) async fn start(domain: &Domain, args: &ServingArgs) -> io::Result<Self> {
-        let listener = Listener::bind(&args.dlm_socket, args.dlm_socket_mode).await?;
+        let listener = DlmListener::bind(&args.dlm_socket, args.dlm_socket_mode).await?;
         let files = Files::create(&args.dlm_socket, &args.dlm_cluster)?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(DlmContext {
             manager: Manager::new(domain.clone(), |task| drop(tokio::spawn(task))),
             on_lost: args.dlm_on_lost.clone(),
             ending: Sender::new(Ending::Serves),
@@ -51,7 +51,7 @@ impl Server {
         });
         let (domain, serving) = (domain.clone(), Arc::clone(&shared));
         let task = tokio::spawn(async move {
-            let Shared {
+            let DlmContext {
                 manager, on_lost, ..
             } = &*serving;
             tokio::join!(
@@ -82,13 +82,13 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for DlmServer {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-async fn accept(listener: Listener, shared: &Arc<Shared>) -> Infallible {
+async fn accept(listener: DlmListener, shared: &Arc<DlmContext>) -> Infallible {
     let mut programs = JoinSet::new();
     loop {
         tokio::select! {
@@ -108,7 +108,7 @@ async fn accept(listener: Listener, shared: &Arc<Shared>) -> Infallible {
 }
 
 /// Leaves lockspaces without locks, when the daemon is about to stop.
-async fn leave_unused(shared: &Shared) -> Infallible {
+async fn leave_unused(shared: &DlmContext) -> Infallible {
     let mut ending = shared.ending.subscribe();
     // It lasts as long as what has the sender.
     let _ = ending.wait_for(|ending| *ending != Ending::Serves).await;
@@ -173,23 +173,23 @@ pub(super) enum Ending {
 
 /// The state that all connections share.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct DlmContext {
     pub(super) manager: Manager,
-    pub(super) on_lost: OnLost,
+    pub(super) on_lost: LossPolicy,
     /// Each program listens for the end of the daemon.
     pub(super) ending: Sender<Ending>,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<UnpairedPrograms>,
 }
 
 /// The programs that have not said where they want their notices.
 #[derive(Debug, Default)]
-struct Waiting {
+struct UnpairedPrograms {
     last: u64,
-    programs: BTreeMap<u64, (Pid, oneshot::Sender<Socket>)>,
+    programs: BTreeMap<u64, (Pid, oneshot::Sender<PacketSocket>)>,
 }
 
-impl Shared {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+impl DlmContext {
+    fn waiting(&self) -> MutexGuard<'_, UnpairedPrograms> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -197,7 +197,7 @@ impl Shared {
     pub(super) fn wait_for_notices(
         self: &Arc<Self>,
         process: Pid,
-        program: oneshot::Sender<Socket>,
+        program: oneshot::Sender<PacketSocket>,
     ) -> Expected {
         let mut waiting = self.waiting();
         waiting.last += 1;
@@ -212,7 +212,7 @@ impl Shared {
         &self,
         number: u64,
         process: Pid,
-    ) -> Option<oneshot::Sender<Socket>> {
+    ) -> Option<oneshot::Sender<PacketSocket>> {
         let mut waiting = self.waiting();
         let (owner, _) = waiting.programs.get(&number)?;
         if *owner != process {
@@ -243,7 +243,7 @@ impl Shared {
 
 /// The number of a program, until it is dropped.
 pub(super) struct Expected {
-    shared: Arc<Shared>,
+    shared: Arc<DlmContext>,
     number: u64,
 }
 

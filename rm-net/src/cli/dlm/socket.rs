@@ -18,12 +18,12 @@ const BACKLOG: i32 = 128;
 
 /// A socket that programs connect to. Its file goes with it.
 #[derive(Debug)]
-pub(super) struct Listener {
+pub(super) struct DlmListener {
     socket: UnixListener,
     _file: SocketFile,
 }
 
-impl Listener {
+impl DlmListener {
     pub(super) async fn bind(path: &Path, mode: u32) -> io::Result<Self> {
         let bound = |path: &Path| {
             let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -39,17 +39,17 @@ impl Listener {
         })
     }
 
-    pub(super) async fn accept(&self) -> io::Result<Socket> {
+    pub(super) async fn accept(&self) -> io::Result<PacketSocket> {
         let (socket, _) = self.socket.accept().await?;
-        Ok(Socket(socket))
+        Ok(PacketSocket(socket))
     }
 }
 
 /// A connection with a program. A read takes one packet, and a write makes one.
 #[derive(Debug)]
-pub(super) struct Socket(UnixStream);
+pub(super) struct PacketSocket(UnixStream);
 
-impl Socket {
+impl PacketSocket {
     /// The process at the other end.
     pub(super) fn process(&self) -> io::Result<Pid> {
         let process = self.0.peer_cred()?.pid().and_then(Pid::from_raw);
@@ -84,9 +84,9 @@ impl Socket {
 
 /// A connection of a command to the daemon, for one call after the other.
 #[derive(Debug)]
-pub(super) struct Caller(OwnedFd);
+pub(super) struct DlmCaller(OwnedFd);
 
-impl Caller {
+impl DlmCaller {
     pub(super) fn connect(path: &Path) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC;
         let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;

@@ -5,8 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::finding::{Finding, Level};
-use super::probe::{Machine, Seen};
+use super::finding::{Finding, Severity};
+use super::probe::{MachineFacts, ServerFacts};
 use crate::transport::is_loopback;
 
 const CHECK: &str = "tls";
@@ -62,7 +62,7 @@ pub(super) fn of_open_key(subject: &str, file: &Path) -> Finding {
     let file = file.display();
     let text = format!("every user can read the key in {file}");
     Finding::bad(
-        Level::Warn,
+        Severity::Warn,
         CHECK,
         subject,
         text,
@@ -75,14 +75,14 @@ pub(super) fn of(subject: &str, certificate: &Certificate, now: SystemTime) -> F
     let what = &certificate.what;
     match certificate.not_after.duration_since(now) {
         Err(_) => Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             CHECK,
             subject,
             format!("{what} has expired"),
             "renew it: the files are read again when they change; if it has not, set the clock of this machine",
         ),
         Ok(left) if left < SOON => Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             CHECK,
             subject,
             format!("{what} expires in {}", days(left)),
@@ -93,7 +93,7 @@ pub(super) fn of(subject: &str, certificate: &Certificate, now: SystemTime) -> F
 }
 
 /// How a server is spoken with.
-pub(super) fn link(address: &str, seen: &Seen, here: &Machine) -> Vec<Finding> {
+pub(super) fn link(address: &str, seen: &ServerFacts, here: &MachineFacts) -> Vec<Finding> {
     let is_secured = seen.health.as_ref().is_some_and(|health| health.is_secured);
     match &seen.certificate {
         Some(certificate) => vec![
@@ -109,7 +109,7 @@ pub(super) fn link(address: &str, seen: &Seen, here: &Machine) -> Vec<Finding> {
             )]
         }
         None => vec![Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             CHECK,
             address,
             "plain: whoever reaches it can take and release any lock, and whoever is in between can read and change what is said",
@@ -139,10 +139,10 @@ mod tests {
             let what = "the certificate web-1".into();
             of("h:1", &Certificate { what, not_after }, now).level
         };
-        assert_eq!(level(now + 31 * DAY), Level::Ok);
-        assert_eq!(level(now + 29 * DAY), Level::Warn);
-        assert_eq!(level(now + DAY / 2), Level::Warn);
-        assert_eq!(level(now - DAY), Level::Fail);
+        assert_eq!(level(now + 31 * DAY), Severity::Ok);
+        assert_eq!(level(now + 29 * DAY), Severity::Warn);
+        assert_eq!(level(now + DAY / 2), Severity::Warn);
+        assert_eq!(level(now - DAY), Severity::Fail);
     }
 
     #[test]

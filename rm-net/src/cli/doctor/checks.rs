@@ -10,8 +10,8 @@ use rm_core::stamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
 
 use super::certificates;
-use super::finding::{Finding, Level};
-use super::probe::{Machine, Probe, Seen, Unseen};
+use super::finding::{Finding, Severity};
+use super::probe::{MachineFacts, Probe, ServerFacts, Unseen};
 use crate::cli::output::{readable, span};
 use crate::server::WRONG_CLOCK;
 use crate::server::files::for_clients;
@@ -32,10 +32,10 @@ const ROOM_BYTES_GOOD: u64 = 64 << 20;
 const FILES_BESIDE: u64 = 64;
 
 /// All that can be said of them.
-pub(super) fn all(here: &Machine, probes: &[Probe]) -> Vec<Finding> {
+pub(super) fn all(here: &MachineFacts, probes: &[Probe]) -> Vec<Finding> {
     let mut findings = machine(here);
     findings.extend(probes.iter().map(reach));
-    let seen: Vec<(&str, &Seen)> = probes
+    let seen: Vec<(&str, &ServerFacts)> = probes
         .iter()
         .filter_map(|probe| Some((&*probe.address, probe.seen.as_ref().ok()?)))
         .collect();
@@ -53,7 +53,7 @@ pub(super) fn all(here: &Machine, probes: &[Probe]) -> Vec<Finding> {
                 findings.extend(resources(address, health));
             }
             None => findings.push(Finding::bad(
-                Level::Warn,
+                Severity::Warn,
                 "version",
                 address,
                 "it is older than this question, and tells nothing of its machine",
@@ -69,7 +69,7 @@ pub(super) fn all(here: &Machine, probes: &[Probe]) -> Vec<Finding> {
     findings
 }
 
-fn machine(here: &Machine) -> Vec<Finding> {
+fn machine(here: &MachineFacts) -> Vec<Finding> {
     let clock = if here.counts_suspend {
         let text = format!(
             "leases are measured by {}, which counts suspend",
@@ -82,7 +82,7 @@ fn machine(here: &Machine) -> Vec<Finding> {
     let files = if here.files_max < 256 {
         let text = format!("a process may have {} files open", here.files_max);
         Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             "files",
             HERE,
             text,
@@ -102,7 +102,7 @@ fn machine(here: &Machine) -> Vec<Finding> {
 
 fn no_suspend(subject: &str, clock: &str) -> Finding {
     Finding::bad(
-        Level::Warn,
+        Severity::Warn,
         "clock",
         subject,
         format!("{clock} may stand still while the machine is suspended"),
@@ -136,7 +136,13 @@ fn reach(probe: &Probe) -> Finding {
                     "it is there: look into its log, and at the versions of both sides ('rmctl --version')",
                 ),
             };
-            Finding::bad(Level::Fail, "reach", &probe.address, text.clone(), advice)
+            Finding::bad(
+                Severity::Fail,
+                "reach",
+                &probe.address,
+                text.clone(),
+                advice,
+            )
         }
     }
 }
@@ -146,28 +152,28 @@ fn standing(address: &str, members: &MembersView) -> Vec<Finding> {
     findings.push(match members.standing {
         Standing::Active => Finding::ok("standing", address, "active"),
         Standing::Gathering => Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             "standing",
             address,
             format!("it waits for the reports of {}", members.missing.join(", ")),
             "it goes on when they have reported, or have been evicted: look again in a few seconds, and at those members",
         ),
         Standing::Leaving => Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             "standing",
             address,
             "it hands over what it has, and goes",
             "nothing, if that is meant",
         ),
         Standing::Suspended => Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             "standing",
             address,
             "it does not know whether it is still a member, and lends nothing",
             "look at its way to the coordinator, or to its creditor",
         ),
         Standing::Outside => Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             "standing",
             address,
             "it is no member of the cluster",
@@ -176,7 +182,7 @@ fn standing(address: &str, members: &MembersView) -> Vec<Finding> {
     });
     if !members.grace.is_zero() {
         findings.push(Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             "grace",
             address,
             format!(
@@ -201,7 +207,7 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
             error => error.into(),
         };
         findings.push(Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             "coordinator",
             address,
             text,
@@ -212,7 +218,7 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
         && coordinator.latency > every / 2
     {
         findings.push(Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             "coordinator",
             address,
             format!(
@@ -233,7 +239,7 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
 }
 
 /// What is known against the coordinator: all servers say the same of it, and it is said once.
-fn faults(seen: &[(&str, &Seen)]) -> Vec<Finding> {
+fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let warnings = seen
         .iter()
         .flat_map(|(_, seen)| &seen.members.coordinator.warnings);
@@ -247,7 +253,7 @@ fn faults(seen: &[(&str, &Seen)]) -> Vec<Finding> {
                 "change that, at the coordinator or in the flags of the servers",
             )
         };
-        Finding::bad(Level::Warn, what, ALL, warning.clone(), advice)
+        Finding::bad(Severity::Warn, what, ALL, warning.clone(), advice)
     };
     warnings.into_iter().map(finding).collect()
 }
@@ -258,7 +264,7 @@ fn beats(members: &MembersView) -> Duration {
     lease.map_or(Duration::MAX, |lease| lease.member_length() / 4)
 }
 
-fn lease(address: &str, seen: &Seen) -> Vec<Finding> {
+fn lease(address: &str, seen: &ServerFacts) -> Vec<Finding> {
     let Ok(terms) = LeaseTerms::new(seen.status.lease) else {
         return Vec::new();
     };
@@ -269,7 +275,7 @@ fn lease(address: &str, seen: &Seen) -> Vec<Finding> {
     let trip = span(seen.round_trip_max);
     let finding = if seen.round_trip_max > renew {
         Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             "lease",
             address,
             format!(
@@ -280,7 +286,7 @@ fn lease(address: &str, seen: &Seen) -> Vec<Finding> {
         )
     } else if seen.round_trip_max > renew / 8 {
         Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             "lease",
             address,
             format!("a round trip took {trip}, which is much for a lease of {length}"),
@@ -296,7 +302,7 @@ fn lease(address: &str, seen: &Seen) -> Vec<Finding> {
     vec![finding]
 }
 
-fn clocks(address: &str, seen: &Seen) -> Vec<Finding> {
+fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(health) = seen.health.as_ref().filter(|health| !health.counts_suspend) {
         findings.push(no_suspend(address, &health.clock));
@@ -314,14 +320,14 @@ fn clocks(address: &str, seen: &Seen) -> Vec<Finding> {
     let surely = clocks.rate.abs() - clocks.rate_error;
     findings.push(if surely > most {
         Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             "clock",
             address,
             format!("{rate}: one of the two is off by more than 2 %, and leases do not hold"),
             "mend the clock source of the virtual machine or the hardware; until then only fencing tokens protect",
         )
     } else if surely > most / 4.0 {
-        Finding::bad(Level::Warn, "clock", address, rate, "compare both with a third machine")
+        Finding::bad(Severity::Warn, "clock", address, rate, "compare both with a third machine")
     } else {
         Finding::ok("clock", address, rate)
     });
@@ -332,7 +338,7 @@ fn clocks(address: &str, seen: &Seen) -> Vec<Finding> {
     let off = clocks.wall_ahead.abs() - clocks.wall_error;
     findings.push(if off > STAMP_AHEAD_MAX.as_secs_f64() {
         Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             "wall clock",
             address,
             format!("{wall}: who is ahead is refused by the other"),
@@ -340,7 +346,7 @@ fn clocks(address: &str, seen: &Seen) -> Vec<Finding> {
         )
     } else if off > WALL_OFF {
         Finding::bad(
-            Level::Warn,
+            Severity::Warn,
             "wall clock",
             address,
             format!("{wall}: requests are served out of turn"),
@@ -359,14 +365,14 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
     findings.push(
         if health.files.saturating_mul(10) > for_clients(health.files_max).saturating_mul(9) {
             let advice = format!("raise the limit of the service: LimitNOFILE={needed}");
-            Finding::bad(Level::Fail, "files", address, files, advice)
+            Finding::bad(Severity::Fail, "files", address, files, advice)
         } else if health.files_max < needed {
             let text = format!(
                 "{files}: fewer than the {} sessions that it admits",
                 health.sessions_max
             );
             let advice = format!("raise the limit of the service: LimitNOFILE={needed}");
-            Finding::bad(Level::Warn, "files", address, text, advice)
+            Finding::bad(Severity::Warn, "files", address, text, advice)
         } else {
             Finding::ok("files", address, files)
         },
@@ -376,7 +382,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
         let room = format!("{}: {free} MiB free", dir.path);
         findings.push(if !dir.error.is_empty() {
             Finding::bad(
-                Level::Fail,
+                Severity::Fail,
                 "data dir",
                 address,
                 format!("{} cannot be written: {}", dir.path, dir.error),
@@ -384,7 +390,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
             )
         } else if dir.free_bytes < ROOM_BYTES {
             Finding::bad(
-                Level::Fail,
+                Severity::Fail,
                 "data dir",
                 address,
                 room,
@@ -392,7 +398,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
             )
         } else if dir.free_bytes < ROOM_BYTES_GOOD {
             Finding::bad(
-                Level::Warn,
+                Severity::Warn,
                 "data dir",
                 address,
                 room,
@@ -406,7 +412,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
 }
 
 /// All lead to one server, or to members of one cluster.
-fn one_cluster(seen: &[(&str, &Seen)]) -> Option<Finding> {
+fn one_cluster(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
     let alone: BTreeSet<_> = seen
         .iter()
         .filter(|(_, seen)| seen.members.role == NodeRole::Standalone)
@@ -418,7 +424,7 @@ fn one_cluster(seen: &[(&str, &Seen)]) -> Option<Finding> {
     (alone.len() + usize::from(members) > 1).then(|| {
         let names: Vec<_> = alone.iter().map(|(name, _)| name.as_str()).collect();
         Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             "cluster",
             ALL,
             format!(
@@ -430,7 +436,7 @@ fn one_cluster(seen: &[(&str, &Seen)]) -> Option<Finding> {
     })
 }
 
-fn versions(here: &Machine, seen: &[(&str, &Seen)]) -> Vec<Finding> {
+fn versions(here: &MachineFacts, seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let software: BTreeSet<_> = seen
         .iter()
         .map(|(_, seen)| seen.status.software.as_str())
@@ -452,14 +458,14 @@ fn versions(here: &Machine, seen: &[(&str, &Seen)]) -> Vec<Finding> {
             "servers have software {list}, and this is {}",
             here.software
         );
-        Finding::bad(Level::Warn, "version", ALL, text, "finish the upgrade")
+        Finding::bad(Severity::Warn, "version", ALL, text, "finish the upgrade")
     };
     let wire = if wires.len() == 1 {
         Finding::ok("version", ALL, format!("wire {WIRE_VERSION} everywhere"))
     } else {
         let text = format!("several versions of the wire are spoken: {wires:?}");
         Finding::bad(
-            Level::Fail,
+            Severity::Fail,
             "version",
             ALL,
             text,
@@ -470,7 +476,7 @@ fn versions(here: &Machine, seen: &[(&str, &Seen)]) -> Vec<Finding> {
 }
 
 /// Whether all members go by one view, and it by one lease.
-fn views(seen: &[(&str, &Seen)]) -> Option<Finding> {
+fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
     let views: Vec<&View> = seen
         .iter()
         .filter(|(_, seen)| seen.members.role == NodeRole::Member)
@@ -494,20 +500,20 @@ fn views(seen: &[(&str, &Seen)]) -> Option<Finding> {
     };
     let (level, advice) = if !views.iter().all(shares_a_member) {
         let advice = "these are different clusters, and each would lend the same lock: give all servers the same --cluster, or name those of one cluster only";
-        (Level::Fail, advice)
+        (Severity::Fail, advice)
     } else if epochs.len() > 1 {
         let advice = "look again in a few seconds: a view is just being adopted; if it stays so, a member cannot reach the coordinator";
-        (Level::Warn, advice)
+        (Severity::Warn, advice)
     } else {
         let advice = "these are members of different clusters, or the coordinator was restored from a copy: stop all, and found the cluster anew";
-        (Level::Fail, advice)
+        (Severity::Fail, advice)
     };
     let text = format!("members go by different views: {epochs:?}");
     Some(Finding::bad(level, "view", ALL, text, advice))
 }
 
 /// Whether at each member's address that member answers. That nobody answers has been said.
-fn advertised(seen: &[(&str, &Seen)]) -> Vec<Finding> {
+fn advertised(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let views = seen
         .iter()
         .filter_map(|(_, seen)| seen.members.view.as_deref());
@@ -522,7 +528,7 @@ fn advertised(seen: &[(&str, &Seen)]) -> Vec<Finding> {
             && other.members.node != name
         {
             findings.push(Finding::bad(
-                Level::Fail,
+                Severity::Fail,
                 "member",
                 address,
                 format!(

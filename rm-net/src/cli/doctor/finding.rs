@@ -10,7 +10,8 @@ use crate::cli::output::{BAD, GOOD, PLAIN, tame};
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(in crate::cli) enum Level {
+#[schemars(rename = "Level")]
+pub(in crate::cli) enum Severity {
     /// As it should be.
     Ok,
     /// It works, and may not for long, or not for everybody.
@@ -23,7 +24,7 @@ pub(in crate::cli) enum Level {
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
 pub(in crate::cli) struct Finding {
     /// How bad it is.
-    pub(super) level: Level,
+    pub(super) level: Severity,
     /// What was looked at, such as `clock`.
     pub(super) check: &'static str,
     /// Where: an address, or `this machine`, or `all`.
@@ -37,7 +38,7 @@ pub(in crate::cli) struct Finding {
 impl Finding {
     pub(super) fn ok(check: &'static str, subject: &str, text: impl Into<String>) -> Self {
         Self {
-            level: Level::Ok,
+            level: Severity::Ok,
             check,
             subject: subject.into(),
             text: text.into(),
@@ -47,7 +48,7 @@ impl Finding {
 
     /// Something is not as it should be, and that is to be changed.
     pub(super) fn bad(
-        level: Level,
+        level: Severity,
         check: &'static str,
         subject: &str,
         text: impl Into<String>,
@@ -63,9 +64,9 @@ impl Finding {
     /// For people.
     pub(super) fn in_words(&self) -> String {
         let (style, level) = match self.level {
-            Level::Ok => (GOOD, "ok  "),
-            Level::Warn => (BAD, "warn"),
-            Level::Fail => (BAD, "FAIL"),
+            Severity::Ok => (GOOD, "ok  "),
+            Severity::Warn => (BAD, "warn"),
+            Severity::Fail => (BAD, "FAIL"),
         };
         let (check, subject, text) = (self.check, tame(&self.subject), tame(&self.text));
         let mut line = format!("{style}{level}{PLAIN}  {check:<11}  {subject}: {text}");
@@ -82,7 +83,7 @@ mod tests {
 
     #[test]
     fn what_is_wrong_says_what_to_change_and_a_server_cannot_drive_the_terminal() {
-        let bad = Finding::bad(Level::Fail, "reach", "h:1", "no \u{1b}[2J", "start it");
+        let bad = Finding::bad(Severity::Fail, "reach", "h:1", "no \u{1b}[2J", "start it");
         let text = bad.in_words();
         assert!(text.contains("FAIL"), "{text}");
         assert!(text.ends_with("-> start it"), "{text}");

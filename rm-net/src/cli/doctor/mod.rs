@@ -24,8 +24,8 @@ mod checks;
 pub(super) mod finding;
 mod probe;
 
-use self::finding::Level;
-use self::probe::{Machine, Probe};
+use self::finding::Severity;
+use self::probe::{MachineFacts, Probe};
 
 /// The most servers that are looked at: those given, and the members of a view.
 const SERVERS_MAX: usize = 128;
@@ -40,11 +40,13 @@ pub(crate) async fn run(
     let named = members_beyond(&probes, &given);
     probes.extend(probe::ask_all(named).await);
     probe::watch_clocks(&mut probes, args.watch).await;
-    let findings = checks::all(&Machine::this(), &probes);
+    let findings = checks::all(&MachineFacts::this(), &probes);
     for finding in &findings {
         output.print(finding, || finding.in_words())?;
     }
-    let is_sick = findings.iter().any(|finding| finding.level == Level::Fail);
+    let is_sick = findings
+        .iter()
+        .any(|finding| finding.level == Severity::Fail);
     Ok(if is_sick { Exit::NOT_DONE } else { Exit::OK })
 }
 

@@ -30,7 +30,7 @@ const LOOKS: usize = 5;
 pub(super) struct Probe {
     pub(super) address: String,
     /// What it says; why it does not.
-    pub(super) seen: Result<Seen, Unseen>,
+    pub(super) seen: Result<ServerFacts, Unseen>,
 }
 
 /// The reason for which a server says nothing of itself.
@@ -80,7 +80,7 @@ impl From<InspectError> for Unseen {
 
 /// The answers of one server.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct ServerFacts {
     pub(super) status: StatusView,
     pub(super) members: MembersView,
     /// `None`: it is too old to be asked.
@@ -92,12 +92,12 @@ pub(super) struct Seen {
     /// The shortest, and the longest, of a few.
     pub(super) round_trip: Duration,
     pub(super) round_trip_max: Duration,
-    pub(super) clocks: Option<Clocks>,
+    pub(super) clocks: Option<ClockComparison>,
 }
 
 /// Its clocks beside those of this machine.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Clocks {
+pub(super) struct ClockComparison {
     /// By how much its wall clock is ahead, in seconds.
     pub(super) wall_ahead: f64,
     /// The most by which that can be wrong.
@@ -110,7 +110,7 @@ pub(super) struct Clocks {
 
 /// The facts that matter of the machine on which this runs.
 #[derive(Clone, Debug)]
-pub(super) struct Machine {
+pub(super) struct MachineFacts {
     pub(super) clock: &'static str,
     pub(super) counts_suspend: bool,
     pub(super) files_max: u64,
@@ -123,7 +123,7 @@ pub(super) struct Machine {
     pub(super) open_key: Option<PathBuf>,
 }
 
-impl Machine {
+impl MachineFacts {
     pub(super) fn this() -> Self {
         Self {
             clock: CLOCK_NAME,
@@ -139,7 +139,7 @@ impl Machine {
 
 /// One look at a server's clocks: in nanoseconds, ours in the middle of the round trip.
 #[derive(Clone, Copy, Debug)]
-struct Look {
+struct ClockSample {
     trip: u64,
     our_clock: u64,
     our_wall: u64,
@@ -161,7 +161,7 @@ pub(super) async fn ask_all(addresses: impl IntoIterator<Item = String>) -> Vec<
     probes
 }
 
-async fn ask(address: &str) -> Result<Seen, Unseen> {
+async fn ask(address: &str) -> Result<ServerFacts, Unseen> {
     let mut operator = Operator::connect_over(transport(), address, PATIENCE).await?;
     let certificate = operator.certificate();
     let certificate = certificate.map(|(subject, not_after)| Certificate {
@@ -185,7 +185,7 @@ async fn ask(address: &str) -> Result<Seen, Unseen> {
         _ => None,
     };
     operator.close().await;
-    Ok(Seen {
+    Ok(ServerFacts {
         transactions: transactions(address, &status.name).await,
         status,
         members,
@@ -220,7 +220,7 @@ pub(super) async fn watch_clocks(probes: &mut [Probe], between: Duration) {
     }
 }
 
-async fn look_at_all(probes: &[Probe]) -> Vec<Option<Look>> {
+async fn look_at_all(probes: &[Probe]) -> Vec<Option<ClockSample>> {
     let mut looks = Vec::new();
     for probe in probes {
         looks.push(match &probe.seen {
@@ -232,18 +232,18 @@ async fn look_at_all(probes: &[Probe]) -> Vec<Option<Look>> {
 }
 
 /// The best of a few looks.
-async fn look(address: &str) -> Option<Look> {
+async fn look(address: &str) -> Option<ClockSample> {
     let mut operator = Operator::connect_over(transport(), address, PATIENCE)
         .await
         .ok()?;
-    let mut best: Option<Look> = None;
+    let mut best: Option<ClockSample> = None;
     for _ in 0..LOOKS {
         let (sent, wall) = (BootClock::new().now(), stamp_now());
         let Ok(Answer::Health(health)) = operator.ask(Query::Health).await else {
             break;
         };
         let trip = BootClock::new().now().since(sent).as_nanos() as u64;
-        let look = Look {
+        let look = ClockSample {
             trip,
             our_clock: sent.as_nanos() + trip / 2,
             our_wall: wall.as_nanos() + trip / 2,
@@ -260,7 +260,7 @@ async fn look(address: &str) -> Option<Look> {
 
 /// `None` where no time passed on one of the clocks.
 #[expect(clippy::cast_precision_loss, reason = "for people")]
-fn compare(before: Look, after: Look) -> Option<Clocks> {
+fn compare(before: ClockSample, after: ClockSample) -> Option<ClockComparison> {
     let ours = after.our_clock.checked_sub(before.our_clock)?;
     let theirs = after.their_clock.checked_sub(before.their_clock)?;
     if ours == 0 {
@@ -272,7 +272,7 @@ fn compare(before: Look, after: Look) -> Option<Clocks> {
         before
     };
     let trips = before.trip.midpoint(after.trip);
-    Some(Clocks {
+    Some(ClockComparison {
         wall_ahead: (best.their_wall as f64 - best.our_wall as f64) / 1e9,
         wall_error: best.trip as f64 / 2e9,
         rate: theirs as f64 / ours as f64 - 1.0,
@@ -286,8 +286,8 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn look(our_clock: u64, their_clock: u64, trip: u64) -> Look {
-        Look {
+    fn look(our_clock: u64, their_clock: u64, trip: u64) -> ClockSample {
+        ClockSample {
             trip,
             our_clock,
             our_wall: 1_000 * SECOND,

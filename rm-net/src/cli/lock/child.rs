@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::exec;
 use super::take::Taken;
 use super::terminal::Terminal;
-use super::watch::Watch;
+use super::watch::LeaseWatch;
 use super::watchdog::Watchdog;
 use crate::cli::args::OnLost;
 use crate::cli::exit::{Exit, Failure};
@@ -39,8 +39,8 @@ pub(in crate::cli) async fn run(
     let group = group.expect("a child that was not waited for has an id");
     watchdog.watch(group).map_err(refused)?;
     let mut terminal = Terminal::new(group);
-    let watch = Watch::new(on_lost, lease).of_operation(taken.operation().is_some());
-    let mut guard = Guard::new(taken, watch, group, output);
+    let watch = LeaseWatch::new(on_lost, lease).of_operation(taken.operation().is_some());
+    let mut guard = ChildGuard::new(taken, watch, group, output);
     let status = loop {
         guard.check();
         let mut goes_on = false;
@@ -76,16 +76,16 @@ pub(in crate::cli) async fn run(
 }
 
 /// A guard that does to the command what the state of the locks demands.
-struct Guard<'a> {
+struct ChildGuard<'a> {
     taken: &'a Taken,
-    watch: Watch,
+    watch: LeaseWatch,
     group: Pid,
     output: Output,
     notices: Vec<JoinHandle<()>>,
 }
 
-impl<'a> Guard<'a> {
-    const fn new(taken: &'a Taken, watch: Watch, group: Pid, output: Output) -> Self {
+impl<'a> ChildGuard<'a> {
+    const fn new(taken: &'a Taken, watch: LeaseWatch, group: Pid, output: Output) -> Self {
         Self {
             taken,
             watch,

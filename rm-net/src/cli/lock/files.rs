@@ -14,12 +14,12 @@ use crate::cli::exit::{Exit, Failure};
 
 /// Files that are locked.
 #[derive(Debug)]
-pub(super) struct Guards {
+pub(super) struct FileGuards {
     held: Vec<(ResourceKey, FileGuard)>,
     mode: Mode,
 }
 
-impl Guards {
+impl FileGuards {
     /// Locks the files of these names. Cancel safe: nothing is held after it was dropped.
     pub(super) async fn take(names: &[ResourceKey], args: &LockArgs) -> Result<Self, Failure> {
         let mode = if args.wanted.shared {

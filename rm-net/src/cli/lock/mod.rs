@@ -40,7 +40,7 @@ mod watchdog;
 
 pub(in crate::cli) use self::exec::cannot_run;
 use self::take::Taken;
-use self::target::Target;
+use self::target::LockTarget;
 
 /// What is passed on to the command, beside the signals that end.
 pub(in crate::cli) const PASSED_ON: [Signal; 2] = [Signal::USR1, Signal::USR2];
@@ -73,10 +73,10 @@ pub(crate) async fn run(
     let signals = Signals::listen(&wanted);
     let mut signals =
         signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
-    let target = Target::of(args, env::var_os("SHELL").as_deref())?;
+    let target = LockTarget::of(args, env::var_os("SHELL").as_deref())?;
     if args.file {
         let taken = tokio::select! {
-            taken = files::Guards::take(&target.names, args) => Taken::from(taken?),
+            taken = files::FileGuards::take(&target.names, args) => Taken::from(taken?),
             signal = until_ending(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
         };
         let command = &target.command;
@@ -103,7 +103,7 @@ pub(crate) async fn run(
 async fn run_over(
     client: &Client,
     endpoints: &[String],
-    target: &Target,
+    target: &LockTarget,
     args: &LockArgs,
     signals: &mut Signals,
     output: Output,

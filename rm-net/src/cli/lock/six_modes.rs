@@ -11,21 +11,21 @@ use rm_dlm::{DlmLock, Mode, OwnedGuard};
 use rm_rwlock::all::{LockAllError, LostLock};
 
 use crate::Client;
-use crate::cli::args::Wanted;
+use crate::cli::args::ModeArgs;
 
 /// Locks that are held, each with its name.
 #[derive(Debug)]
-pub(super) struct Guards {
+pub(super) struct SixModeGuards {
     held: Vec<(Vec<u8>, OwnedGuard)>,
 }
 
-impl Guards {
+impl SixModeGuards {
     /// Takes them. Cancel safe: nothing is held after it was dropped, or after one was not had.
     pub(super) async fn take(
         client: &Client,
         names: &[ResourceKey],
         mode: Mode,
-        wanted: &Wanted,
+        wanted: &ModeArgs,
     ) -> Result<Self, LockAllError> {
         let deadline = wanted
             .wait
@@ -79,7 +79,7 @@ impl Guards {
 async fn take_one(
     lock: &DlmLock,
     mode: Mode,
-    wanted: &Wanted,
+    wanted: &ModeArgs,
     deadline: Option<Instant>,
 ) -> Result<OwnedGuard, AcquireError> {
     let mut request = if wanted.is_try() {

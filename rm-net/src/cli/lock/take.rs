@@ -20,7 +20,7 @@ use rm_rwlock::{AcquireError, LockMode, RwLockType};
 use super::causes::{self, Awaited, Cause, Sought};
 use super::{files, six_modes};
 use crate::Client;
-use crate::cli::args::Wanted;
+use crate::cli::args::ModeArgs;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output};
 use crate::objects::operation::{Operation, OperationError};
@@ -36,8 +36,8 @@ pub(crate) struct Taken {
 #[derive(Debug)]
 enum Guards {
     ReadWrite(AllGuards, LockMode),
-    SixModes(six_modes::Guards, Mode),
-    Files(files::Guards),
+    SixModes(six_modes::SixModeGuards, Mode),
+    Files(files::FileGuards),
     Operation(Box<Working>),
 }
 
@@ -77,7 +77,7 @@ pub(crate) async fn take(
     client: &Client,
     endpoints: &[String],
     names: &[ResourceKey],
-    wanted: &Wanted,
+    wanted: &ModeArgs,
     output: Output,
 ) -> Result<Taken, Failure> {
     let conflict = Exit(wanted.conflict_exit_code);
@@ -132,10 +132,10 @@ pub(crate) async fn take(
 async fn ask(
     client: &Client,
     names: &[ResourceKey],
-    wanted: &Wanted,
+    wanted: &ModeArgs,
 ) -> Result<Guards, LockAllError> {
     if let Some(mode) = wanted.mode {
-        let guards = six_modes::Guards::take(client, names, mode, wanted).await?;
+        let guards = six_modes::SixModeGuards::take(client, names, mode, wanted).await?;
         return Ok(Guards::SixModes(guards, mode));
     }
     let mode = if wanted.shared {
@@ -158,8 +158,8 @@ async fn ask(
     Ok(Guards::ReadWrite(request.await?, mode))
 }
 
-impl From<files::Guards> for Taken {
-    fn from(guards: files::Guards) -> Self {
+impl From<files::FileGuards> for Taken {
+    fn from(guards: files::FileGuards) -> Self {
         Self {
             guards: Guards::Files(guards),
             domain: None,

@@ -22,14 +22,14 @@ const VARIABLE_BYTES_MAX: usize = 128 << 10;
 
 /// The locks to take, and the command to run.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Target {
+pub(super) struct LockTarget {
     /// In the order in which they are taken.
     pub(super) names: Vec<ResourceKey>,
     /// Not empty.
     pub(super) command: Vec<OsString>,
 }
 
-impl Target {
+impl LockTarget {
     /// Reads the arguments; `shell` runs texts.
     ///
     /// # Errors
@@ -78,14 +78,14 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::args::{Command, Rmctl};
+    use crate::cli::args::{Rmctl, RmctlCommand};
 
     fn target(args: &[&str]) -> Result<(Vec<String>, Vec<String>), Exit> {
         let all = ["rmctl", "lock"].iter().chain(args);
-        let Command::Lock(args) = Rmctl::try_parse_from(all).unwrap().command else {
+        let RmctlCommand::Lock(args) = Rmctl::try_parse_from(all).unwrap().command else {
             panic!("not a lock")
         };
-        let target = Target::of(&args, Some(OsStr::new("/bin/zsh"))).map_err(|failure| {
+        let target = LockTarget::of(&args, Some(OsStr::new("/bin/zsh"))).map_err(|failure| {
             assert!(failure.hint.is_some(), "{}", failure.error);
             failure.exit
         })?;

@@ -17,16 +17,16 @@ const LOOK_MIN: Duration = Duration::from_millis(1);
 
 /// The state of a running command's locks.
 #[derive(Clone, Debug)]
-pub(in crate::cli) struct Watch {
+pub(in crate::cli) struct LeaseWatch {
     on_lost: OnLost,
     // How long before the end the command is warned.
     margin: Duration,
-    stage: Stage,
+    stage: LeaseHealth,
     is_operation: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum LeaseHealth {
     Good,
     AboutToBeLost,
     Lost,
@@ -34,20 +34,20 @@ enum Stage {
 
 /// The action to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) struct Action {
+pub(in crate::cli) struct WatchAction {
     /// What the command's process group gets.
     pub(in crate::cli) signal: Option<Signal>,
     /// What people are told.
     pub(in crate::cli) notice: &'static str,
 }
 
-impl Watch {
+impl LeaseWatch {
     /// For locks under a lease of this length.
     pub(in crate::cli) fn new(on_lost: OnLost, lease: Duration) -> Self {
         Self {
             on_lost,
             margin: lease / 8,
-            stage: Stage::Good,
+            stage: LeaseHealth::Good,
             is_operation: false,
         }
     }
@@ -62,24 +62,24 @@ impl Watch {
 
     /// Whether the locks were lost, or were about to be and the command was told to end.
     pub(in crate::cli) fn is_lost(&self) -> bool {
-        self.stage != Stage::Good
+        self.stage != LeaseHealth::Good
     }
 
     /// Whether the locks were lost for good: nothing can change any more.
     pub(in crate::cli) fn is_over(&self) -> bool {
-        self.stage == Stage::Lost
+        self.stage == LeaseHealth::Lost
     }
 
     /// Decides what to do now that the locks are good for `left`; `None`: for ever.
-    pub(in crate::cli) fn look(&mut self, left: Option<Duration>) -> Option<Action> {
+    pub(in crate::cli) fn look(&mut self, left: Option<Duration>) -> Option<WatchAction> {
         let stage = match left {
-            Some(Duration::ZERO) => Stage::Lost,
-            Some(left) if left <= self.margin => Stage::AboutToBeLost,
-            _ => Stage::Good,
+            Some(Duration::ZERO) => LeaseHealth::Lost,
+            Some(left) if left <= self.margin => LeaseHealth::AboutToBeLost,
+            _ => LeaseHealth::Good,
         };
         if stage < self.stage {
             // The server is back. But a command that was told to end was told for good.
-            let may_go_on = self.on_lost == OnLost::Notify && self.stage != Stage::Lost;
+            let may_go_on = self.on_lost == OnLost::Notify && self.stage != LeaseHealth::Lost;
             if may_go_on {
                 self.stage = stage;
             }
@@ -92,8 +92,8 @@ impl Watch {
         Some(self.action())
     }
 
-    fn action(&self) -> Action {
-        let is_lost = self.stage == Stage::Lost;
+    fn action(&self) -> WatchAction {
+        let is_lost = self.stage == LeaseHealth::Lost;
         let signal = match self.on_lost {
             OnLost::Kill if is_lost => Some(Signal::KILL),
             OnLost::Kill | OnLost::Term => Some(Signal::TERM),
@@ -114,16 +114,16 @@ impl Watch {
                 "the server does not answer and the lock is about to be lost"
             }
         };
-        Action { signal, notice }
+        WatchAction { signal, notice }
     }
 
     /// The time to wait before the next look.
     pub(in crate::cli) fn pause(&self, left: Option<Duration>) -> Duration {
         let left = left.unwrap_or(LOOK_MAX);
         let to_next = match self.stage {
-            Stage::Good => left.saturating_sub(self.margin),
-            Stage::AboutToBeLost => left,
-            Stage::Lost => LOOK_MAX,
+            LeaseHealth::Good => left.saturating_sub(self.margin),
+            LeaseHealth::AboutToBeLost => left,
+            LeaseHealth::Lost => LOOK_MAX,
         };
         to_next.clamp(LOOK_MIN, LOOK_MAX)
     }
@@ -139,13 +139,13 @@ mod tests {
         Some(Duration::from_secs_f64(secs))
     }
 
-    fn signal(watch: &mut Watch, left: Option<Duration>) -> Option<Signal> {
+    fn signal(watch: &mut LeaseWatch, left: Option<Duration>) -> Option<Signal> {
         watch.look(left).and_then(|action| action.signal)
     }
 
     #[test]
     fn a_command_gets_term_an_eighth_before_the_end_and_kill_at_the_end_each_once() {
-        let mut watch = Watch::new(OnLost::Kill, LEASE);
+        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
         assert_eq!(signal(&mut watch, secs(1.1)), None);
         assert!(!watch.is_lost());
         assert_eq!(signal(&mut watch, secs(1.0)), Some(Signal::TERM));
@@ -157,20 +157,20 @@ mod tests {
 
     #[test]
     fn a_command_whose_lock_is_found_lost_is_killed_at_once() {
-        let mut watch = Watch::new(OnLost::Kill, LEASE);
+        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
         assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::KILL));
     }
 
     #[test]
     fn with_term_nothing_is_killed() {
-        let mut watch = Watch::new(OnLost::Term, LEASE);
+        let mut watch = LeaseWatch::new(OnLost::Term, LEASE);
         assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
         assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::TERM));
     }
 
     #[test]
     fn with_notify_people_are_told_and_a_server_that_comes_back_in_time_is_forgiven() {
-        let mut watch = Watch::new(OnLost::Notify, LEASE);
+        let mut watch = LeaseWatch::new(OnLost::Notify, LEASE);
         assert_eq!(
             watch.look(secs(0.5)).map(|action| action.signal),
             Some(None)
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_command_that_was_told_to_end_counts_as_lost_even_if_the_server_comes_back() {
-        let mut watch = Watch::new(OnLost::Kill, LEASE);
+        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
         assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
         assert_eq!(watch.look(secs(8.0)), None);
         assert!(watch.is_lost());
@@ -192,14 +192,14 @@ mod tests {
 
     #[test]
     fn locks_without_a_lease_are_good_for_ever() {
-        let mut watch = Watch::new(OnLost::Kill, LEASE);
+        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
         assert_eq!(watch.look(None), None);
         assert!(!watch.is_lost());
     }
 
     #[test]
     fn the_next_look_is_when_something_is_due_and_never_later_than_250_ms() {
-        let mut watch = Watch::new(OnLost::Kill, LEASE);
+        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
         assert_eq!(watch.pause(secs(8.0)), LOOK_MAX);
         assert_eq!(watch.pause(secs(1.1)), Duration::from_millis(100));
         watch.look(secs(0.9));

@@ -1,18 +1,18 @@
 //! `rmd --check-config`: each setting and where it comes from. Nothing is opened but the files with settings.
 //!
-//! JSON shape, stable: a [`Line`] for each setting.
+//! JSON shape, stable: a [`SettingLine`] for each setting.
 
 use serde::Serialize;
 
-use super::plan::Plan;
-use super::settings::{Settings, Source, Told};
+use super::plan::ServePlan;
+use super::settings::{DaemonSettings, Setting, SettingSource};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, tame};
-use crate::types::Types;
+use crate::types::TypeList;
 
 /// A line about one setting.
 #[derive(Serialize)]
-struct Line<'a> {
+struct SettingLine<'a> {
     /// As the flag is called.
     key: &'a str,
     /// What it comes to, as text; several with commas between them. Null: nothing was said, and nothing is built in.
@@ -28,17 +28,21 @@ struct Line<'a> {
 }
 
 /// Prints all settings, and fails if they make no sense together.
-pub(super) fn run(settings: &Settings, types: &Types, output: Output) -> Result<Exit, Failure> {
-    let plan = Plan::of(&settings.args, types).and_then(|plan| {
+pub(super) fn run(
+    settings: &DaemonSettings,
+    types: &TypeList,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let plan = ServePlan::of(&settings.args, types).and_then(|plan| {
         let node = super::builder(&settings.args, &plan, types.clone());
         node.check().map(|_| plan).map_err(Failure::from)
     });
-    let lines = settings.told().iter().map(|told| Line {
+    let lines = settings.told().iter().map(|told| SettingLine {
         value: told
             .value
             .clone()
             .or_else(|| implied(&told.key, plan.as_ref().ok())),
-        ..Line::of(told)
+        ..SettingLine::of(told)
     });
     if output.is_json() {
         for line in lines {
@@ -57,7 +61,7 @@ pub(super) fn run(settings: &Settings, types: &Types, output: Output) -> Result<
 }
 
 /// The value that a setting comes to of which nothing was said.
-fn implied(key: &str, plan: Option<&Plan>) -> Option<String> {
+fn implied(key: &str, plan: Option<&ServePlan>) -> Option<String> {
     match key {
         "name" => Some(crate::node::host_name()),
         "data-dir" => {
@@ -68,13 +72,15 @@ fn implied(key: &str, plan: Option<&Plan>) -> Option<String> {
     }
 }
 
-impl<'a> Line<'a> {
-    fn of(told: &'a Told) -> Self {
+impl<'a> SettingLine<'a> {
+    fn of(told: &'a Setting) -> Self {
         let (source, from, line) = match &told.source {
-            Source::Default => ("default", None, None),
-            Source::File { path, line } => ("file", Some(path.display().to_string()), Some(*line)),
-            Source::Environment(name) => ("environment", Some(name.clone()), None),
-            Source::Flag => ("flag", None, None),
+            SettingSource::Default => ("default", None, None),
+            SettingSource::File { path, line } => {
+                ("file", Some(path.display().to_string()), Some(*line))
+            }
+            SettingSource::Environment(name) => ("environment", Some(name.clone()), None),
+            SettingSource::Flag => ("flag", None, None),
         };
         Self {
             key: &told.key,

@@ -9,7 +9,8 @@ use crate::cli::output::{hex, millis, readable, tame};
 /// One line of it.
 #[derive(JsonSchema, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub(in crate::cli) enum Event {
+#[schemars(rename = "Event")]
+pub(in crate::cli) enum ServeEvent {
     /// It was not back when the time was over.
     InTheWay {
         /// The name, of the server or of the lock; bytes that are no text as `\xNN`.
@@ -83,7 +84,7 @@ pub(in crate::cli) enum Event {
     },
 }
 
-impl Event {
+impl ServeEvent {
     /// The same for people.
     pub(super) fn in_words(&self) -> String {
         match self {
@@ -130,7 +131,7 @@ impl Event {
     }
 }
 
-impl From<InTheWay> for Event {
+impl From<InTheWay> for ServeEvent {
     fn from(still: InTheWay) -> Self {
         Self::InTheWay {
             name: readable(still.key.as_bytes()),

@@ -22,9 +22,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use self::event::Event;
-use self::plan::{Coordinator, Plan};
-use self::settings::{Refused, Settings};
+use self::event::ServeEvent;
+use self::plan::{Coordinator, ServePlan};
+use self::settings::{DaemonSettings, SettingsError};
 use super::agent;
 #[cfg(target_os = "linux")]
 use super::args::ServingArgs;
@@ -37,7 +37,7 @@ use super::signals::Signals;
 #[cfg(feature = "http")]
 use crate::http;
 use crate::node::{Node, NodeBuilder};
-use crate::types::Types;
+use crate::types::TypeList;
 
 mod check;
 pub(super) mod event;
@@ -53,15 +53,15 @@ mod stop;
 const STOP_BEYOND: Duration = Duration::from_secs(5);
 
 /// What this process was told, and how it prints; or the code to end with after help, a version or a complaint.
-pub(crate) fn settings() -> Result<(Told, Output), Exit> {
+pub(crate) fn settings() -> Result<(Invocation, Output), Exit> {
     let argv: Vec<_> = env::args_os().collect();
-    match Settings::load(&argv) {
+    match DaemonSettings::load(&argv) {
         Ok(settings) => {
             let output = Output::new(settings.args.json);
-            Ok((Told { argv, settings }, output))
+            Ok((Invocation { argv, settings }, output))
         }
-        Err(Refused::Usage(error)) => Err(args::refuse(&error)),
-        Err(Refused::Config(failure)) => {
+        Err(SettingsError::Usage(error)) => Err(args::refuse(&error)),
+        Err(SettingsError::Config(failure)) => {
             let output = Output::new(argv.iter().any(|arg| arg == "--json"));
             output.fail("rmd", &failure);
             Err(failure.exit)
@@ -71,17 +71,21 @@ pub(crate) fn settings() -> Result<(Told, Output), Exit> {
 
 /// The settings, and the arguments that lead to them again.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct Invocation {
     argv: Vec<OsString>,
-    settings: Settings,
+    settings: DaemonSettings,
 }
 
-pub(crate) async fn run(told: Told, types: Types, output: Output) -> Result<Exit, Failure> {
-    let Told { argv, mut settings } = told;
+pub(crate) async fn run(
+    told: Invocation,
+    types: TypeList,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let Invocation { argv, mut settings } = told;
     if settings.args.check_config {
         return check::run(&settings, &types, output);
     }
-    let plan = Plan::of(&settings.args, &types)?;
+    let plan = ServePlan::of(&settings.args, &types)?;
     let logs = Arc::new(logs::Logs::start(
         &settings.args.log,
         settings.args.log_format,
@@ -96,7 +100,7 @@ pub(crate) async fn run(told: Told, types: Types, output: Output) -> Result<Exit
     let mut hangups = listen(&[Signal::HUP])?;
     #[cfg(feature = "http")]
     let page = match &settings.args.http {
-        Some(address) => Some(http::Listener::bind(address).await?),
+        Some(address) => Some(http::HttpListener::bind(address).await?),
         None => None,
     };
     if settings.args.agent {
@@ -112,7 +116,7 @@ pub(crate) async fn run(told: Told, types: Types, output: Output) -> Result<Exit
     let status = tell(&node, &settings.args, &plan, output)?;
     #[cfg(feature = "http")]
     if let Some(page) = &page {
-        let event = Event::Page {
+        let event = ServeEvent::Page {
             address: page.address().to_string(),
         };
         output.print(&event, || event.in_words())?;
@@ -162,14 +166,17 @@ pub(crate) async fn run(told: Told, types: Types, output: Output) -> Result<Exit
 
 /// Serves programs of `libdlm`, where that is wanted.
 #[cfg(target_os = "linux")]
-async fn serve_programs(node: &Node, args: &ServingArgs) -> Result<Option<dlm::Server>, Failure> {
+async fn serve_programs(
+    node: &Node,
+    args: &ServingArgs,
+) -> Result<Option<dlm::DlmServer>, Failure> {
     if !args.dlm {
         return Ok(None);
     }
     if args.dlm_socket == dlm::socket() {
         agent::make_own_dir()?;
     }
-    let server = dlm::Server::start(node.domain(), args).await;
+    let server = dlm::DlmServer::start(node.domain(), args).await;
     server.map(Some).map_err(|error| {
         let what = format!("cannot listen at {}", args.dlm_socket.display());
         Failure::system(&what, &error).hint("name another place with --dlm-socket or RM_DLM_SOCKET")
@@ -177,7 +184,7 @@ async fn serve_programs(node: &Node, args: &ServingArgs) -> Result<Option<dlm::S
 }
 
 /// A node as the settings want it.
-fn builder(args: &Rmd, plan: &Plan, types: Types) -> NodeBuilder {
+fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     let mut builder = Node::builder()
         .types(types)
         .rules(plan.rules.clone())
@@ -219,26 +226,26 @@ fn builder(args: &Rmd, plan: &Plan, types: Types) -> NodeBuilder {
 }
 
 /// Says that it listens. Returns it in a few words, for the service manager.
-fn tell(node: &Node, args: &Rmd, plan: &Plan, output: Output) -> Result<String, Failure> {
+fn tell(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<String, Failure> {
     let status = node.status();
     let addresses = node.addresses().iter().map(ToString::to_string);
     let address = addresses.collect::<Vec<_>>().join(",");
     let in_short = format!("listening on {address}");
     let listening = match (&plan.coordinator, &plan.data_dir) {
         #[cfg(feature = "etcd")]
-        (Coordinator::Etcd(_), _) => Event::Joining {
+        (Coordinator::Etcd(_), _) => ServeEvent::Joining {
             address,
             name: args.name.clone().unwrap_or_else(crate::node::host_name),
             coordinator: args.cluster.coordinator.clone(),
             cluster: args.cluster.cluster.clone(),
         },
-        (Coordinator::Standalone, Some(data_dir)) => Event::Listening {
+        (Coordinator::Standalone, Some(data_dir)) => ServeEvent::Listening {
             address,
             name: status.name,
             epoch: status.epoch,
             data_dir: data_dir.display().to_string(),
         },
-        (Coordinator::Standalone, None) => Event::Relaying {
+        (Coordinator::Standalone, None) => ServeEvent::Relaying {
             address,
             name: status.name,
             creditor: args.creditor.join(","),
@@ -260,12 +267,12 @@ async fn keep_telling(pulse: pulse::Pulse, every: Duration) {
 }
 
 /// Says what was not back in time, and stops.
-async fn end(node: &Node, in_the_way: &[Event], output: Output) -> Result<Exit, Failure> {
+async fn end(node: &Node, in_the_way: &[ServeEvent], output: Output) -> Result<Exit, Failure> {
     for still in in_the_way {
         output.print(still, || still.in_words())?;
     }
     let report = node.stop().await;
-    let stopped = Event::Stopped {
+    let stopped = ServeEvent::Stopped {
         clean: report.is_clean,
         loans: report.loans,
     };

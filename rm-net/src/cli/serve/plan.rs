@@ -21,12 +21,12 @@ use crate::error::StartError;
 #[cfg(feature = "http")]
 use crate::http::Certificates;
 use crate::transport::{Address, Transport};
-use crate::types::Types;
+use crate::types::TypeList;
 #[cfg(all(feature = "etcd", feature = "tls"))]
 use crate::{TlsConfig, TlsFiles};
 
 /// Settings that make sense together.
-pub(super) struct Plan {
+pub(super) struct ServePlan {
     /// Where the epoch is kept, or what saves a member a wait after a crash.
     pub(super) data_dir: Option<PathBuf>,
     pub(super) coordinator: Coordinator,
@@ -39,12 +39,12 @@ pub(super) struct Plan {
     etcd_files: Option<TlsConfig>,
 }
 
-impl Plan {
+impl ServePlan {
     /// What the settings come to.
     ///
     /// # Errors
     /// Where they make no sense together, or the file with a password or that with the rules cannot be used.
-    pub(super) fn of(args: &Rmd, types: &Types) -> Result<Self, Failure> {
+    pub(super) fn of(args: &Rmd, types: &TypeList) -> Result<Self, Failure> {
         logs::parse(&args.log)?;
         let transport = transport(args)?;
         if !transport.is_open_to_strangers() {

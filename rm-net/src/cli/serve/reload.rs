@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use super::logs::Logs;
 use super::notify;
-use super::plan::Plan;
-use super::settings::{Refused, Settings};
+use super::plan::ServePlan;
+use super::settings::{DaemonSettings, SettingsError};
 use crate::Node;
 use crate::cli::args::in_one_line;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::signals::Signals;
 #[cfg(feature = "tls")]
 use crate::transport::Transport;
-use crate::types::Types;
+use crate::types::TypeList;
 
 /// The context of a reload.
 pub(super) struct Reload<'a> {
@@ -27,7 +27,7 @@ pub(super) struct Reload<'a> {
     /// What goes by the rules.
     pub(super) node: &'a Node,
     /// What rules can name.
-    pub(super) types: Types,
+    pub(super) types: TypeList,
     /// What the service manager is told afterwards.
     pub(super) status: String,
 }
@@ -37,7 +37,7 @@ impl Reload<'_> {
     pub(super) async fn at_signals(
         &self,
         hangups: &mut Signals,
-        settings: &mut Settings,
+        settings: &mut DaemonSettings,
     ) -> Infallible {
         loop {
             hangups.next().await;
@@ -54,13 +54,13 @@ impl Reload<'_> {
     }
 
     /// Takes over what can be taken over. All of it is looked at before any of it is.
-    async fn again(&self, settings: &Settings) -> Result<Settings, Failure> {
-        let newer = Settings::load(&self.argv).map_err(|refused| match refused {
-            Refused::Config(failure) => failure,
-            Refused::Usage(error) => Failure::new(Exit::USAGE, in_one_line(&error)),
+    async fn again(&self, settings: &DaemonSettings) -> Result<DaemonSettings, Failure> {
+        let newer = DaemonSettings::load(&self.argv).map_err(|refused| match refused {
+            SettingsError::Config(failure) => failure,
+            SettingsError::Usage(error) => Failure::new(Exit::USAGE, in_one_line(&error)),
         })?;
         // Also what takes a restart is to make sense, or the restart would fail.
-        let plan = Plan::of(&newer.args, &self.types)?;
+        let plan = ServePlan::of(&newer.args, &self.types)?;
         // Files that settings name may say something else now, though the settings do not.
         #[cfg(feature = "tls")]
         if let Some(tls) = self.transport.tls_config() {
@@ -88,7 +88,7 @@ impl Reload<'_> {
 }
 
 /// Logs what has changed, and what of it takes a restart.
-fn tell(settings: &Settings, newer: &Settings) {
+fn tell(settings: &DaemonSettings, newer: &DaemonSettings) {
     let mut changes = 0;
     for told in settings.changed(newer) {
         changes += 1;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::event::Event;
+use super::event::ServeEvent;
 use crate::Node;
 use crate::cli::signals::Signals;
 
@@ -24,7 +24,7 @@ pub(super) async fn hand_over(node: &Node, within: Duration, signals: &mut Signa
 
 /// Calls everything home before the server stops, until the time is over or another signal comes. Returns what was
 /// not back by then.
-pub(super) async fn drain(node: &Node, within: Duration, signals: &mut Signals) -> Vec<Event> {
+pub(super) async fn drain(node: &Node, within: Duration, signals: &mut Signals) -> Vec<ServeEvent> {
     if within.is_zero() {
         return Vec::new();
     }
@@ -33,9 +33,13 @@ pub(super) async fn drain(node: &Node, within: Duration, signals: &mut Signals) 
         report = node.wind_up(within) => report,
         _ = signals.next() => return Vec::new(),
     };
-    let mut events: Vec<_> = report.in_the_way.into_iter().map(Event::from).collect();
+    let mut events: Vec<_> = report
+        .in_the_way
+        .into_iter()
+        .map(ServeEvent::from)
+        .collect();
     if report.omitted > 0 {
-        events.push(Event::MoreInTheWay {
+        events.push(ServeEvent::MoreInTheWay {
             count: report.omitted,
         });
     }

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::sample::{Sampler, TopLine};
-use super::screen::{Act, Screen};
+use super::screen::{KeyAction, Screen};
 use crate::cli::args::Sort;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::signals::{ENDING, Signals};
@@ -27,7 +27,7 @@ const KEY_PATIENCE: Duration = Duration::from_millis(100);
 const QUEUE_MAX: usize = 64;
 
 /// An order of the main task to the one that asks.
-enum Order {
+enum SamplerOrder {
     Choose(Sort, String),
     Why(String),
 }
@@ -39,9 +39,9 @@ enum News {
 }
 
 /// The terminal, put back when it is dropped.
-struct Stage(DefaultTerminal);
+struct TerminalGuard(DefaultTerminal);
 
-impl Stage {
+impl TerminalGuard {
     /// Also makes a panic put it back first.
     fn set() -> Result<Self, Failure> {
         let terminal = ratatui::try_init();
@@ -51,7 +51,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
         ratatui::restore();
     }
@@ -66,8 +66,8 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
     let (orders, ordered) = mpsc::channel(QUEUE_MAX);
     let (tell, mut news) = mpsc::channel(QUEUE_MAX);
     let asking = tokio::spawn(ask(sampler, span, ordered, tell));
-    let mut stage = Stage::set()?;
-    let mut keys = Keys::listen();
+    let mut stage = TerminalGuard::set()?;
+    let mut keys = Keyboard::listen();
     let done = loop {
         let drawn = stage.0.draw(|frame| screen.draw(frame));
         if let Err(error) = drawn {
@@ -76,7 +76,7 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
         let act = tokio::select! {
             key = keys.next() => match key {
                 Ok(Some(key)) => screen.on_key(key),
-                Ok(None) => Act::Nothing,
+                Ok(None) => KeyAction::Nothing,
                 Err(error) => break Err(Failure::system("cannot read the terminal", &error)),
             },
             told = news.recv() => {
@@ -86,16 +86,18 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
                     Some(News::Why(text)) => screen.explain(text),
                     None => break Err(Failure::new(Exit::SYSTEM, "the task that asks has ended")),
                 }
-                Act::Nothing
+                KeyAction::Nothing
             }
             signal = signals.next() => break Ok(Exit::signalled(signal.as_raw())),
         };
         // Where too much was ordered already, a key is lost, as with any busy program.
         let _ = match act {
-            Act::Nothing => Ok(()),
-            Act::Quit => break Ok(Exit::OK),
-            Act::Choose => orders.try_send(Order::Choose(screen.sort, screen.filter.clone())),
-            Act::Why(name) => orders.try_send(Order::Why(name)),
+            KeyAction::Nothing => Ok(()),
+            KeyAction::Quit => break Ok(Exit::OK),
+            KeyAction::Choose => {
+                orders.try_send(SamplerOrder::Choose(screen.sort, screen.filter.clone()))
+            }
+            KeyAction::Why(name) => orders.try_send(SamplerOrder::Why(name)),
         };
     };
     asking.abort();
@@ -106,7 +108,7 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
 async fn ask(
     mut sampler: Sampler,
     span: Duration,
-    mut orders: mpsc::Receiver<Order>,
+    mut orders: mpsc::Receiver<SamplerOrder>,
     news: mpsc::Sender<News>,
 ) {
     let mut ticks = interval(span);
@@ -115,12 +117,12 @@ async fn ask(
         let told = tokio::select! {
             _ = ticks.tick() => News::Sample(sampler.sample().await),
             order = orders.recv() => match order {
-                Some(Order::Choose(sort, filter)) => {
+                Some(SamplerOrder::Choose(sort, filter)) => {
                     sampler.sort = sort;
                     sampler.prefix = filter.into_bytes();
                     continue;
                 }
-                Some(Order::Why(name)) => News::Why(explain(&mut sampler, &name).await),
+                Some(SamplerOrder::Why(name)) => News::Why(explain(&mut sampler, &name).await),
                 None => return,
             },
         };
@@ -161,12 +163,12 @@ async fn explained(sampler: &mut Sampler, name: &str) -> Result<String, Failure>
 }
 
 /// Keys, as a thread reads them; it ends with this.
-struct Keys {
+struct Keyboard {
     events: mpsc::Receiver<io::Result<Event>>,
     is_over: Arc<AtomicBool>,
 }
 
-impl Keys {
+impl Keyboard {
     fn listen() -> Self {
         let (tell, events) = mpsc::channel(QUEUE_MAX);
         let is_over = Arc::new(AtomicBool::new(false));
@@ -199,7 +201,7 @@ impl Keys {
     }
 }
 
-impl Drop for Keys {
+impl Drop for Keyboard {
     fn drop(&mut self) {
         // Relaxed: see above.
         self.is_over.store(true, Ordering::Relaxed);

@@ -111,7 +111,7 @@ fn lock_row(lock: &sample::HotLine) -> Vec<String> {
     ]
 }
 
-fn wait_row(wait: &sample::WaitLine) -> Vec<String> {
+fn wait_row(wait: &sample::TopWaitLine) -> Vec<String> {
     vec![
         span(std::time::Duration::from_millis(wait.waited_ms)),
         wait.name.clone(),

@@ -27,7 +27,7 @@ pub(in crate::cli) struct TopLine {
     /// The locks of which credit moved most, in the order that was asked for.
     pub(super) locks: Vec<HotLine>,
     /// The requests that have waited longest.
-    pub(super) waits: Vec<WaitLine>,
+    pub(super) waits: Vec<TopWaitLine>,
     /// How many more wait.
     pub(super) omitted: u64,
 }
@@ -76,7 +76,8 @@ pub(super) struct HotLine {
 
 /// One request.
 #[derive(Clone, Debug, JsonSchema, Serialize)]
-pub(crate) struct WaitLine {
+#[schemars(rename = "WaitLine")]
+pub(crate) struct TopWaitLine {
     /// The name of the lock, readable.
     pub(super) name: String,
     /// The name exactly: its bytes in hexadecimal.
@@ -209,7 +210,7 @@ impl Sampler {
             }
             let waits = view.waits.into_iter();
             let waits = waits.filter(|wait| wait.key.as_bytes().starts_with(&self.prefix));
-            line.waits.extend(waits.map(WaitLine::from));
+            line.waits.extend(waits.map(TopWaitLine::from));
         }
         line.waits
             .sort_by_key(|wait| std::cmp::Reverse(wait.waited_ms));
@@ -283,7 +284,7 @@ impl HotLine {
     }
 }
 
-impl From<LongWait> for WaitLine {
+impl From<LongWait> for TopWaitLine {
     fn from(wait: LongWait) -> Self {
         Self {
             name: readable(wait.key.as_bytes()),
@@ -336,7 +337,7 @@ pub(super) mod tests {
             grants_per_s,
             recalls_per_s,
         };
-        let wait = WaitLine {
+        let wait = TopWaitLine {
             name: "volumes/42".into(),
             name_hex: String::new(),
             r#type: "rw-lock".into(),

@@ -28,7 +28,7 @@ pub(super) struct Screen {
     pub(super) filter: String,
     is_typing: bool,
     pub(super) is_paused: bool,
-    list: List,
+    list: Pane,
     locks: TableState,
     waits: TableState,
     /// The answer to why, and how far it is scrolled.
@@ -37,14 +37,14 @@ pub(super) struct Screen {
 
 /// The list in which something is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum List {
+enum Pane {
     Locks,
     Waits,
 }
 
 /// The action that follows a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum KeyAction {
     Nothing,
     Quit,
     /// Other locks are to be shown, or in another order.
@@ -63,7 +63,7 @@ impl Screen {
             filter: filter.into(),
             is_typing: false,
             is_paused: false,
-            list: List::Locks,
+            list: Pane::Locks,
             locks: selected(),
             waits: selected(),
             why: None,
@@ -88,9 +88,9 @@ impl Screen {
         self.why = Some((text, 0));
     }
 
-    pub(super) fn on_key(&mut self, key: KeyEvent) -> Act {
+    pub(super) fn on_key(&mut self, key: KeyEvent) -> KeyAction {
         if key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL) {
-            return Act::Quit;
+            return KeyAction::Quit;
         }
         if self.is_typing {
             return self.on_typed(key.code);
@@ -101,10 +101,10 @@ impl Screen {
                 KeyCode::Up | KeyCode::Char('k') => *scrolled = scrolled.saturating_sub(1),
                 _ => self.why = None,
             }
-            return Act::Nothing;
+            return KeyAction::Nothing;
         }
         match key.code {
-            KeyCode::Char('q') | KeyCode::Esc => return Act::Quit,
+            KeyCode::Char('q') | KeyCode::Esc => return KeyAction::Quit,
             KeyCode::Char('p') => self.is_paused = !self.is_paused,
             KeyCode::Char('/') => self.is_typing = true,
             KeyCode::Char('s') => {
@@ -114,27 +114,27 @@ impl Screen {
                     Sort::Name => Sort::Moves,
                 };
                 self.line.sort(self.sort);
-                return Act::Choose;
+                return KeyAction::Choose;
             }
             KeyCode::Tab => {
                 self.list = match self.list {
-                    List::Locks => List::Waits,
-                    List::Waits => List::Locks,
+                    Pane::Locks => Pane::Waits,
+                    Pane::Waits => Pane::Locks,
                 };
             }
             KeyCode::Down | KeyCode::Char('j') => self.selected().select_next(),
             KeyCode::Up | KeyCode::Char('k') => self.selected().select_previous(),
             KeyCode::Enter => {
                 if let Some(name) = self.name() {
-                    return Act::Why(name);
+                    return KeyAction::Why(name);
                 }
             }
             _ => {}
         }
-        Act::Nothing
+        KeyAction::Nothing
     }
 
-    fn on_typed(&mut self, code: KeyCode) -> Act {
+    fn on_typed(&mut self, code: KeyCode) -> KeyAction {
         match code {
             KeyCode::Enter | KeyCode::Esc => self.is_typing = false,
             KeyCode::Backspace => {
@@ -143,24 +143,24 @@ impl Screen {
             KeyCode::Char(typed) if self.filter.len() < FILTER_MAX => self.filter.push(typed),
             _ => {}
         }
-        Act::Choose
+        KeyAction::Choose
     }
 
     const fn selected(&mut self) -> &mut TableState {
         match self.list {
-            List::Locks => &mut self.locks,
-            List::Waits => &mut self.waits,
+            Pane::Locks => &mut self.locks,
+            Pane::Waits => &mut self.waits,
         }
     }
 
     /// The name of what is selected, in hexadecimal.
     fn name(&self) -> Option<String> {
         match self.list {
-            List::Locks => {
+            Pane::Locks => {
                 let lock = self.line.locks.get(self.locks.selected()?)?;
                 Some(lock.name_hex.clone())
             }
-            List::Waits => {
+            Pane::Waits => {
                 let wait = self.line.waits.get(self.waits.selected()?)?;
                 Some(wait.name_hex.clone())
             }
@@ -245,7 +245,7 @@ impl Screen {
             .into_iter()
             .chain([Constraint::Length(10); 4]);
         let table = Table::new(rows, widths).header(header(&LOCKS));
-        let table = mark(table, self.list == List::Locks);
+        let table = mark(table, self.list == Pane::Locks);
         frame.render_stateful_widget(table, area, &mut self.locks);
     }
 
@@ -259,7 +259,7 @@ impl Screen {
             Constraint::Fill(2),
         ];
         let table = Table::new(rows, widths).header(header(&WAITS));
-        let table = mark(table, self.list == List::Waits);
+        let table = mark(table, self.list == Pane::Waits);
         frame.render_stateful_widget(table, area, &mut self.waits);
     }
 }
@@ -298,7 +298,7 @@ mod tests {
         screen
     }
 
-    fn press(screen: &mut Screen, code: KeyCode) -> Act {
+    fn press(screen: &mut Screen, code: KeyCode) -> KeyAction {
         screen.on_key(KeyEvent::from(code))
     }
 
@@ -337,26 +337,35 @@ mod tests {
             lock.name_hex = index.to_string();
         }
         screen.line.waits[0].name_hex = "w".into();
-        assert_eq!(press(&mut screen, KeyCode::Enter), Act::Why("0".into()));
+        assert_eq!(
+            press(&mut screen, KeyCode::Enter),
+            KeyAction::Why("0".into())
+        );
         press(&mut screen, KeyCode::Down);
-        assert_eq!(press(&mut screen, KeyCode::Enter), Act::Why("1".into()));
+        assert_eq!(
+            press(&mut screen, KeyCode::Enter),
+            KeyAction::Why("1".into())
+        );
         press(&mut screen, KeyCode::Tab);
-        assert_eq!(press(&mut screen, KeyCode::Enter), Act::Why("w".into()));
+        assert_eq!(
+            press(&mut screen, KeyCode::Enter),
+            KeyAction::Why("w".into())
+        );
         screen.explain("nobody waits".into());
         assert!(picture(&mut screen, 80, 24).contains("nobody waits"));
-        assert_eq!(press(&mut screen, KeyCode::Char('q')), Act::Nothing);
-        assert_eq!(press(&mut screen, KeyCode::Char('q')), Act::Quit);
+        assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Nothing);
+        assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Quit);
     }
 
     #[test]
     fn while_a_filter_is_typed_letters_are_letters() {
         let mut screen = shown();
         press(&mut screen, KeyCode::Char('/'));
-        assert_eq!(press(&mut screen, KeyCode::Char('q')), Act::Choose);
+        assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Choose);
         assert_eq!(screen.filter, "q");
         press(&mut screen, KeyCode::Backspace);
         press(&mut screen, KeyCode::Enter);
-        assert_eq!(press(&mut screen, KeyCode::Char('q')), Act::Quit);
+        assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Quit);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{LongWait, TOP_MAX};
 
-use super::graph::{Graph, Has, Holder};
+use super::graph::{Graph, GraphHolder, Has};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::servers::Servers;
 
@@ -29,7 +29,7 @@ const FOUND_MAX: usize = 2 * PATHS_MAX;
 
 /// A holder that itself waits.
 #[derive(Clone, Debug)]
-pub(crate) struct Link {
+pub(crate) struct WaitingHolder {
     /// What it holds.
     pub(crate) held: ResourceKey,
     /// The node and the label of that hold.
@@ -39,7 +39,7 @@ pub(crate) struct Link {
     pub(crate) wait: LongWait,
 }
 
-impl Link {
+impl WaitingHolder {
     /// Whether nothing says that hold and wait belong to different tasks.
     pub(crate) fn is_one_task(&self) -> bool {
         self.node == self.wait.node && self.label == self.wait.label
@@ -56,26 +56,26 @@ fn is_surely_same(node: &str, label: &str, wait: &LongWait) -> bool {
 }
 
 /// Whether a holder and a request may be the same party.
-fn is_same(holder: &Holder, wait: &LongWait) -> bool {
+fn is_same(holder: &GraphHolder, wait: &LongWait) -> bool {
     let by_label = !holder.label.is_empty() && holder.label == wait.label;
     holder.node == wait.node || by_label
 }
 
 /// Whether a holder may be the party that made a request, so that a circle closes: two labels are two tasks.
-fn is_closing(holder: &Holder, wait: &LongWait) -> bool {
+fn is_closing(holder: &GraphHolder, wait: &LongWait) -> bool {
     let differs = !holder.label.is_empty() && !wait.label.is_empty() && holder.label != wait.label;
     is_same(holder, wait) && !differs
 }
 
 /// Whether somebody uses it, or may. Cached credit is given back, whatever its node waits for.
-const fn may_wait(holder: &Holder) -> bool {
+const fn may_wait(holder: &GraphHolder) -> bool {
     matches!(holder.has, Has::Held | Has::Unknown)
 }
 
 /// A way on from the holders of the name that was asked about.
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
-    pub(crate) links: Vec<Link>,
+    pub(crate) links: Vec<WaitingHolder>,
     /// Node and label of the last holder, where that is the one that waits first: nobody goes on.
     pub(crate) closing: Option<(String, String)>,
 }
@@ -100,14 +100,15 @@ impl Path {
         let Some(((node, label), first)) = self.closing.as_ref().zip(self.links.first()) else {
             return false;
         };
-        is_surely_same(node, label, &first.wait) && self.links.iter().all(Link::is_surely_one_task)
+        is_surely_same(node, label, &first.wait)
+            && self.links.iter().all(WaitingHolder::is_surely_one_task)
     }
 }
 
 type Name = (TypeId, ResourceKey);
 
 /// The knowledge of the other names so far.
-struct Search<'a> {
+struct PathSearch<'a> {
     servers: &'a mut Servers,
     waits: Vec<LongWait>,
     graphs: HashMap<Name, Option<Graph>>,
@@ -121,7 +122,7 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
         .holders
         .iter()
         .filter(|holder| !holder.wanted_by.is_empty() && may_wait(holder));
-    let in_the_way: Vec<Holder> = in_the_way.cloned().collect();
+    let in_the_way: Vec<GraphHolder> = in_the_way.cloned().collect();
     if in_the_way.is_empty() {
         return Ok(Vec::new());
     }
@@ -133,7 +134,7 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
     let waits = views.into_iter().flat_map(|view| view.waits).collect();
     let name = (start.type_id, start.key.clone());
     let graphs = HashMap::from([(name.clone(), Some(start.clone()))]);
-    let mut search = Search {
+    let mut search = PathSearch {
         servers,
         waits,
         graphs,
@@ -151,13 +152,13 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
     Ok(paths)
 }
 
-impl Search<'_> {
+impl PathSearch<'_> {
     /// From a holder of `name` to what its node waits for.
     async fn go_on(
         &mut self,
         name: &Name,
-        holder: &Holder,
-        way: &mut Vec<Link>,
+        holder: &GraphHolder,
+        way: &mut Vec<WaitingHolder>,
     ) -> Result<(), Failure> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
@@ -188,7 +189,7 @@ impl Search<'_> {
             }
             let next = (wait.type_id, wait.key.clone());
             let order = wait.order;
-            way.push(Link {
+            way.push(WaitingHolder {
                 held: name.1.clone(),
                 node: holder.node.clone(),
                 label: holder.label.clone(),
@@ -216,7 +217,7 @@ impl Search<'_> {
     }
 
     /// Nobody knows how that way goes on. Such ways leave room for circles.
-    fn end(&mut self, way: &[Link]) {
+    fn end(&mut self, way: &[WaitingHolder]) {
         if self.paths.len() >= PATHS_MAX {
             return;
         }
@@ -245,7 +246,7 @@ mod tests {
     use super::super::graph::tests::{entry, order, view};
     use super::*;
 
-    fn holder(node: &str, label: &str) -> Holder {
+    fn holder(node: &str, label: &str) -> GraphHolder {
         let mut holds = entry(EntryKind::Holds, node, "write", 1);
         holds.label = label.into();
         let graph = Graph::new(view("x", vec![holds]));
@@ -270,7 +271,7 @@ mod tests {
     fn circle(link: [(&str, &str); 2], closing: (&str, &str)) -> Path {
         let [(node, label), (wait_node, wait_label)] = link;
         Path {
-            links: vec![Link {
+            links: vec![WaitingHolder {
                 held: ResourceKey::new(b"y").expect("a name"),
                 node: node.into(),
                 label: label.into(),
@@ -302,7 +303,7 @@ mod tests {
             order: order(number),
             ..wait("n", &format!("waits {number}"))
         });
-        let mut search = Search {
+        let mut search = PathSearch {
             servers: &mut servers,
             waits: waits.collect(),
             graphs: numbers

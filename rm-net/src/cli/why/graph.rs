@@ -16,9 +16,9 @@ pub(crate) struct Graph {
     pub(crate) type_name: String,
     pub(crate) key: ResourceKey,
     /// Those that hold it, and those that have credit of it and are in the way.
-    pub(crate) holders: Vec<Holder>,
+    pub(crate) holders: Vec<GraphHolder>,
     /// Oldest first.
-    pub(crate) waits: Vec<Wait>,
+    pub(crate) waits: Vec<GraphWait>,
     /// Nodes that have it cached, and are in nobody's way.
     pub(crate) caches: usize,
     /// How many parties the server left out.
@@ -41,7 +41,7 @@ pub(crate) enum Has {
 
 /// A party that has it.
 #[derive(Clone, Debug)]
-pub(crate) struct Holder {
+pub(crate) struct GraphHolder {
     pub(crate) has: Has,
     pub(crate) node: String,
     pub(crate) via: String,
@@ -60,7 +60,7 @@ pub(crate) struct Holder {
 
 /// A request that waits.
 #[derive(Clone, Debug)]
-pub(crate) struct Wait {
+pub(crate) struct GraphWait {
     pub(crate) node: String,
     pub(crate) via: String,
     pub(crate) mode: String,
@@ -73,7 +73,7 @@ pub(crate) struct Wait {
     pub(crate) holders: Vec<usize>,
 }
 
-impl Wait {
+impl GraphWait {
     /// Whether a holder asks to hold something else.
     pub(crate) fn converts(&self) -> bool {
         self.order.class == Class::Convert
@@ -88,7 +88,7 @@ impl Graph {
         let orders: Vec<Option<Order>> = waits.iter().map(|entry| entry.order).collect();
         let place = |order: &Order| orders.iter().position(|of| of.as_ref() == Some(order));
         let age = |wait: &usize| waits[*wait].age;
-        let mut holders: Vec<Holder> = Vec::new();
+        let mut holders: Vec<GraphHolder> = Vec::new();
         let mut caches = 0;
         for entry in &view.entries {
             let has = match entry.kind {
@@ -116,7 +116,7 @@ impl Graph {
                 Has::Held => asked.min(entry.age),
                 Has::Cached | Has::Unknown => asked,
             });
-            holders.push(Holder {
+            holders.push(GraphHolder {
                 has,
                 node: entry.node.clone(),
                 via: entry.via.clone(),
@@ -132,9 +132,9 @@ impl Graph {
         }
         let waits = waits.iter().enumerate().filter_map(|(index, entry)| {
             let behind = entry.behind.iter().filter_map(place);
-            let wants = |holder: &(usize, &Holder)| holder.1.wanted_by.contains(&index);
+            let wants = |holder: &(usize, &GraphHolder)| holder.1.wanted_by.contains(&index);
             let in_the_way = holders.iter().enumerate().filter(wants);
-            Some(Wait {
+            Some(GraphWait {
                 node: entry.node.clone(),
                 via: entry.via.clone(),
                 mode: entry.mode.clone(),
@@ -190,7 +190,7 @@ impl Graph {
 
     /// Whether a request waits of which nothing says why.
     pub(crate) fn is_puzzled(&self) -> bool {
-        let is_bare = |wait: &Wait| wait.behind.is_empty() && wait.holders.is_empty();
+        let is_bare = |wait: &GraphWait| wait.behind.is_empty() && wait.holders.is_empty();
         self.waits.iter().any(is_bare)
     }
 

@@ -24,7 +24,7 @@ pub(crate) mod graph;
 pub(crate) mod render;
 
 use self::follow::{Path, follow};
-use self::graph::{Graph, Has, Holder, Wait};
+use self::graph::{Graph, GraphHolder, GraphWait, Has};
 
 /// The types that every server knows: what nobody tells of may be of each.
 const TYPES: [TypeId; 7] = [
@@ -199,7 +199,7 @@ fn whose(graph: &Graph, wanted: Option<&str>) -> Result<Option<usize>, Failure> 
     let Some(wanted) = wanted else {
         return Ok(graph.waits.len().checked_sub(1));
     };
-    let is_it = |wait: &Wait| wait.node.contains(wanted) || wait.label.contains(wanted);
+    let is_it = |wait: &GraphWait| wait.node.contains(wanted) || wait.label.contains(wanted);
     match graph.waits.iter().rposition(is_it) {
         Some(place) => Ok(Some(place)),
         None => {
@@ -229,8 +229,8 @@ impl WhyLine {
     }
 }
 
-impl From<&Holder> for HolderLine {
-    fn from(holder: &Holder) -> Self {
+impl From<&GraphHolder> for HolderLine {
+    fn from(holder: &GraphHolder) -> Self {
         Self {
             kind: match holder.has {
                 Has::Cached => "caches",
@@ -252,8 +252,8 @@ impl From<&Holder> for HolderLine {
     }
 }
 
-impl From<&Wait> for WaitLine {
-    fn from(wait: &Wait) -> Self {
+impl From<&GraphWait> for WaitLine {
+    fn from(wait: &GraphWait) -> Self {
         Self {
             node: wait.node.clone(),
             via: wait.via.clone(),

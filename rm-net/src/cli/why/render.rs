@@ -7,7 +7,7 @@ use rm_core::resource::ResourceType as _;
 use rm_rwlock::RwLockType;
 
 use super::follow::Path;
-use super::graph::{Graph, Has, Holder, Wait};
+use super::graph::{Graph, GraphHolder, GraphWait, Has};
 use crate::cli::args::type_in_words;
 use crate::cli::output::{BAD, PLAIN, is_unseen, mode_in_words, readable, span, tame};
 
@@ -107,16 +107,16 @@ fn who(node: &str, via: &str, label: &str) -> String {
     text
 }
 
-fn of_holder(holder: &Holder) -> String {
+fn of_holder(holder: &GraphHolder) -> String {
     who(&holder.node, &holder.via, &holder.label)
 }
 
-fn of_wait(wait: &Wait) -> String {
+fn of_wait(wait: &GraphWait) -> String {
     who(&wait.node, &wait.via, &wait.label)
 }
 
 /// A holder, in a line.
-fn holder_in_words(holder: &Holder) -> String {
+fn holder_in_words(holder: &GraphHolder) -> String {
     let name = of_holder(holder);
     let mut text = match holder.has {
         Has::Held => {
@@ -142,7 +142,7 @@ fn holder_in_words(holder: &Holder) -> String {
 }
 
 /// A request, in a line.
-fn wait_in_words(wait: &Wait) -> String {
+fn wait_in_words(wait: &GraphWait) -> String {
     let name = of_wait(wait);
     let age = span(wait.age);
     let mode = mode_in_words(&wait.mode);
@@ -397,7 +397,7 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
         let next = shell_word(last.wait.key.as_bytes());
         lines.push(format!("go on there: rmctl why {next}"));
     }
-    let blocking = |holder: &&Holder| !holder.wanted_by.is_empty();
+    let blocking = |holder: &&GraphHolder| !holder.wanted_by.is_empty();
     for holder in graph.holders.iter().filter(blocking).take(3) {
         let who = of_holder(holder);
         lines.push(match (holder.has, holder.lease_left) {

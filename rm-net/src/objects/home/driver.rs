@@ -17,9 +17,9 @@ use rm_txn::{
 };
 use tokio::sync::oneshot;
 
-use super::log::{Log, Place};
+use super::log::{HomeAddress, Log};
 use super::participants::Job;
-use super::{ObjectHome, Reply, WITHIN};
+use super::{ObjectHome, Responder, WITHIN};
 use crate::clock::stamp_now;
 use crate::executor::AbortOnDrop;
 use crate::objects::outlet::Outlet;
@@ -38,13 +38,13 @@ const RECOVER: Duration = Duration::from_secs(1);
 
 /// Something for the thread.
 #[derive(Debug)]
-pub(super) enum Event {
+pub(super) enum HomeEvent {
     Input(Input),
-    Asked(Question, Reply),
+    Asked(Question, Responder),
     /// The homes that a transaction waits for are there; or why they are not.
     Reached(TransactionId, Result<(), String>),
     /// Another home is at another place than before.
-    Place(HomeId, Place),
+    Place(HomeId, HomeAddress),
     /// Another home has called, or was reached.
     IsBack,
     /// End.
@@ -54,7 +54,7 @@ pub(super) enum Event {
 /// A question of a client or an operator.
 #[derive(Debug)]
 pub(super) enum Question {
-    Run(Run),
+    Run(Submission),
     Withdraw(TransactionId),
     Outcome(TransactionId),
     Read(Vec<Key>),
@@ -65,7 +65,7 @@ pub(super) enum Question {
 
 /// A transaction, with the names of its homes.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct Submission {
     pub(super) id: TransactionId,
     pub(super) parts: BTreeMap<String, Arc<Part>>,
     pub(super) is_impatient: bool,
@@ -74,7 +74,7 @@ pub(super) struct Run {
 
 /// A transaction that waits for homes which cannot be reached now.
 struct Awaiting {
-    run: Run,
+    run: Submission,
     absent: Vec<String>,
     _calling: AbortOnDrop<()>,
 }
@@ -90,7 +90,7 @@ struct Broken {
 
 /// Something that is due at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Alarm {
+enum HomeTimer {
     Remind(Reminder, Duration),
     Expire(TransactionId),
     /// A read has waited long enough.
@@ -98,27 +98,27 @@ enum Alarm {
 }
 
 /// The machine, its disk, and all who wait for it.
-pub(super) struct Driver {
+pub(super) struct HomeDriver {
     home: Home,
     log: Log,
     face: Weak<ObjectHome>,
     /// Those who wait for the end of a transaction.
-    clients: HashMap<TransactionId, Vec<Reply>>,
+    clients: HashMap<TransactionId, Vec<Responder>>,
     /// The machine has yet to hear of these.
     awaiting: BTreeMap<TransactionId, Awaiting>,
-    reads: HashMap<u64, Reply>,
+    reads: HashMap<u64, Responder>,
     next_read: u64,
-    alarms: BinaryHeap<Reverse<(Instant, Alarm)>>,
+    alarms: BinaryHeap<Reverse<(Instant, HomeTimer)>>,
     effects: Vec<Effect>,
     /// Answers that wait for the disk, as effects do.
-    answers: Vec<(Reply, pb::response::Answer)>,
+    answers: Vec<(Responder, pb::response::Answer)>,
     /// The parts whose changes participants are making.
     applying: HashSet<PartId>,
     /// While the disk cannot be written.
     broken: Option<Broken>,
 }
 
-impl Driver {
+impl HomeDriver {
     pub(super) fn new(log: Log, face: Weak<ObjectHome>) -> rusqlite::Result<Self> {
         let mut effects = Vec::new();
         let started = (Limits::default(), log.records()?);
@@ -140,7 +140,7 @@ impl Driver {
     }
 
     /// Works until it is told to stop, or nobody can tell it anything any more.
-    pub(super) fn run(mut self, inbox: &Receiver<Event>) {
+    pub(super) fn run(mut self, inbox: &Receiver<HomeEvent>) {
         self.carry_out();
         self.finish_jobs();
         loop {
@@ -152,7 +152,7 @@ impl Driver {
             let mut stopped = None;
             self.log.begin();
             for event in first.into_iter().chain(inbox.try_iter().take(BATCH_MAX)) {
-                if let Event::Stop(done) = event {
+                if let HomeEvent::Stop(done) = event {
                     stopped = Some(done);
                     break;
                 }
@@ -171,7 +171,7 @@ impl Driver {
         }
     }
 
-    fn next(&self, inbox: &Receiver<Event>) -> Result<Event, RecvTimeoutError> {
+    fn next(&self, inbox: &Receiver<HomeEvent>) -> Result<HomeEvent, RecvTimeoutError> {
         let alarm = self.alarms.peek().map(|Reverse((at, _))| *at);
         let due = match &self.broken {
             Some(broken) => Some(broken.until),
@@ -207,8 +207,8 @@ impl Driver {
         self.home.input(input, &mut self.log, &mut self.effects);
     }
 
-    fn take(&mut self, event: Event) {
-        if let Event::Input(Input::Applied(id)) = &event {
+    fn take(&mut self, event: HomeEvent) {
+        if let HomeEvent::Input(Input::Applied(id)) = &event {
             self.applying.remove(id);
         }
         if let Some(broken) = &self.broken {
@@ -216,40 +216,40 @@ impl Driver {
             return self.take_less(event, why, is_readable);
         }
         match event {
-            Event::Input(input) => self.input(input),
-            Event::Asked(question, reply) => self.on_question(question, reply),
-            Event::Reached(id, Ok(())) => {
+            HomeEvent::Input(input) => self.input(input),
+            HomeEvent::Asked(question, reply) => self.on_question(question, reply),
+            HomeEvent::Reached(id, Ok(())) => {
                 if let Some(awaiting) = self.awaiting.remove(&id) {
                     self.begin(awaiting.run);
                 }
             }
-            Event::Reached(id, Err(why)) => {
+            HomeEvent::Reached(id, Err(why)) => {
                 self.withdraw(id, pb::failure::Code::Unavailable, &why);
             }
-            Event::Place(home, place) => self.log.note_place(home, &place),
-            Event::IsBack => self.hurry(),
+            HomeEvent::Place(home, place) => self.log.note_place(home, &place),
+            HomeEvent::IsBack => self.hurry(),
             // The loop has looked for it.
-            Event::Stop(_) => {}
+            HomeEvent::Stop(_) => {}
         }
     }
 
     /// What can be done while the disk cannot be written.
-    fn take_less(&mut self, event: Event, why: String, is_readable: bool) {
+    fn take_less(&mut self, event: HomeEvent, why: String, is_readable: bool) {
         use Question::{Outcome, Pending, Read, Run};
         match event {
-            Event::Asked(question @ (Read(_) | Outcome(_) | Pending), reply) if is_readable => {
+            HomeEvent::Asked(question @ (Read(_) | Outcome(_) | Pending), reply) if is_readable => {
                 self.on_question(question, reply);
             }
-            Event::Asked(Run(run), reply) => self.fail(run.id, vec![reply], &why),
-            Event::Asked(_, reply) => reply.fail(pb::failure::Code::Unavailable, why),
-            Event::Input(Input::Message { from, message })
+            HomeEvent::Asked(Run(run), reply) => self.fail(run.id, vec![reply], &why),
+            HomeEvent::Asked(_, reply) => reply.fail(pb::failure::Code::Unavailable, why),
+            HomeEvent::Input(Input::Message { from, message })
                 if matches!(message.say, Say::Lock { .. }) =>
             {
                 let why = why.into();
                 self.refuse_lock(from, message, Refusal::Unavailable { why });
             }
             // Others keep objects until they hear how a transaction ended. Nothing is written for that.
-            Event::Input(Input::Message { from, message })
+            HomeEvent::Input(Input::Message { from, message })
                 if is_readable && matches!(message.say, Say::Ask | Say::Locked { .. }) =>
             {
                 self.input(Input::Message { from, message });
@@ -258,7 +258,7 @@ impl Driver {
         }
     }
 
-    fn on_question(&mut self, question: Question, reply: Reply) {
+    fn on_question(&mut self, question: Question, reply: Responder) {
         use pb::response::Answer;
         let answer = match question {
             Question::Run(run) => {
@@ -269,7 +269,7 @@ impl Driver {
                 let token = self.next_read;
                 self.next_read += 1;
                 self.reads.insert(token, reply);
-                self.alarm(WITHIN, Alarm::Unread(token));
+                self.alarm(WITHIN, HomeTimer::Unread(token));
                 return self.input(Input::Read { token, keys });
             }
             Question::Withdraw(id) => {
@@ -337,7 +337,7 @@ impl Driver {
     }
 
     /// Gives a transaction to the machine, when all of its homes are there.
-    fn begin(&mut self, run: Run) {
+    fn begin(&mut self, run: Submission) {
         let Some(face) = self.face.upgrade() else {
             return;
         };
@@ -379,11 +379,11 @@ impl Driver {
             is_impatient: run.is_impatient,
         }));
         if self.home.is_running(run.id) {
-            self.alarm(left, Alarm::Expire(run.id));
+            self.alarm(left, HomeTimer::Expire(run.id));
         }
     }
 
-    fn alarm(&mut self, after: Duration, alarm: Alarm) {
+    fn alarm(&mut self, after: Duration, alarm: HomeTimer) {
         self.alarms.push(Reverse((Instant::now() + after, alarm)));
     }
 
@@ -403,15 +403,15 @@ impl Driver {
         {
             self.alarms.pop();
             match alarm {
-                Alarm::Remind(reminder, pause) => {
+                HomeTimer::Remind(reminder, pause) => {
                     if self.home.remind(reminder, &mut self.effects) {
                         let pause = (2 * pause).min(REMIND_MAX);
-                        self.alarm(pause, Alarm::Remind(reminder, pause));
+                        self.alarm(pause, HomeTimer::Remind(reminder, pause));
                     }
                 }
-                Alarm::Expire(id) if self.home.is_running(id) => self.expire(id),
-                Alarm::Expire(_) => {}
-                Alarm::Unread(token) => {
+                HomeTimer::Expire(id) if self.home.is_running(id) => self.expire(id),
+                HomeTimer::Expire(_) => {}
+                HomeTimer::Unread(token) => {
                     if let Some(reply) = self.reads.remove(&token) {
                         let text = "there was no time left: a transaction has one of the objects";
                         reply.fail(pb::failure::Code::Withdrawn, text);
@@ -446,8 +446,8 @@ impl Driver {
         let now = Instant::now();
         let alarms = std::mem::take(&mut self.alarms).into_iter();
         let hurried = alarms.map(|Reverse((at, alarm))| match alarm {
-            Alarm::Remind(reminder, _) => Reverse((now, Alarm::Remind(reminder, REMIND))),
-            Alarm::Expire(_) | Alarm::Unread(_) => Reverse((at, alarm)),
+            HomeTimer::Remind(reminder, _) => Reverse((now, HomeTimer::Remind(reminder, REMIND))),
+            HomeTimer::Expire(_) | HomeTimer::Unread(_) => Reverse((at, alarm)),
         });
         self.alarms = hurried.collect();
     }
@@ -493,7 +493,7 @@ impl Driver {
                         spoken.extend([reply.put(answer)]);
                     }
                 }
-                Effect::Remind(reminder) => self.alarm(REMIND, Alarm::Remind(reminder, REMIND)),
+                Effect::Remind(reminder) => self.alarm(REMIND, HomeTimer::Remind(reminder, REMIND)),
             }
         }
         let answers = self.answers.drain(..);

@@ -94,7 +94,7 @@ pub(crate) struct Log {
 
 /// The place where another home was seen last.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct HomeAddress {
     pub(crate) node: String,
     pub(crate) address: String,
 }
@@ -433,12 +433,12 @@ impl Log {
     }
 
     /// Where other homes were seen last.
-    pub(crate) fn places(&self) -> rusqlite::Result<Vec<(HomeId, Place)>> {
+    pub(crate) fn places(&self) -> rusqlite::Result<Vec<(HomeId, HomeAddress)>> {
         let mut places = self
             .database
             .prepare("SELECT home, node, address FROM places")?;
         let places = places.query_map([], |row| {
-            let place = Place {
+            let place = HomeAddress {
                 node: row.get(1)?,
                 address: row.get(2)?,
             };
@@ -448,7 +448,7 @@ impl Log {
     }
 
     /// Notes where another home is.
-    pub(crate) fn note_place(&mut self, home: HomeId, place: &Place) {
+    pub(crate) fn note_place(&mut self, home: HomeId, place: &HomeAddress) {
         self.write(
             "INSERT OR REPLACE INTO places VALUES (?, ?, ?)",
             params![home.0.to_be_bytes(), place.node, place.address],

@@ -23,11 +23,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::driver::{Driver, Event, Question, Run};
-use self::log::{Log, Place};
+use self::driver::{HomeDriver, HomeEvent, Question, Submission};
+use self::log::{HomeAddress, Log};
 use self::places::{Places, same_identity};
-use super::connection::{self, Opened};
-use super::outlet::{OUTLET_MAX, Outgoing, Outlet, outlet};
+use super::connection::{self, WelcomedConnection};
+use super::outlet::{OUTLET_MAX, Outlet, OutletItem, outlet};
 use super::wire::{self, Said, pb};
 use super::{MARK, OBJECT_TYPE};
 use crate::access_rules::AccessRules;
@@ -68,7 +68,7 @@ pub(crate) struct ObjectHome {
     id: HomeId,
     node: String,
     address: String,
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<HomeEvent>,
     places: Places,
     /// How many transactions are under way.
     pending: AtomicUsize,
@@ -83,14 +83,14 @@ pub(crate) struct ObjectHome {
 
 /// The way to answer one request.
 #[derive(Debug)]
-pub(super) struct Reply {
+pub(super) struct Responder {
     outlet: Outlet,
     number: u64,
     /// The room that the request takes, until its answer is written.
     room: Option<OwnedSemaphorePermit>,
 }
 
-impl Reply {
+impl Responder {
     fn send(self, answer: pb::response::Answer) {
         self.put(answer).write();
     }
@@ -104,7 +104,7 @@ impl Reply {
         // There is room for the answers of all requests. Whoever asked may be gone.
         let said = Said::Response(response);
         let room = self.room;
-        self.outlet.put(Outgoing { said, room });
+        self.outlet.put(OutletItem { said, room });
         self.outlet
     }
 
@@ -142,7 +142,7 @@ impl ObjectHome {
         let log = Log::open(dir, id, settings.participants.clone()).map_err(unusable)?;
         let places = Places::default();
         places.remember(log.places().map_err(unusable)?);
-        let own = Place {
+        let own = HomeAddress {
             node: context.name.clone(),
             address: settings.address.clone(),
         };
@@ -163,7 +163,7 @@ impl ObjectHome {
             ended: context.ended.clone(),
             context: Arc::downgrade(context),
         });
-        let driver = Driver::new(log, Arc::downgrade(&home)).map_err(unusable)?;
+        let driver = HomeDriver::new(log, Arc::downgrade(&home)).map_err(unusable)?;
         thread::Builder::new()
             .name("rm-objects".into())
             .spawn(move || driver.run(&inbox))
@@ -180,7 +180,7 @@ impl ObjectHome {
     /// Ends its thread, and closes the database. What is under way goes on at the next start.
     pub(crate) async fn stop(&self) {
         let (done, ended) = oneshot::channel();
-        let _ = self.events.send(Event::Stop(done));
+        let _ = self.events.send(HomeEvent::Stop(done));
         let _ = ended.await;
     }
 
@@ -196,7 +196,7 @@ impl ObjectHome {
         self.pending.load(Ordering::Relaxed)
     }
 
-    fn tell(&self, event: Event) {
+    fn tell(&self, event: HomeEvent) {
         // After the thread has ended there is nobody to tell: the connection ends soon.
         let _ = self.events.send(event);
     }
@@ -239,7 +239,7 @@ impl ObjectHome {
         outlet.say(Said::Introduction(self.introduction()));
         let room = Arc::new(Semaphore::new(wire::ROOM));
         let mut is_home = false;
-        let opened = Opened { stream, input };
+        let opened = WelcomedConnection { stream, input };
         let why = connection::converse(opened, inlet, &room, |said| match said {
             Said::Introduction(introduction) => {
                 if !introduction.home.is_empty() {
@@ -267,7 +267,7 @@ impl ObjectHome {
             Said::Request(request) => {
                 let weight = wire::weight_of(&request);
                 let permit = Arc::clone(&room).try_acquire_many_owned(weight).ok();
-                let reply = Reply {
+                let reply = Responder {
                     outlet: outlet.clone(),
                     number: request.number,
                     room: permit,
@@ -294,7 +294,7 @@ impl ObjectHome {
         outlet: &Outlet,
     ) -> Result<HomeId, String> {
         let home = wire::home_in(&introduction.home).map_err(|error| error.to_string())?;
-        let place = Place {
+        let place = HomeAddress {
             node: introduction.node.clone(),
             address: introduction.address.clone(),
         };
@@ -304,9 +304,9 @@ impl ObjectHome {
             self.places.introduce(home, place, outlet)
         };
         for (home, place) in introduced.inspect_err(|why| tracing::error!("{why}"))? {
-            self.tell(Event::Place(home, place));
+            self.tell(HomeEvent::Place(home, place));
         }
-        self.tell(Event::IsBack);
+        self.tell(HomeEvent::IsBack);
         Ok(home)
     }
 
@@ -327,7 +327,7 @@ impl ObjectHome {
         };
         match message {
             Some((to, message)) if to == self.id => {
-                self.tell(Event::Input(Input::Message { from, message }));
+                self.tell(HomeEvent::Input(Input::Message { from, message }));
             }
             // Of a later version; or for a home that was here once, and is gone with its disk: nobody answers for that.
             _ => {}
@@ -368,7 +368,7 @@ impl ObjectHome {
         Ok(())
     }
 
-    fn on_request(self: &Arc<Self>, who: &Identity, request: pb::Request, reply: Reply) {
+    fn on_request(self: &Arc<Self>, who: &Identity, request: pb::Request, reply: Responder) {
         use pb::failure::Code;
         use pb::request::Question as In;
         let invalid = |error: wire::BadFrame| (Code::Invalid, error.to_string());
@@ -412,7 +412,7 @@ impl ObjectHome {
             )),
         };
         match question {
-            Ok(question) => self.tell(Event::Asked(question, reply)),
+            Ok(question) => self.tell(HomeEvent::Asked(question, reply)),
             Err((code, text)) => reply.fail(code, text),
         }
     }
@@ -421,7 +421,7 @@ impl ObjectHome {
         &self,
         who: &Identity,
         run: pb::Transaction,
-    ) -> Result<Run, (pb::failure::Code, String)> {
+    ) -> Result<Submission, (pb::failure::Code, String)> {
         use pb::failure::Code;
         let invalid = |error: wire::BadFrame| (Code::Invalid, error.to_string());
         if run.parts.is_empty() || run.parts.len() > wire::HOMES_MAX {
@@ -461,7 +461,7 @@ impl ObjectHome {
         }
         let within = Some(Duration::from_nanos(run.within_nanos));
         let within = within.filter(|within| !within.is_zero()).unwrap_or(WITHIN);
-        Ok(Run {
+        Ok(Submission {
             id,
             parts,
             is_impatient: run.is_impatient,
@@ -487,7 +487,7 @@ impl ObjectHome {
         let home = Arc::clone(self);
         AbortOnDrop::new(self.executor.spawn(async move {
             let reached = home.reach(nodes, until).await;
-            home.tell(Event::Reached(transaction, reached));
+            home.tell(HomeEvent::Reached(transaction, reached));
         }))
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rm_txn::{Attempt, Input, Operation, Part, PartId, Version};
 use thiserror::Error;
 
-use super::driver::Event;
+use super::driver::HomeEvent;
 use crate::executor::Executor;
 
 /// Changes that could not be made are tried again after so long; the pause doubles each time.
@@ -123,7 +123,7 @@ impl Participants {
     }
 
     /// Lets them do it, and tells the home when that is done.
-    pub(super) fn start(&self, job: Job, executor: &Executor, events: mpsc::Sender<Event>) {
+    pub(super) fn start(&self, job: Job, executor: &Executor, events: mpsc::Sender<HomeEvent>) {
         let (all, executor) = (self.clone(), executor.clone());
         executor.clone().spawn(async move {
             let input = match job {
@@ -160,7 +160,7 @@ impl Participants {
                 }
             };
             // The home may have stopped: then it goes on at the next start.
-            let _ = events.send(Event::Input(input));
+            let _ = events.send(HomeEvent::Input(input));
         });
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::ObjectHome;
-use super::log::Place;
+use super::log::HomeAddress;
 use crate::objects::connection;
 use crate::objects::outlet::{Inlet, OUTLET_MAX, Outlet, outlet};
 use crate::objects::wire::{self, Said, pb};
@@ -26,15 +26,15 @@ const AGAIN_MAX: Duration = Duration::from_secs(1);
 /// The homes that this one knows.
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    table: Mutex<Table>,
+    table: Mutex<HomeTable>,
     /// A home has introduced itself.
     arrived: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct HomeTable {
     /// Where each home was seen last; without an address: another one has its name by now.
-    seen: HashMap<HomeId, Place>,
+    seen: HashMap<HomeId, HomeAddress>,
     /// The connections that there are.
     outlets: HashMap<HomeId, Outlet>,
     /// Which home has that name now, as far as there is a connection to it.
@@ -48,11 +48,11 @@ struct Table {
 }
 
 impl Places {
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, HomeTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn remember(&self, places: impl IntoIterator<Item = (HomeId, Place)>) {
+    pub(super) fn remember(&self, places: impl IntoIterator<Item = (HomeId, HomeAddress)>) {
         self.table().seen.extend(places);
     }
 
@@ -112,9 +112,9 @@ impl Places {
     pub(super) fn introduce(
         &self,
         home: HomeId,
-        place: Place,
+        place: HomeAddress,
         outlet: &Outlet,
-    ) -> Result<Vec<(HomeId, Place)>, String> {
+    ) -> Result<Vec<(HomeId, HomeAddress)>, String> {
         let mut table = self.table();
         let rival = table
             .present
@@ -186,7 +186,7 @@ impl ObjectHome {
 
     /// The way to another home, which is called if there is no connection to it. `None`: it was never seen.
     fn outlet_to(self: &Arc<Self>, to: HomeId) -> Option<Outlet> {
-        let open = |table: &Table| {
+        let open = |table: &HomeTable| {
             let outlet = table.outlets.get(&to);
             outlet.filter(|outlet| !outlet.is_closed()).cloned()
         };

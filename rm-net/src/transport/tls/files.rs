@@ -65,16 +65,16 @@ pub struct CertificateView {
 }
 
 /// A certificate with those that lead to its authority, and its key. They go together.
-pub(super) struct Own {
+pub(super) struct OwnCertificate {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
     /// From when to when each of the chain is good.
-    pub(super) spans: Vec<Span>,
+    pub(super) spans: Vec<Validity>,
     /// The file of the key, where every user of the machine can read it.
     pub(super) open_key: Option<PathBuf>,
 }
 
-impl Own {
+impl OwnCertificate {
     /// An error that only the library finds in them.
     pub(super) fn unusable(&self, error: &rustls::Error) -> TlsError {
         let file = self.spans.first().map(|span| span.file.clone());
@@ -87,7 +87,7 @@ impl Own {
 
 /// The time in which a certificate is good.
 #[derive(Clone, Debug)]
-pub(super) struct Span {
+pub(super) struct Validity {
     pub(super) file: PathBuf,
     pub(super) subject: String,
     pub(super) not_before: SystemTime,
@@ -99,7 +99,7 @@ pub(super) fn own(
     cert: &Path,
     key: &Path,
     views: &mut Vec<CertificateView>,
-) -> Result<Own, TlsError> {
+) -> Result<OwnCertificate, TlsError> {
     let chain = certificates(cert)?;
     if let Some(first) = chain.first() {
         views.push(view(first, CertificateRole::Own, cert)?);
@@ -109,7 +109,7 @@ pub(super) fn own(
     let parsed = PrivateKeyDer::from_pem_slice(&text);
     let parsed = parsed.map_err(|_| useless(key, mend::no_key(&text, key)))?;
     let spans = go_together(&chain, cert, &parsed, key)?;
-    Ok(Own {
+    Ok(OwnCertificate {
         chain,
         key: parsed,
         spans,
@@ -123,7 +123,7 @@ fn go_together(
     cert: &Path,
     key: &PrivateKeyDer<'_>,
     key_file: &Path,
-) -> Result<Vec<Span>, TlsError> {
+) -> Result<Vec<Validity>, TlsError> {
     let signs = any_supported_type(key).map_err(|_| useless(key_file, mend::OTHER_KEY.into()))?;
     let public = signs.public_key();
     let mut spans = Vec::with_capacity(chain.len());
@@ -142,7 +142,7 @@ fn go_together(
             return Err(useless(cert, mend::old_version(&named_until(&parsed).0)));
         }
         let (subject, not_after) = named_until(&parsed);
-        spans.push(Span {
+        spans.push(Validity {
             file: cert.into(),
             subject,
             not_before: moment(parsed.validity().not_before.timestamp()),

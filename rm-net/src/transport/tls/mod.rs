@@ -26,7 +26,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
 
-use self::files::{Span, Stamp, stamp};
+use self::files::{Stamp, Validity, stamp};
 use super::DialError;
 
 mod files;
@@ -92,11 +92,11 @@ impl TlsFiles {
 /// Certificates, keys and authorities, as they are at the moment. Cheap to clone: all clones are one.
 #[derive(Clone, Debug)]
 pub struct TlsConfig {
-    shared: Arc<Shared>,
+    shared: Arc<TlsState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct TlsState {
     files: TlsFiles,
     name: Option<ServerName<'static>>,
     loaded: RwLock<Arc<Loaded>>,
@@ -111,7 +111,7 @@ pub(crate) struct Loaded {
     certificates: Vec<CertificateView>,
     files: TlsFiles,
     /// Its own certificate, and those that lead to its authority.
-    chain: Vec<Span>,
+    chain: Vec<Validity>,
     /// The file of its key, where every user of the machine can read it.
     open_key: Option<PathBuf>,
     /// Told what is no error and has to change all the same.
@@ -186,7 +186,7 @@ impl TlsConfig {
         let name = name.transpose()?;
         let stamps = files.all().map(stamp).collect();
         let loaded = Loaded::read(&files)?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(TlsState {
             files,
             name,
             loaded: RwLock::new(Arc::new(loaded)),
@@ -307,7 +307,7 @@ impl TlsConfig {
         };
         let shaken = TlsConnector::from(client).connect(name, stream).await;
         let stream =
-            shaken.map_err(|error| words::of_handshake(error, words::Side::Client, &loaded))?;
+            shaken.map_err(|error| words::of_handshake(error, words::TlsSide::Client, &loaded))?;
         let (socket, tls) = stream.into_inner();
         if tls.alpn_protocol() != Some(ALPN) {
             return Err(DialError::Tls(words::OTHER_PROTOCOL.into()));
@@ -315,7 +315,7 @@ impl TlsConfig {
         Ok(TlsStream::new(
             socket,
             tls.into(),
-            words::Side::Client,
+            words::TlsSide::Client,
             loaded,
         ))
     }
@@ -326,7 +326,7 @@ impl TlsConfig {
         let server = loaded.server.clone().ok_or("there is no certificate")?;
         let shaken = TlsAcceptor::from(server).accept(stream).await;
         let stream = shaken.map_err(|error| {
-            words::of_handshake(error, words::Side::Server, &loaded).to_string()
+            words::of_handshake(error, words::TlsSide::Server, &loaded).to_string()
         })?;
         let (socket, tls) = stream.into_inner();
         if tls.alpn_protocol() != Some(ALPN) {
@@ -337,7 +337,7 @@ impl TlsConfig {
             Some(certificate) => files::identity(certificate)?,
             None => Identity::anonymous(),
         };
-        let stream = TlsStream::new(socket, tls.into(), words::Side::Server, loaded);
+        let stream = TlsStream::new(socket, tls.into(), words::TlsSide::Server, loaded);
         Ok((stream, identity))
     }
 }
@@ -417,7 +417,7 @@ impl Loaded {
 
     /// Things that have to change though they are no error, each with whether others refuse this process for it.
     fn remarks(&self, now: SystemTime) -> Vec<(bool, String)> {
-        let out_of_date = |span: &Span| words::out_of_date(span, now);
+        let out_of_date = |span: &Validity| words::out_of_date(span, now);
         let dates = self.chain.iter().filter_map(out_of_date);
         let key = self.open_key.iter().map(|key| {
             let key = key.display();

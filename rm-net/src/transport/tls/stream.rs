@@ -19,7 +19,7 @@ use rustls::Connection;
 use thiserror::Error;
 use tokio::net::TcpStream;
 
-use super::words::{self, Side};
+use super::words::{self, TlsSide};
 use super::{Loaded, files};
 
 /// So much is taken off the socket by one read: what records hold is less, and of some of them nothing is handed out at all,
@@ -31,7 +31,7 @@ const READ_BYTES: usize = 64 << 10;
 pub(crate) struct TlsStream {
     socket: TcpStream,
     tls: Mutex<Connection>,
-    side: Side,
+    side: TlsSide,
     /// What the handshake was made with.
     loaded: Arc<Loaded>,
 }
@@ -45,7 +45,7 @@ impl TlsStream {
     pub(super) const fn new(
         socket: TcpStream,
         tls: Connection,
-        side: Side,
+        side: TlsSide,
         loaded: Arc<Loaded>,
     ) -> Self {
         Self {

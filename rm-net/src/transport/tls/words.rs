@@ -9,11 +9,11 @@ use x509_parser::time::ASN1Time;
 
 use super::super::DialError;
 use super::Loaded;
-use super::files::{CertificateRole, Span};
+use super::files::{CertificateRole, Validity};
 
 /// The end of a connection that this one is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum TlsSide {
     Client,
     Server,
 }
@@ -21,7 +21,7 @@ pub(crate) enum Side {
 pub(super) const OTHER_PROTOCOL: &str =
     "the other side speaks TLS, but not this protocol: is the address right?";
 
-impl Side {
+impl TlsSide {
     const fn other(self) -> &'static str {
         match self {
             Self::Client => "server",
@@ -31,13 +31,13 @@ impl Side {
 }
 
 /// A handshake that failed.
-pub(super) fn of_handshake(error: io::Error, side: Side, loaded: &Loaded) -> DialError {
+pub(super) fn of_handshake(error: io::Error, side: TlsSide, loaded: &Loaded) -> DialError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     if let Some(inner) = inner {
         return DialError::Tls(explain(inner, side, loaded));
     }
     match (error.kind(), side) {
-        (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset, Side::Client) => {
+        (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset, TlsSide::Client) => {
             let text = "the server closed the connection during the TLS handshake: perhaps it does not speak TLS (it has no --tls-cert), or is being started";
             DialError::System(io::Error::new(error.kind(), text))
         }
@@ -46,14 +46,14 @@ pub(super) fn of_handshake(error: io::Error, side: Side, loaded: &Loaded) -> Dia
 }
 
 /// An error of TLS.
-pub(super) fn explain(error: &Error, side: Side, loaded: &Loaded) -> String {
+pub(super) fn explain(error: &Error, side: TlsSide, loaded: &Loaded) -> String {
     let other = side.other();
     match error {
         Error::InvalidCertificate(why) => theirs(why, side, loaded),
         Error::NoCertificatesPresented => {
             "the client has no certificate: it is to give --tls-cert and --tls-key".into()
         }
-        Error::InvalidMessage(_) if side == Side::Client => {
+        Error::InvalidMessage(_) if side == TlsSide::Client => {
             "what answers there does not speak TLS: is the port right, and does the server have a certificate (--tls-cert)?".into()
         }
         Error::InvalidMessage(_) => "what the client says is no TLS".into(),
@@ -67,7 +67,7 @@ pub(super) fn explain(error: &Error, side: Side, loaded: &Loaded) -> String {
 }
 
 /// Explains what this side has against the other's certificate.
-fn theirs(why: &CertificateError, side: Side, loaded: &Loaded) -> String {
+fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
     let whose = format!("the {}'s certificate", side.other());
     match why {
         CertificateError::ExpiredContext { not_after, .. } => {
@@ -81,8 +81,8 @@ fn theirs(why: &CertificateError, side: Side, loaded: &Loaded) -> String {
         }
         CertificateError::UnknownIssuer => {
             let (file, flag) = match side {
-                Side::Client => (&loaded.files.ca, "--tls-ca"),
-                Side::Server => (&loaded.files.client_ca, "--tls-client-ca"),
+                TlsSide::Client => (&loaded.files.ca, "--tls-ca"),
+                TlsSide::Server => (&loaded.files.client_ca, "--tls-client-ca"),
             };
             let file = file
                 .as_ref()
@@ -116,7 +116,7 @@ fn theirs(why: &CertificateError, side: Side, loaded: &Loaded) -> String {
 }
 
 /// Explains what the other side has against this one.
-fn ours(alert: AlertDescription, side: Side, loaded: &Loaded) -> String {
+fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
     let other = side.other();
     let own = loaded
         .certificates
@@ -132,8 +132,8 @@ fn ours(alert: AlertDescription, side: Side, loaded: &Loaded) -> String {
         }
         AlertDescription::UnknownCA => {
             let flag = match side {
-                Side::Client => "--tls-client-ca",
-                Side::Server => "--tls-ca",
+                TlsSide::Client => "--tls-client-ca",
+                TlsSide::Server => "--tls-ca",
             };
             format!(
                 "the {other} does not know the authority that signed {mine}: have it added to the {other}'s {flag}, or give a certificate that is signed by one of those"
@@ -168,7 +168,7 @@ fn ours(alert: AlertDescription, side: Side, loaded: &Loaded) -> String {
 }
 
 /// One's own certificate that others refuse at that moment.
-pub(super) fn out_of_date(span: &Span, now: SystemTime) -> Option<String> {
+pub(super) fn out_of_date(span: &Validity, now: SystemTime) -> Option<String> {
     let at = |moment: SystemTime| {
         let since = moment.duration_since(SystemTime::UNIX_EPOCH);
         utc(since.map_or(0, |since| since.as_secs()))

@@ -2,7 +2,7 @@
 
 use rm_core::inspect::{HealthView, MembersView, NodeRole};
 
-use super::super::finding::{Finding, Level};
+use super::super::finding::{Finding, Severity};
 use crate::transport::is_loopback;
 
 const CHECK: &str = "rules";
@@ -10,7 +10,7 @@ const CHECK: &str = "rules";
 /// What of a server's rules is worth a word.
 pub(super) fn all(address: &str, health: &HealthView, members: &MembersView) -> Finding {
     let is_reachable = !is_loopback(address);
-    let warn = |text: String, advice| Finding::bad(Level::Warn, CHECK, address, text, advice);
+    let warn = |text: String, advice| Finding::bad(Severity::Warn, CHECK, address, text, advice);
     let may = |action: &str| health.anonymous.split(' ').any(|name| name == action);
     match health.rules {
         0 if is_reachable && !health.is_secured => warn(

@@ -7,14 +7,14 @@ use rm_core::inspect::{CoordinatorView, DataDirView, StatusView};
 use rm_core::session::packet::RefuseCode;
 use rm_core::view::{Member, MemberState};
 
-use super::super::probe::Clocks;
+use super::super::probe::ClockComparison;
 use super::*;
 use crate::error::{ConnectError, InspectError};
 
 const LEASE: Duration = Duration::from_secs(15);
 
-fn here() -> Machine {
-    Machine {
+fn here() -> MachineFacts {
+    MachineFacts {
         clock: "CLOCK_BOOTTIME",
         counts_suspend: true,
         files_max: 1_024,
@@ -38,8 +38,8 @@ fn view(epoch: u32, names: &[&str]) -> View {
 }
 
 /// A server with which all is well.
-fn well(name: &str) -> Seen {
-    Seen {
+fn well(name: &str) -> ServerFacts {
+    ServerFacts {
         status: StatusView {
             name: name.into(),
             software: "1.0.0".into(),
@@ -77,7 +77,7 @@ fn well(name: &str) -> Seen {
         certificate: None,
         round_trip: Duration::from_millis(1),
         round_trip_max: Duration::from_millis(2),
-        clocks: Some(Clocks {
+        clocks: Some(ClockComparison {
             wall_ahead: 0.001,
             wall_error: 0.001,
             rate: 0.000_01,
@@ -86,7 +86,7 @@ fn well(name: &str) -> Seen {
     }
 }
 
-fn probe(address: &str, seen: Seen) -> Probe {
+fn probe(address: &str, seen: ServerFacts) -> Probe {
     Probe {
         address: address.into(),
         seen: Ok(seen),
@@ -94,15 +94,17 @@ fn probe(address: &str, seen: Seen) -> Probe {
 }
 
 /// What is found wrong with one server on this machine: the check, and how bad it is.
-fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(&'static str, Level)> {
+fn wrong(change: impl FnOnce(&mut ServerFacts)) -> Vec<(&'static str, Severity)> {
     let mut seen = well("solo");
     change(&mut seen);
     wrong_with(&[probe("127.0.0.1:7600", seen)])
 }
 
-fn wrong_with(probes: &[Probe]) -> Vec<(&'static str, Level)> {
+fn wrong_with(probes: &[Probe]) -> Vec<(&'static str, Severity)> {
     let findings = all(&here(), probes);
-    let bad = findings.iter().filter(|finding| finding.level != Level::Ok);
+    let bad = findings
+        .iter()
+        .filter(|finding| finding.level != Severity::Ok);
     bad.map(|finding| {
         assert!(!finding.advice.is_empty(), "no advice: {finding:?}");
         (finding.check, finding.level)
@@ -110,11 +112,11 @@ fn wrong_with(probes: &[Probe]) -> Vec<(&'static str, Level)> {
     .collect()
 }
 
-fn clocks(change: impl FnOnce(&mut Clocks)) -> Vec<(&'static str, Level)> {
+fn clocks(change: impl FnOnce(&mut ClockComparison)) -> Vec<(&'static str, Severity)> {
     wrong(|seen| change(seen.clocks.as_mut().unwrap()))
 }
 
-fn health(change: impl FnOnce(&mut HealthView)) -> Vec<(&'static str, Level)> {
+fn health(change: impl FnOnce(&mut HealthView)) -> Vec<(&'static str, Severity)> {
     wrong(|seen| change(seen.health.as_mut().unwrap()))
 }
 
@@ -132,7 +134,7 @@ fn a_server_that_does_not_answer_fails_and_the_advice_is_to_start_it() {
     let findings = all(&here(), &[dead]);
     let reach = findings.iter().find(|finding| finding.check == "reach");
     let reach = reach.unwrap();
-    assert_eq!(reach.level, Level::Fail);
+    assert_eq!(reach.level, Severity::Fail);
     assert!(reach.advice.contains("start the server"));
 }
 
@@ -163,29 +165,29 @@ fn a_server_that_does_not_let_one_in_is_told_from_one_that_is_not_there() {
             seen: Err(unseen),
         };
         let finding = reach(&probe);
-        assert_eq!(finding.level, Level::Fail);
+        assert_eq!(finding.level, Severity::Fail);
         assert!(finding.advice.contains(advice), "{finding:?}");
     }
 }
 
 #[test]
 fn a_key_that_all_can_read_is_warned_of() {
-    let machine = Machine {
+    let machine = MachineFacts {
         open_key: Some("/etc/rm/web-1.key".into()),
         ..here()
     };
     let findings = all(&machine, &[]);
     let key = findings.iter().find(|finding| finding.check == "tls");
     let key = key.expect("a line");
-    assert_eq!(key.level, Level::Warn);
+    assert_eq!(key.level, Severity::Warn);
     assert_eq!(key.advice, "chmod 600 /etc/rm/web-1.key");
 }
 
 #[test]
 fn a_clock_whose_rate_breaks_the_assumption_fails_and_one_that_may_not_does_not() {
-    assert_eq!(clocks(|c| c.rate = 0.05), [("clock", Level::Fail)]);
-    assert_eq!(clocks(|c| c.rate = -0.05), [("clock", Level::Fail)]);
-    assert_eq!(clocks(|c| c.rate = 0.03), [("clock", Level::Warn)]);
+    assert_eq!(clocks(|c| c.rate = 0.05), [("clock", Severity::Fail)]);
+    assert_eq!(clocks(|c| c.rate = -0.05), [("clock", Severity::Fail)]);
+    assert_eq!(clocks(|c| c.rate = 0.03), [("clock", Severity::Warn)]);
     let unsure = clocks(|c| (c.rate, c.rate_error) = (0.05, 0.045));
     assert_eq!(unsure, []);
 }
@@ -197,7 +199,7 @@ fn a_coordinator_that_is_full_is_not_said_to_be_out_of_reach() {
         seen.members.coordinator.is_connected = is_connected;
         seen.members.coordinator.last_error = "etcd at h:1 is full".into();
         let findings = all(&here(), &[probe("h:2", seen)]);
-        let mut bad = findings.iter().filter(|one| one.level == Level::Fail);
+        let mut bad = findings.iter().filter(|one| one.level == Severity::Fail);
         let finding = bad.next().expect("it takes no writes");
         assert_eq!(
             (finding.check, &*finding.text),
@@ -211,11 +213,11 @@ fn a_coordinator_that_is_full_is_not_said_to_be_out_of_reach() {
 fn a_wall_clock_matters_from_a_second_on_and_fails_at_what_is_refused() {
     assert_eq!(
         clocks(|c| c.wall_ahead = -5.0),
-        [("wall clock", Level::Warn)]
+        [("wall clock", Severity::Warn)]
     );
     assert_eq!(
         clocks(|c| c.wall_ahead = 90_000.0),
-        [("wall clock", Level::Fail)]
+        [("wall clock", Severity::Fail)]
     );
     assert_eq!(clocks(|c| (c.wall_ahead, c.wall_error) = (2.0, 1.5)), []);
 }
@@ -224,7 +226,7 @@ fn a_wall_clock_matters_from_a_second_on_and_fails_at_what_is_refused() {
 fn a_clock_that_stands_still_in_suspend_is_warned_of() {
     assert_eq!(
         health(|h| h.counts_suspend = false),
-        [("clock", Level::Warn)]
+        [("clock", Severity::Warn)]
     );
 }
 
@@ -232,15 +234,15 @@ fn a_clock_that_stands_still_in_suspend_is_warned_of() {
 fn round_trips_are_compared_with_the_lease() {
     let slow = |millis| wrong(|seen| seen.round_trip_max = Duration::from_millis(millis));
     assert_eq!(slow(400), []);
-    assert_eq!(slow(500), [("lease", Level::Warn)]);
-    assert_eq!(slow(4_000), [("lease", Level::Fail)]);
+    assert_eq!(slow(500), [("lease", Severity::Warn)]);
+    assert_eq!(slow(4_000), [("lease", Severity::Fail)]);
 }
 
 #[test]
 fn a_plain_connection_is_warned_of_only_where_others_can_reach_it() {
     let far = [probe("10.0.0.1:7600", well("solo"))];
     let findings = wrong_with(&far);
-    assert!(findings.contains(&("tls", Level::Warn)), "{findings:?}");
+    assert!(findings.contains(&("tls", Severity::Warn)), "{findings:?}");
 }
 
 #[test]
@@ -251,7 +253,7 @@ fn rules_that_let_strangers_do_much_are_warned_of_where_strangers_can_come() {
         (health.rules, health.anonymous) = (count, anonymous.into());
         seen.members.role = role;
         let findings = wrong_with(&[probe(address, seen)]);
-        findings.contains(&("rules", Level::Warn))
+        findings.contains(&("rules", Severity::Warn))
     };
     let (near, far, alone) = ("127.0.0.1:7600", "10.0.0.1:7600", NodeRole::Standalone);
     assert!(with(far, 0, "read write inspect operate member", alone));
@@ -264,14 +266,14 @@ fn rules_that_let_strangers_do_much_are_warned_of_where_strangers_can_come() {
 
 #[test]
 fn too_few_files_and_a_full_or_read_only_disk_are_found() {
-    assert_eq!(health(|h| h.files_max = 1_024), [("files", Level::Warn)]);
+    assert_eq!(health(|h| h.files_max = 1_024), [("files", Severity::Warn)]);
     let used_up = health(|h| (h.files, h.files_max) = (1_000, 1_024));
-    assert_eq!(used_up, [("files", Level::Fail)]);
+    assert_eq!(used_up, [("files", Severity::Fail)]);
     let room = |bytes| health(|h| h.data_dir.as_mut().unwrap().free_bytes = bytes);
-    assert_eq!(room(32 << 20), [("data dir", Level::Warn)]);
-    assert_eq!(room(1 << 10), [("data dir", Level::Fail)]);
+    assert_eq!(room(32 << 20), [("data dir", Severity::Warn)]);
+    assert_eq!(room(1 << 10), [("data dir", Severity::Fail)]);
     let broken = health(|h| h.data_dir.as_mut().unwrap().error = "read-only".into());
-    assert_eq!(broken, [("data dir", Level::Fail)]);
+    assert_eq!(broken, [("data dir", Severity::Fail)]);
 }
 
 #[test]
@@ -280,7 +282,7 @@ fn two_servers_that_stand_alone_fail_and_one_at_two_addresses_does_not() {
         probe("127.0.0.1:1", well("a")),
         probe("127.0.0.1:2", well("b")),
     ];
-    assert_eq!(wrong_with(&two), [("cluster", Level::Fail)]);
+    assert_eq!(wrong_with(&two), [("cluster", Severity::Fail)]);
     let one = [probe("127.0.0.1:1", well("a")), probe("[::1]:1", well("a"))];
     assert_eq!(wrong_with(&one), []);
 }
@@ -288,33 +290,42 @@ fn two_servers_that_stand_alone_fail_and_one_at_two_addresses_does_not() {
 #[test]
 fn an_older_server_is_warned_of_and_another_wire_fails() {
     let older = wrong(|seen| seen.status.software = "0.9.0".into());
-    assert_eq!(older, [("version", Level::Warn)]);
+    assert_eq!(older, [("version", Severity::Warn)]);
     assert_eq!(
         health(|h| h.wire = WIRE_VERSION + 1),
-        [("version", Level::Fail)]
+        [("version", Severity::Fail)]
     );
-    assert_eq!(wrong(|seen| seen.health = None), [("version", Level::Warn)]);
+    assert_eq!(
+        wrong(|seen| seen.health = None),
+        [("version", Severity::Warn)]
+    );
 }
 
-fn member(name: &str, view: View) -> Seen {
+fn member(name: &str, view: View) -> ServerFacts {
     let mut seen = well(name);
     seen.members.role = NodeRole::Member;
     seen.members.view = Some(Arc::new(view));
     seen
 }
 
-fn standing(standing: Standing) -> Vec<(&'static str, Level)> {
+fn standing(standing: Standing) -> Vec<(&'static str, Severity)> {
     wrong(|seen| seen.members.standing = standing)
 }
 
 #[test]
 fn a_member_that_cannot_lend_fails_and_one_that_soon_can_is_warned_of() {
-    assert_eq!(standing(Standing::Suspended), [("standing", Level::Fail)]);
-    assert_eq!(standing(Standing::Outside), [("standing", Level::Fail)]);
-    assert_eq!(standing(Standing::Gathering), [("standing", Level::Warn)]);
-    assert_eq!(standing(Standing::Leaving), [("standing", Level::Warn)]);
+    assert_eq!(
+        standing(Standing::Suspended),
+        [("standing", Severity::Fail)]
+    );
+    assert_eq!(standing(Standing::Outside), [("standing", Severity::Fail)]);
+    assert_eq!(
+        standing(Standing::Gathering),
+        [("standing", Severity::Warn)]
+    );
+    assert_eq!(standing(Standing::Leaving), [("standing", Severity::Warn)]);
     let grace = wrong(|seen| seen.members.grace = LEASE);
-    assert_eq!(grace, [("grace", Level::Warn)]);
+    assert_eq!(grace, [("grace", Severity::Warn)]);
 }
 
 #[test]
@@ -326,16 +337,16 @@ fn a_coordinator_that_is_away_slow_or_known_to_be_faulty_is_found() {
         })
     };
     let away = coordinator(|it| it.is_connected = false);
-    assert_eq!(away, [("coordinator", Level::Fail)]);
+    assert_eq!(away, [("coordinator", Severity::Fail)]);
     // M is 4 s, so it is asked every second.
     let slow = coordinator(|it| it.latency = Duration::from_millis(600));
-    assert_eq!(slow, [("coordinator", Level::Warn)]);
+    assert_eq!(slow, [("coordinator", Severity::Warn)]);
     assert_eq!(
         coordinator(|it| it.latency = Duration::from_millis(400)),
         []
     );
     let old = coordinator(|it| it.warnings = vec!["3.4 may lose a lease".into()]);
-    assert_eq!(old, [("coordinator", Level::Warn)]);
+    assert_eq!(old, [("coordinator", Severity::Warn)]);
 }
 
 #[test]
@@ -345,7 +356,7 @@ fn what_several_servers_say_of_their_coordinator_is_said_once() {
     let mut two = one.clone();
     two.members.node = "b".into();
     let both = [probe("127.0.0.1:1", one), probe("127.0.0.1:2", two)];
-    assert_eq!(wrong_with(&both), [("coordinator", Level::Warn)]);
+    assert_eq!(wrong_with(&both), [("coordinator", Severity::Warn)]);
 }
 
 #[test]
@@ -361,13 +372,13 @@ fn members_of_different_views_are_warned_of_and_of_two_views_of_one_epoch_fail()
     let same = [at(one, "a", both()), at(two, "b", both())];
     assert_eq!(wrong_with(&same), []);
     let older = [at(one, "a", both()), at(two, "b", view(6, &["a", "b"]))];
-    assert_eq!(wrong_with(&older), [("view", Level::Warn)]);
+    assert_eq!(wrong_with(&older), [("view", Severity::Warn)]);
     let other = [at(one, "a", both()), at(two, "b", view(7, &["a"]))];
-    assert_eq!(wrong_with(&other), [("view", Level::Fail)]);
+    assert_eq!(wrong_with(&other), [("view", Severity::Fail)]);
     let another_cluster = [at(one, "a", both()), at(two, "c", view(3, &["c"]))];
     assert_eq!(
         wrong_with(&another_cluster)[0],
-        ("view", Level::Fail),
+        ("view", Severity::Fail),
         "each would lend the same lock"
     );
 }
@@ -379,5 +390,5 @@ fn an_address_that_leads_to_another_member_fails() {
         probe("10.0.0.1:7600", member("a", both())),
         probe("10.0.0.2:7600", member("a", both())),
     ];
-    assert!(wrong_with(&crossed).contains(&("member", Level::Fail)));
+    assert!(wrong_with(&crossed).contains(&("member", Severity::Fail)));
 }

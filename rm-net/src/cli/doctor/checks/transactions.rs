@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::finding::{Finding, Level};
+use super::super::finding::{Finding, Severity};
 use crate::cli::output::span;
 use crate::objects::wire::id_in;
 use crate::objects::wire::pb::pending_entry::Role;
@@ -42,7 +42,7 @@ pub(super) fn all(address: &str, pending: &PendingList) -> Finding {
         span(age(oldest))
     );
     let advice = "start the server that it waits for; where its disk is lost, 'rmctl txn settle'";
-    Finding::bad(Level::Warn, CHECK, address, text, advice)
+    Finding::bad(Severity::Warn, CHECK, address, text, advice)
 }
 
 #[cfg(test)]
@@ -71,9 +71,9 @@ mod tests {
     #[test]
     fn a_transaction_that_takes_a_minute_is_a_warning_with_whom_it_waits_for() {
         let young = entry(59, Role::Prepared, &[]);
-        assert_eq!(of(std::slice::from_ref(&young)).level, Level::Ok);
+        assert_eq!(of(std::slice::from_ref(&young)).level, Severity::Ok);
         let prepared = of(&[young.clone(), entry(60, Role::Prepared, &[])]);
-        assert_eq!(prepared.level, Level::Warn);
+        assert_eq!(prepared.level, Severity::Warn);
         assert!(prepared.text.ends_with("waits for n1"), "{}", prepared.text);
         let committed = entry(90, Role::Committed, &["n3"]);
         let two = of(&[entry(60, Role::Prepared, &[]), committed]).text;

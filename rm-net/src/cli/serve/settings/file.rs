@@ -18,21 +18,21 @@ pub(super) const SECTIONS: [&str; 2] = ["etcd", "tls"];
 #[derive(Debug)]
 pub(super) struct File {
     path: PathBuf,
-    entries: Vec<Entry>,
+    entries: Vec<FileEntry>,
 }
 
 /// One key and what it says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct FileEntry {
     /// As the flag is called, without its dashes.
     pub(super) key: String,
-    pub(super) value: Value,
+    pub(super) value: FileValue,
     pub(super) line: usize,
 }
 
 /// The value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Value {
+pub(super) enum FileValue {
     /// Yes or no.
     Switch(bool),
     /// One value, as a flag would have it; or several.
@@ -98,15 +98,15 @@ impl File {
 
     fn add(&mut self, key: String, value: &DeValue<'_>, line: usize) -> Result<(), Failure> {
         let value = match value {
-            DeValue::Boolean(switch) => Value::Switch(*switch),
+            DeValue::Boolean(switch) => FileValue::Switch(*switch),
             DeValue::Array(several) => {
                 let words = several.iter().map(|one| word(one.get_ref()));
                 let words: Option<Vec<_>> = words.collect();
-                Value::Words(words.ok_or_else(|| self.unusable(&key, line))?)
+                FileValue::Words(words.ok_or_else(|| self.unusable(&key, line))?)
             }
-            one => Value::Words(vec![word(one).ok_or_else(|| self.unusable(&key, line))?]),
+            one => FileValue::Words(vec![word(one).ok_or_else(|| self.unusable(&key, line))?]),
         };
-        self.entries.push(Entry { key, value, line });
+        self.entries.push(FileEntry { key, value, line });
         Ok(())
     }
 
@@ -117,7 +117,7 @@ impl File {
     }
 
     /// The entries, from top to bottom. Each key is there once.
-    pub(super) fn entries(&self) -> &[Entry] {
+    pub(super) fn entries(&self) -> &[FileEntry] {
         &self.entries
     }
 
@@ -150,7 +150,7 @@ fn line_of(text: &str, at: usize) -> usize {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Vec<Entry>, String> {
+    fn parse(text: &str) -> Result<Vec<FileEntry>, String> {
         let file = File::parse(Path::new("rmd.toml"), text);
         file.map(|file| file.entries).map_err(|failure| {
             assert_eq!(failure.exit, Exit::CONFIG);
@@ -159,10 +159,10 @@ mod tests {
         })
     }
 
-    fn words(key: &str, words: &[&str], line: usize) -> Entry {
-        Entry {
+    fn words(key: &str, words: &[&str], line: usize) -> FileEntry {
+        FileEntry {
             key: key.into(),
-            value: Value::Words(words.iter().map(ToString::to_string).collect()),
+            value: FileValue::Words(words.iter().map(ToString::to_string).collect()),
             line,
         }
     }

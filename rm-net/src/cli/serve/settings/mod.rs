@@ -15,7 +15,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 
-use self::file::{Entry, File, Value};
+use self::file::{File, FileEntry, FileValue};
 use crate::cli::args::{Rmd, in_one_line, without_empty};
 use crate::cli::exit::{Exit, Failure};
 
@@ -28,24 +28,24 @@ const LIVE: [&str; 2] = ["log", "rules"];
 
 /// The settings that the daemon was given.
 #[derive(Debug)]
-pub(crate) struct Settings {
+pub(crate) struct DaemonSettings {
     pub(crate) args: Rmd,
-    told: Vec<Told>,
+    told: Vec<Setting>,
 }
 
 /// One setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct Setting {
     /// As the flag is called, without its dashes.
     pub(crate) key: String,
     /// As text; several with commas between them. `None`: nothing was said, and nothing is built in.
     pub(crate) value: Option<String>,
-    pub(crate) source: Source,
+    pub(crate) source: SettingSource,
 }
 
 /// The source of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum SettingSource {
     /// Nobody: it is built in.
     Default,
     File {
@@ -58,33 +58,33 @@ pub(crate) enum Source {
 
 /// The reason why there are no settings.
 #[derive(Debug)]
-pub(crate) enum Refused {
+pub(crate) enum SettingsError {
     /// The arguments make no sense by themselves, or only help was wanted.
     Usage(clap::Error),
     /// The file does not, or what all say together.
     Config(Failure),
 }
 
-impl From<Failure> for Refused {
+impl From<Failure> for SettingsError {
     fn from(failure: Failure) -> Self {
         Self::Config(failure)
     }
 }
 
-impl Settings {
+impl DaemonSettings {
     /// Reads arguments, environment, and the file that they name.
     ///
     /// # Errors
-    /// See [`Refused`].
-    pub(crate) fn load(argv: &[OsString]) -> Result<Self, Refused> {
+    /// See [`SettingsError`].
+    pub(crate) fn load(argv: &[OsString]) -> Result<Self, SettingsError> {
         let given = match command().try_get_matches_from(argv) {
             Ok(given) => given,
             // The file may bring what is missing.
             Err(error) if is_about_several(&error) => command()
                 .ignore_errors(true)
                 .try_get_matches_from(argv)
-                .map_err(Refused::Usage)?,
-            Err(error) => return Err(Refused::Usage(error)),
+                .map_err(SettingsError::Usage)?,
+            Err(error) => return Err(SettingsError::Usage(error)),
         };
         let path = given.get_one::<PathBuf>("config");
         let file = path.map(|path| File::read(path)).transpose()?;
@@ -95,24 +95,24 @@ impl Settings {
         let matches = command()
             .try_get_matches_from(argv)
             .map_err(|error| match &file {
-                Some(_) => Refused::Config(not_together(&error)),
-                None => Refused::Usage(error),
+                Some(_) => SettingsError::Config(not_together(&error)),
+                None => SettingsError::Usage(error),
             })?;
         let told = keys(&command())
             .map(|arg| told(arg, &matches, path.map(PathBuf::as_path), &lines))
             .collect();
-        let args = Rmd::from_arg_matches(&matches).map_err(Refused::Usage)?;
+        let args = Rmd::from_arg_matches(&matches).map_err(SettingsError::Usage)?;
         Ok(Self { args, told })
     }
 
     /// Each setting, in the order of the help.
-    pub(crate) fn told(&self) -> &[Told] {
+    pub(crate) fn told(&self) -> &[Setting] {
         &self.told
     }
 
     /// The settings that `newer` has otherwise.
-    pub(crate) fn changed<'a>(&self, newer: &'a Self) -> impl Iterator<Item = &'a Told> {
-        let is_new = |told: &&Told| {
+    pub(crate) fn changed<'a>(&self, newer: &'a Self) -> impl Iterator<Item = &'a Setting> {
+        let is_new = |told: &&Setting| {
             let old = self.told.iter().find(|old| old.key == told.key);
             old.is_none_or(|old| old.value != told.value)
         };
@@ -125,14 +125,14 @@ impl Settings {
     }
 }
 
-impl Told {
+impl Setting {
     /// Whether it takes effect without a restart.
     pub(crate) fn is_live(&self) -> bool {
         LIVE.contains(&&*self.key)
     }
 }
 
-impl Display for Source {
+impl Display for SettingSource {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("built in"),
@@ -193,7 +193,7 @@ fn with_file(
     Ok((argv, lines))
 }
 
-fn unknown(command: &Command, file: &File, entry: &Entry) -> Failure {
+fn unknown(command: &Command, file: &File, entry: &FileEntry) -> Failure {
     let in_section = |key: &str| {
         let section = file::SECTIONS.iter().find_map(|section| {
             let rest = key.strip_prefix(section)?.strip_prefix('-')?;
@@ -211,15 +211,17 @@ fn unknown(command: &Command, file: &File, entry: &Entry) -> Failure {
 }
 
 /// Turns an entry of the file into flags.
-fn flags(arg: &Arg, entry: &Entry, file: &File) -> Result<Vec<OsString>, Failure> {
+fn flags(arg: &Arg, entry: &FileEntry, file: &File) -> Result<Vec<OsString>, Failure> {
     let key = &entry.key;
     let is_switch = matches!(arg.get_action(), ArgAction::SetTrue);
     let takes_several = matches!(arg.get_action(), ArgAction::Append);
     let flag = |word: &String| OsString::from(format!("--{key}={word}"));
     match (&entry.value, is_switch) {
-        (Value::Switch(true), true) => Ok(vec![format!("--{key}").into()]),
-        (Value::Switch(false), true) => Ok(Vec::new()),
-        (Value::Words(words), false) if words.len() == 1 || (takes_several && words.len() > 1) => {
+        (FileValue::Switch(true), true) => Ok(vec![format!("--{key}").into()]),
+        (FileValue::Switch(false), true) => Ok(Vec::new()),
+        (FileValue::Words(words), false)
+            if words.len() == 1 || (takes_several && words.len() > 1) =>
+        {
             Ok(words.iter().map(flag).collect())
         }
         _ => {
@@ -237,7 +239,12 @@ fn flags(arg: &Arg, entry: &Entry, file: &File) -> Result<Vec<OsString>, Failure
 }
 
 /// Whether each value is acceptable by itself, so that the complaint can name the line.
-fn check(command: &Command, flags: &[OsString], entry: &Entry, file: &File) -> Result<(), Failure> {
+fn check(
+    command: &Command,
+    flags: &[OsString],
+    entry: &FileEntry,
+    file: &File,
+) -> Result<(), Failure> {
     // What the environment says was found acceptable before.
     let argv = std::iter::once(OsString::from("rmd")).chain(flags.iter().cloned());
     match command.clone().try_get_matches_from(argv) {
@@ -264,27 +271,27 @@ fn told(
     matches: &ArgMatches,
     path: Option<&Path>,
     lines: &HashMap<String, usize>,
-) -> Told {
+) -> Setting {
     let key = arg.get_long().unwrap_or_default().to_owned();
     let id = arg.get_id().as_str();
     let source = match (matches.value_source(id), lines.get(&key), path) {
-        (Some(ValueSource::CommandLine), Some(&line), Some(path)) => Source::File {
+        (Some(ValueSource::CommandLine), Some(&line), Some(path)) => SettingSource::File {
             path: path.to_owned(),
             line,
         },
-        (Some(ValueSource::CommandLine), _, _) => Source::Flag,
+        (Some(ValueSource::CommandLine), _, _) => SettingSource::Flag,
         (Some(ValueSource::EnvVariable), _, _) => {
             let name = arg.get_env().map(OsStr::to_string_lossy);
-            Source::Environment(name.unwrap_or_default().into_owned())
+            SettingSource::Environment(name.unwrap_or_default().into_owned())
         }
-        _ => Source::Default,
+        _ => SettingSource::Default,
     };
     let raw = matches.get_raw(id);
     let value = raw.map(|words| {
         let words: Vec<_> = words.map(OsStr::to_string_lossy).collect();
         words.join(",")
     });
-    Told { key, value, source }
+    Setting { key, value, source }
 }
 
 #[cfg(test)]

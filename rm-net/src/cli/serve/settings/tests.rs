@@ -16,16 +16,16 @@ fn file(text: &str) -> NamedTempFile {
     file
 }
 
-fn load(text: &str, flags: &[&str]) -> Result<Settings, Refused> {
+fn load(text: &str, flags: &[&str]) -> Result<DaemonSettings, SettingsError> {
     let file = file(text);
     let mut argv: Vec<OsString> = vec!["rmd".into(), "--config".into(), file.path().into()];
     argv.extend(flags.iter().map(OsString::from));
-    Settings::load(&argv)
+    DaemonSettings::load(&argv)
 }
 
 fn refused(text: &str, flags: &[&str]) -> Failure {
     match load(text, flags) {
-        Err(Refused::Config(failure)) => {
+        Err(SettingsError::Config(failure)) => {
             assert_eq!(failure.exit, Exit::CONFIG);
             assert!(failure.hint.is_some(), "{}", failure.error);
             failure
@@ -34,7 +34,7 @@ fn refused(text: &str, flags: &[&str]) -> Failure {
     }
 }
 
-fn of<'a>(settings: &'a Settings, key: &str) -> &'a Told {
+fn of<'a>(settings: &'a DaemonSettings, key: &str) -> &'a Setting {
     let mut told = settings.told().iter();
     told.find(|told| told.key == key).unwrap()
 }
@@ -43,16 +43,16 @@ fn of<'a>(settings: &'a Settings, key: &str) -> &'a Told {
 fn a_flag_wins_over_the_file_and_the_file_over_what_is_built_in() {
     let settings = load("lease = \"9s\"\nname = \"n\"\n", &["--lease", "7s"]).unwrap();
     assert_eq!(settings.args.lease, Duration::from_secs(7));
-    assert_eq!(of(&settings, "lease").source, Source::Flag);
+    assert_eq!(of(&settings, "lease").source, SettingSource::Flag);
     assert_eq!(settings.args.name.as_deref(), Some("n"));
-    let Source::File { line, .. } = of(&settings, "name").source else {
+    let SettingSource::File { line, .. } = of(&settings, "name").source else {
         panic!("{:?}", of(&settings, "name"));
     };
     assert_eq!(line, 2);
     let drain = of(&settings, "drain-timeout");
     assert_eq!(
         (drain.value.as_deref(), &drain.source),
-        (Some("5s"), &Source::Default)
+        (Some("5s"), &SettingSource::Default)
     );
 }
 
@@ -132,18 +132,18 @@ fn the_file_may_bring_what_the_flags_lack() {
 fn flags_that_make_no_sense_by_themselves_are_a_matter_of_usage() {
     assert!(matches!(
         load("", &["--leese", "7s"]),
-        Err(Refused::Usage(_))
+        Err(SettingsError::Usage(_))
     ));
     assert!(matches!(
         load("", &["--lease", "soon"]),
-        Err(Refused::Usage(_))
+        Err(SettingsError::Usage(_))
     ));
 }
 
 #[test]
 fn a_file_that_cannot_be_read_is_named() {
     let argv = ["rmd", "--config", "/nowhere/rmd.toml"].map(OsString::from);
-    let Err(Refused::Config(failure)) = Settings::load(&argv) else {
+    let Err(SettingsError::Config(failure)) = DaemonSettings::load(&argv) else {
         panic!("it was read")
     };
     assert!(failure.error.contains("/nowhere/rmd.toml"));
@@ -194,7 +194,11 @@ fn the_example_has_every_key_and_no_other() {
 fn the_example_is_right_as_it_is_and_shows_what_is_built_in() {
     let settings = load(EXAMPLE, &[]).unwrap();
     let changed: Vec<_> = settings.told().iter().collect();
-    assert!(changed.iter().all(|told| told.source == Source::Default));
+    assert!(
+        changed
+            .iter()
+            .all(|told| told.source == SettingSource::Default)
+    );
     // Its values are the built-in ones where there are such.
     let built_in = load("", &[]).unwrap();
     for line in EXAMPLE.lines().filter_map(|line| line.strip_prefix('#')) {

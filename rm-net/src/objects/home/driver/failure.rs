@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use rm_txn::{Effect, HomeId, Known, Message, Outcome, Refusal, Say, TransactionId};
 
-use super::{Broken, Driver, RECOVER};
-use crate::objects::home::Reply;
+use super::{Broken, HomeDriver, RECOVER};
+use crate::objects::home::Responder;
 use crate::objects::wire::{self, pb};
 
-impl Driver {
+impl HomeDriver {
     /// The write failed: nothing of this batch is there, and nothing of it was said.
     pub(super) fn on_failure(&mut self, error: &rusqlite::Error) {
         tracing::error!(%error, "cannot write to the database of objects: all transactions under way are refused");
@@ -47,7 +47,7 @@ impl Driver {
     }
 
     /// Tells the clients of a transaction that it was not carried out, unless it was before the disk failed.
-    pub(super) fn fail(&self, id: TransactionId, replies: Vec<Reply>, why: &str) {
+    pub(super) fn fail(&self, id: TransactionId, replies: Vec<Responder>, why: &str) {
         use pb::response::Answer;
         if replies.is_empty() {
             return;

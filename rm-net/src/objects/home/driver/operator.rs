@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use rm_txn::{HomeId, Input, Message, PendingView, Role, Say, TransactionId};
 
-use super::{Awaiting, Driver};
+use super::{Awaiting, HomeDriver};
 use crate::clock::stamp_now;
 use crate::objects::wire::{self, pb};
 
 /// Transactions of one answer.
 const PENDING_SHOWN: usize = 1_000;
 
-impl Driver {
+impl HomeDriver {
     pub(super) fn pending(&self) -> pb::PendingList {
         let names = self
             .face
