@@ -3,9 +3,9 @@
 use core::future::Future;
 
 use rm_core::credit::{Credit as _, Level as _};
-use rm_core::front::{Acquire, AcquireError, Held, Patience};
 use rm_core::id::ResourceKey;
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{Acquire, AcquireError, Held, Patience};
 
 use crate::by_hand::ByHand;
 use crate::lock::{Converts, ModelLock, ShutsDown};

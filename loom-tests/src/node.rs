@@ -7,10 +7,10 @@ use core::marker::PhantomData;
 use std::sync::Arc;
 
 use rm_core::fake::FakeHost;
-use rm_core::front::{Acquire, Ask, Domain, DomainSettings, Handle, Held, Host, Role};
 use rm_core::id::{Boot, NodeId, Party, PeerId, ResourceKey};
 use rm_core::owner::{Owner, Settings};
 use rm_core::policy::Policy;
+use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Handle, Held, Host, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 

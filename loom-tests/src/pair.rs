@@ -7,8 +7,8 @@ use core::task::Poll;
 use std::sync::Arc;
 
 use rm_core::error::LostReason;
-use rm_core::front::LeaseDeadline;
 use rm_core::id::PeerId;
+use rm_core::runtime::LeaseDeadline;
 use rm_core::time::Time;
 
 use crate::by_hand::ByHand;

@@ -1,6 +1,6 @@
 //! The RW lock as a subject of models.
 
-use rm_core::front::FastPath;
+use rm_core::runtime::FastPath;
 use rm_rwlock::{Mode, Read, RwCredit, RwLock, RwLockType, Write};
 
 use crate::local::Local;

@@ -2,8 +2,8 @@
 
 use core::fmt;
 
-use rm_core::front::FastPath;
 use rm_core::resource::ResourceType;
+use rm_core::runtime::FastPath;
 
 /// A resource type with a few things that can be asked of it: all that the models need.
 ///

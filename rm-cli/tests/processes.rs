@@ -11,8 +11,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rm_core::credit::Credit as _;
-use rm_core::front::Handle;
 use rm_core::id::ResourceKey;
+use rm_core::runtime::Handle;
 use rm_net::Node;
 use rm_rwlock::{RwCredit, RwLockType};
 use serde_json::Value;

@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use crate::fake::FakeHost;
-use crate::front::{Domain, DomainSettings, Role};
 use crate::owner::Settings;
+use crate::runtime::{Domain, DomainSettings, Role};
 use crate::time::Time;
 
 /// The domain of a node that is the root of every resource, without types.

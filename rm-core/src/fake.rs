@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicUsize;
 
 use crate::circle::Look;
-use crate::front::Host;
 use crate::id::{Party, PeerId};
 use crate::message::Message;
+use crate::runtime::Host;
 use crate::session::packet::Item;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::time::Time;

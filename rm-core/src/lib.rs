@@ -8,7 +8,7 @@
 //! | to | see |
 //! |---|---|
 //! | define a type of your own | [`ResourceType`](resource::ResourceType), [`Credit`](credit::Credit) |
-//! | ask for its resources | [`Domain::resource`](front::Domain::resource), [`Acquire`](front::Acquire), [`Held`](front::Held) |
+//! | ask for its resources | [`Domain::resource`](runtime::Domain::resource), [`Acquire`](runtime::Acquire), [`Held`](runtime::Held) |
 //! | try it, in all orders of events | `testing::verify`, with the feature `testing` |
 //! | say who may do what | [`access`] |
 //! | look at who holds and who waits | [`inspect`] |
@@ -38,7 +38,6 @@ pub mod event;
 pub mod fake;
 #[doc(hidden)]
 pub mod fence;
-pub mod front;
 pub mod id;
 pub mod inspect;
 #[doc(hidden)]
@@ -48,6 +47,7 @@ pub mod number;
 pub mod owner;
 pub mod policy;
 pub mod resource;
+pub mod runtime;
 #[doc(hidden)]
 pub mod session;
 #[doc(hidden)]
@@ -63,3 +63,6 @@ pub mod value;
 pub mod view;
 #[doc(hidden)]
 pub mod waits;
+
+#[doc(hidden)]
+pub use self::runtime as front;

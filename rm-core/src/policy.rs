@@ -8,7 +8,7 @@
 //! type's for the resource ([`ResourceType::policy`], the author's word), else the domain's for all
 //! ([`Settings::policy`]).
 //!
-//! [`DomainSettings::policies`]: crate::front::DomainSettings::policies
+//! [`DomainSettings::policies`]: crate::runtime::DomainSettings::policies
 //! [`ResourceType::policy`]: crate::resource::ResourceType::policy
 //! [`Settings::policy`]: crate::owner::Settings::policy
 

@@ -52,7 +52,7 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// all.
     ///
     /// It may differ from node to node. What the domain is told for this type goes before it
-    /// ([`DomainSettings::policies`](crate::front::DomainSettings::policies)).
+    /// ([`DomainSettings::policies`](crate::runtime::DomainSettings::policies)).
     fn policy(&self, key: &ResourceKey) -> Option<Policy> {
         let _ = key;
         None
@@ -86,7 +86,7 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 
     /// The level that any number of holders at one node may share as if they were one; `None`, unless the type says otherwise.
     ///
-    /// Requests for it that [say so](crate::front::Ask::fast_path) pass by a gate, without a lock, while it is cached and nobody
+    /// Requests for it that [say so](crate::runtime::Ask::fast_path) pass by a gate, without a lock, while it is cached and nobody
     /// waits. Its hold must conflict with none of its kind, and so not [tick](Self::ticks).
     fn shared(capital: &Self::Credit) -> Option<Self::Level> {
         let _ = capital;

@@ -15,8 +15,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use net::Net;
-use rm_core::front::{Acquire, AcquireError, Ask, Handle, Held, Patience, Transaction};
 use rm_core::id::{Note, Order};
+use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, Patience, Transaction};
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use net::Net;
-use rm_core::front::{AcquireError, BlockerKind, Transaction};
+use rm_core::runtime::{AcquireError, BlockerKind, Transaction};
 use rm_rwlock::{OwnedReadGuard, OwnedWriteGuard, OwnedWriteRequest};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -12,15 +12,15 @@ use fake_host::{CREDITOR, DEBTOR, ROOT, order};
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
-use rm_core::front::{
-    Acquire, AcquireError, Ask, Domain, DomainSettings, Handle, Held, Host, LeaseDeadline,
-    Obstacle, Patience, Role, Scope, WindUp, WindUpReport,
-};
 use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, TypeId, Version};
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::policy::{Decision, Policy};
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{
+    Acquire, AcquireError, Ask, Domain, DomainSettings, Handle, Held, Host, LeaseDeadline,
+    Obstacle, Patience, Role, Scope, WindUp, WindUpReport,
+};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_core::value::Value;

@@ -9,9 +9,9 @@ use std::task::Poll;
 use fake_host::*;
 use rm_core::credit::{Credit, Opaque};
 use rm_core::error::LostReason;
-use rm_core::front::{Acquire, AcquireError, Ask};
 use rm_core::id::{GroupId, ResourceKey, Version};
 use rm_core::message::{Message, Want};
+use rm_core::runtime::{Acquire, AcquireError, Ask};
 use rm_rwlock::RwCredit;
 
 #[test]

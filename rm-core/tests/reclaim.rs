@@ -7,10 +7,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use net::{Net, key};
-use rm_core::front::DomainSettings;
 use rm_core::id::PeerId;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType as _;
+use rm_core::runtime::DomainSettings;
 use rm_rwlock::{RwCredit, RwLockType};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -415,14 +415,14 @@ fn what_is_listed_and_counted_is_the_same_at_rest() {
 fn the_value_of_a_lock_outlives_the_rest_of_its_root() {
     let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
     let lock = net.handle(0, "x");
-    let ask = rm_core::front::Ask::new(*lock.capital());
-    let held = now(&mut net, rm_core::front::Acquire::new(lock, ask)).expect("free");
+    let ask = rm_core::runtime::Ask::new(*lock.capital());
+    let held = now(&mut net, rm_core::runtime::Acquire::new(lock, ask)).expect("free");
     held.set_value(b"seven").expect("it is exclusive");
     drop(held);
     sweeps(&mut net);
     let lock = net.handle(1, "x");
-    let ask = rm_core::front::Ask::new(RwCredit::READ);
-    let held = now(&mut net, rm_core::front::Acquire::new(lock, ask)).expect("free");
+    let ask = rm_core::runtime::Ask::new(RwCredit::READ);
+    let held = now(&mut net, rm_core::runtime::Acquire::new(lock, ask)).expect("free");
     let value = held.value().expect("not lost").expect("it was written");
     assert_eq!(&value.bytes[..], b"seven");
 }

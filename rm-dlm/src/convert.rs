@@ -8,7 +8,7 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use std::time::Instant;
 
-use rm_core::front::{self, AcquireError, Held, Patience, Resource, Transaction, block_on};
+use rm_core::runtime::{self, AcquireError, Held, Patience, Resource, Transaction, block_on};
 
 use crate::credit::DlmType;
 use crate::mode::Mode;
@@ -19,14 +19,14 @@ use crate::mode::Mode;
 /// then, and others of the new mode may have come in: so it stays, and [`Guard::mode`](crate::Guard::mode) says so.
 #[must_use = "a conversion does nothing unless awaited"]
 pub struct Convert<'a, R: Deref<Target = Resource<DlmType>>> {
-    change: front::Convert<DlmType, R, &'a mut Held<DlmType, R>>,
+    change: runtime::Convert<DlmType, R, &'a mut Held<DlmType, R>>,
     mode: &'a mut Mode,
     to: Mode,
 }
 
 impl<'a, R: Deref<Target = Resource<DlmType>>> Convert<'a, R> {
     pub(crate) const fn new(
-        change: front::Convert<DlmType, R, &'a mut Held<DlmType, R>>,
+        change: runtime::Convert<DlmType, R, &'a mut Held<DlmType, R>>,
         mode: &'a mut Mode,
         to: Mode,
     ) -> Self {

@@ -14,9 +14,9 @@
 use core::fmt;
 
 use rm_core::credit::Units;
-use rm_core::front::{Acquire, AcquireError, Ask, Domain, Handle, Held, Resource};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle, Held, Resource};
 use rm_core::value::{Value, WriteError};
 use thiserror::Error;
 

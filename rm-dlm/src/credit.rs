@@ -9,10 +9,10 @@ use core::fmt;
 
 use rm_core::access::Access;
 use rm_core::credit::{self, Colour, Credit, Malformed};
-use rm_core::front::{Domain, FastPath};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::number;
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{Domain, FastPath};
 use rm_types::request::{Kind, sealed::Sealed};
 
 use crate::mode::{Mode, PROTECTED_READ};

@@ -1,7 +1,7 @@
 //! A domain for the examples of this crate: in one process, without a network.
 
 pub use rm_core::doc::block_on;
-use rm_core::front::Domain;
+use rm_core::runtime::Domain;
 
 use crate::counter::CounterType;
 use crate::credit::DlmType;

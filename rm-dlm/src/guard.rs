@@ -8,7 +8,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::error::LostReason;
-use rm_core::front::{Acquire, AcquireError, Ask, Handle, Held, Patience, Resource, Waiter};
+use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, Patience, Resource, Waiter};
 use rm_core::value::{Value, WriteError};
 use rm_types::request::{Outcome, sealed::Sealed};
 use thiserror::Error;

@@ -44,7 +44,7 @@ mod mode;
 pub mod packet;
 
 pub use rm_core::error::LostReason;
-pub use rm_core::front::{AcquireError, Holder};
+pub use rm_core::runtime::{AcquireError, Holder};
 pub use rm_core::value::{Value, WriteError};
 pub use rm_types::Request;
 

@@ -1,7 +1,7 @@
 //! The handle of a lock, by which it is asked for.
 
-use rm_core::front::{AcquireError, Domain, Handle, Held, Patience, Resource};
 use rm_core::id::ResourceKey;
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
 use rm_types::Request;
 
 use crate::credit::{DlmType, Level};

@@ -1,7 +1,7 @@
 //! Tests of counters in one process.
 
 use rm_core::credit::Units;
-use rm_core::front::{Acquire, Ask, Domain};
+use rm_core::runtime::{Acquire, Ask, Domain};
 use rm_dlm::counter::Width;
 use rm_dlm::doc::{block_on, domain};
 use rm_dlm::{AcquireError, Counter, CounterError};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rm_core::front::Domain;
+use rm_core::runtime::Domain;
 use rm_core::time::Time;
 use rm_dlm::doc::domain;
 use rm_dlm::manager::{

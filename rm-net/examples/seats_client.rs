@@ -5,8 +5,8 @@ mod seats;
 
 use std::error::Error;
 
-use rm_core::front::{Acquire, AcquireError, Ask, Handle, Patience};
 use rm_core::id::ResourceKey;
+use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Patience};
 use rm_net::Client;
 use seats::{Seats, Train};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rm_core::front::{Domain, Role, Scope, Totals, WindUpReport};
 use rm_core::id::BadName;
 use rm_core::inspect::{Answer, Query};
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{Domain, Role, Scope, Totals, WindUpReport};
 use tokio::sync::watch;
 
 use crate::cluster_sessions::ClusterSessions;

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use rm_core::access::Allowance;
 use rm_core::circle::Look;
-use rm_core::front::{Domain, Host, Quota};
 use rm_core::id::{NodeId, Party, PeerId, ResourceKey, TypeId};
 use rm_core::message::{Message, Refusal};
+use rm_core::runtime::{Domain, Host, Quota};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Item};
 use rm_core::time::Time;
@@ -374,7 +374,7 @@ impl Host for NodeContext {
     }
 
     #[cfg(feature = "metrics")]
-    fn observer(&self) -> Option<Arc<dyn rm_core::front::Observer>> {
+    fn observer(&self) -> Option<Arc<dyn rm_core::runtime::Observer>> {
         Some(self.telemetry.observer())
     }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::front::{Domain, DomainSettings, Role};
 use rm_core::owner::Settings;
+use rm_core::runtime::{Domain, DomainSettings, Role};
 
 use crate::context::NodeContext;
 use crate::types::TypeList;

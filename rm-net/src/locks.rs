@@ -29,7 +29,7 @@ macro_rules! lock_constructors {
         }
 
         /// A transaction of locks: requests of any type that name it are denied in a deadlock, one of them, instead of waiting for
-        /// ever. See [`Transaction`](::rm_core::front::Transaction).
+        /// ever. See [`Transaction`](::rm_core::runtime::Transaction).
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -42,7 +42,7 @@ macro_rules! lock_constructors {
         /// # }).unwrap();
         /// ```
         #[must_use]
-        pub fn lock_transaction(&self) -> ::rm_core::front::Transaction {
+        pub fn lock_transaction(&self) -> ::rm_core::runtime::Transaction {
             self.domain.transaction()
         }
 

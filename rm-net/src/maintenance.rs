@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::front::Host;
+use rm_core::runtime::Host;
 
 use crate::context::NodeContext;
 

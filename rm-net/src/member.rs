@@ -17,10 +17,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rm_core::cluster::{Adopted, Lender};
-use rm_core::front::{Domain, Role};
 use rm_core::id::NodeId;
 #[cfg(feature = "http")]
 use rm_core::inspect::{Answer, Query};
+use rm_core::runtime::{Domain, Role};
 use rm_core::session::{CreditorConfig, LeaseTerms, Window};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::access::Rules;
-use rm_core::front::{Domain, Role, Scope, Totals, WindUpReport};
+use rm_core::runtime::{Domain, Role, Scope, Totals, WindUpReport};
 #[cfg(feature = "http")]
 use rm_core::waits::Waits;
 use tokio::sync::watch;

@@ -30,8 +30,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
-use rm_core::front::{LeaseDeadline, Quota};
 use rm_core::id::{Party, PeerId};
+use rm_core::runtime::{LeaseDeadline, Quota};
 use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{Session, SessionEffect, SessionEffects, Window, WindowFull};
 use rm_core::time::Time;

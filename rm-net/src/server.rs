@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rm_core::cluster::{Lender, Report};
-use rm_core::front::Host as _;
 use rm_core::id::{Party, PeerId};
 use rm_core::inspect::NodeRole;
+use rm_core::runtime::Host as _;
 use rm_core::session::packet::Hello;
 use rm_core::session::{CreditorConfig, CreditorSession, CreditorSessions, Session};
 use rm_core::time::Time;

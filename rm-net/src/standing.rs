@@ -5,8 +5,8 @@
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use rm_core::front::{Domain, WeakDomain};
 use rm_core::id::Stamp;
+use rm_core::runtime::{Domain, WeakDomain};
 use rm_core::session::Membership;
 use rm_core::stamp::STAMP_AHEAD_MAX;
 use rm_core::time::Time;

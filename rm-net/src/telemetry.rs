@@ -21,7 +21,7 @@ use metrics::{
     Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
 use rm_core::error::LostReason;
-use rm_core::front::{Domain, Observer, Outcome, Subject, Totals};
+use rm_core::runtime::{Domain, Observer, Outcome, Subject, Totals};
 
 use self::names::{Kind, MODE, OUTCOME, REASON, TYPE};
 #[cfg(feature = "opentelemetry")]

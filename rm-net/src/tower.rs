@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::{Method, Request};
-use rm_core::front::Domain;
+use rm_core::runtime::Domain;
 use rm_rwlock::all::{AnyGuard, Named};
 use rm_rwlock::{AcquireError, LockMode, LostReason, RwLock};
 use tower_layer::Layer;

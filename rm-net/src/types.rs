@@ -6,9 +6,9 @@ use core::fmt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rm_core::front::Domain;
 use rm_core::id::TypeId;
 use rm_core::resource::ResourceType;
+use rm_core::runtime::Domain;
 #[cfg(feature = "dlm")]
 use rm_dlm::{CounterType, DlmType};
 use rm_rwlock::RwLockType;

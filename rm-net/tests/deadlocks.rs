@@ -5,7 +5,7 @@ mod common;
 use std::time::{Duration, Instant};
 
 use common::{Cluster, assert_no_panics, connect, until, within};
-use rm_core::front::Transaction;
+use rm_core::runtime::Transaction;
 use rm_net::dlm::Mode;
 use rm_net::dlm::manager::{Call, Join, Manager, Session, Status};
 use rm_net::{Client, Node};

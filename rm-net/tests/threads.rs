@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use common::{Cluster, PATIENCE, connect};
-use rm_core::front::block_on;
+use rm_core::runtime::block_on;
 use rm_net::{Client, Node};
 use rm_rwlock::{AcquireError, OwnedWriteGuard};
 use tokio::runtime::{Builder, Runtime};

@@ -7,9 +7,9 @@ mod seats;
 use core::time::Duration;
 
 use common::Cluster;
-use rm_core::front::{Acquire, AcquireError, Ask, Handle};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{Acquire, AcquireError, Ask, Handle};
 use rm_net::{Client, NodeBuilder};
 use rm_types::Units;
 use seats::{Seats, Train};

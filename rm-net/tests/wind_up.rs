@@ -6,7 +6,7 @@ mod common;
 use std::time::Duration;
 
 use common::{Cluster, within};
-use rm_core::front::Obstacle;
+use rm_core::runtime::Obstacle;
 use rm_net::Node;
 use rm_rwlock::AcquireError;
 

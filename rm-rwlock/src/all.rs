@@ -18,7 +18,7 @@ use std::time::Instant;
 use std::vec;
 
 use rm_core::error::LostReason;
-use rm_core::front::{AcquireError, Domain, Handle, WaitLimit, block_on};
+use rm_core::runtime::{AcquireError, Domain, Handle, WaitLimit, block_on};
 use rm_core::trace::TraceContext;
 use thiserror::Error;
 

@@ -17,10 +17,10 @@ use core::fmt;
 
 use rm_core::access::Access;
 use rm_core::credit::{Credit, Malformed};
-use rm_core::front::Domain;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::number;
 use rm_core::resource::ResourceType;
+use rm_core::runtime::Domain;
 
 /// The number of shares of a lock, unless its type says otherwise: the most readers at once.
 pub const SHARES: u64 = 1 << 32;

@@ -9,7 +9,7 @@ use core::task::{Context, Poll, Waker};
 use std::sync::Arc;
 
 use rm_core::error::LostReason;
-use rm_core::front::{Handle, Held, Lost, Resource};
+use rm_core::runtime::{Handle, Held, Lost, Resource};
 use rm_core::value::{Value, WriteError};
 
 use crate::credit::RwLockType;
@@ -173,7 +173,7 @@ impl<M: SharedMode, R: Deref<Target = Resource<RwLockType>> + Clone> Guard<M, R>
     ///
     /// The hold ends with the last of its guards, whichever that is. They have one fencing token, and are lost
     /// together. While others share it, an upgradable guard is not upgraded: that fails with
-    /// [`BadRequest`](rm_core::front::AcquireError::BadRequest).
+    /// [`BadRequest`](rm_core::runtime::AcquireError::BadRequest).
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};

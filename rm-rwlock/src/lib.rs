@@ -46,7 +46,7 @@
 //! ([`Guard::value`]) without a message. **Data** of this process that a lock is to guard goes into a
 //! [`guarded::Guarded`].
 //!
-//! [`Domain`]: rm_core::front::Domain
+//! [`Domain`]: rm_core::runtime::Domain
 
 pub mod all;
 pub mod credit;
@@ -75,5 +75,5 @@ pub use self::request::{
 };
 pub use self::upgrade::{Upgrade, UpgradeError, Upgrading};
 pub use rm_core::error::LostReason;
-pub use rm_core::front::{AcquireError, Handle, Holder, Resource, Transaction};
+pub use rm_core::runtime::{AcquireError, Handle, Holder, Resource, Transaction};
 pub use rm_core::value::{Value, ValueState, WriteError};

@@ -11,9 +11,9 @@ use std::sync::{Arc, Condvar, LazyLock, Mutex, PoisonError};
 use std::thread;
 use std::time::Instant;
 
-use rm_core::front::{AcquireError, Domain, DomainSettings, Host, Role};
 use rm_core::id::{Party, PeerId};
 use rm_core::owner::Settings;
+use rm_core::runtime::{AcquireError, Domain, DomainSettings, Host, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 

@@ -15,8 +15,8 @@
 
 use core::ops::Deref;
 
-use rm_core::front::{AcquireError, Domain, Handle, Held, Resource, WaitLimit};
 use rm_core::id::ResourceKey;
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, WaitLimit};
 
 use crate::credit::RwLockType;
 use crate::guard::{

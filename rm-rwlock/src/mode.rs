@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use rm_core::front::FastPath;
+use rm_core::runtime::FastPath;
 
 use crate::credit::RwCredit;
 use crate::guarded::Opens;

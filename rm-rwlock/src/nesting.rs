@@ -12,7 +12,7 @@
 
 use core::task::Context;
 
-use rm_core::front::{Held, Resource};
+use rm_core::runtime::{Held, Resource};
 
 use crate::credit::RwLockType;
 use crate::guard::Guard;

@@ -14,10 +14,10 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::time::Instant;
 
-use rm_core::front::{
+use rm_core::id::GroupId;
+use rm_core::runtime::{
     Acquire, AcquireError, Ask, Handle, Held, Options, Resource, Transaction, WaitLimit, block_on,
 };
-use rm_core::id::GroupId;
 
 use crate::credit::RwLockType;
 use crate::guard::Guard;

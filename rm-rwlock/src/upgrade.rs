@@ -16,7 +16,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::time::Instant;
 
-use rm_core::front::{AcquireError, Convert, Held, Resource, WaitLimit, block_on};
+use rm_core::runtime::{AcquireError, Convert, Held, Resource, WaitLimit, block_on};
 use thiserror::Error;
 
 use crate::credit::{RwCredit, RwLockType};

@@ -8,7 +8,7 @@
 use std::alloc::System;
 
 use cap::Cap;
-use rm_core::front::{Acquire, Ask, FastPath, Held};
+use rm_core::runtime::{Acquire, Ask, FastPath, Held};
 use rm_rwlock::doc::{block_on, domain};
 use rm_rwlock::{RwCredit, RwLock};
 

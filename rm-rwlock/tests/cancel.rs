@@ -4,7 +4,7 @@ mod common;
 
 use core::future::IntoFuture;
 
-use rm_core::front::{Handle, Resource};
+use rm_core::runtime::{Handle, Resource};
 use rm_rwlock::all::{AllGuards, AnyGuard, LockAll, LockingAll, Named, lock_all};
 use rm_rwlock::guarded::{Guarded, Opened};
 use rm_rwlock::{

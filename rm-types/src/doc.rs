@@ -1,7 +1,7 @@
 //! The fixture of this crate's examples: a domain in one process, without a network.
 
 pub use rm_core::doc::block_on;
-use rm_core::front::Domain;
+use rm_core::runtime::Domain;
 
 use crate::byte_range::ByteRangeType;
 use crate::id_range::IdRangeType;

@@ -13,8 +13,8 @@
 //! **Guards** are `Send`. Dropping one is synchronous, cannot fail and needs no runtime. A guard over a network can
 //! be *lost*, when the lease of its node's session runs out; what is lost stays lost.
 //!
-//! [`Domain`]: rm_core::front::Domain
-//! [`Domain::with_type`]: rm_core::front::Domain::with_type
+//! [`Domain`]: rm_core::runtime::Domain
+//! [`Domain::with_type`]: rm_core::runtime::Domain::with_type
 
 pub mod byte_range;
 #[doc(hidden)]
@@ -25,7 +25,7 @@ pub mod semaphore;
 pub mod sequence;
 
 pub use rm_core::error::LostReason;
-pub use rm_core::front::{AcquireError, Holder};
+pub use rm_core::runtime::{AcquireError, Holder};
 
 pub use self::byte_range::{ByteRange, ByteRangeType, RangeCredit};
 pub use self::id_range::{IdRange, IdRangeType, Ids};

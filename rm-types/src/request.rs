@@ -12,11 +12,11 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::time::Instant;
 
-use rm_core::front::{
+use rm_core::resource::ResourceType;
+use rm_core::runtime::{
     Acquire, AcquireError, Ask, FastPath, Held, Options, Patience, Resource, Transaction,
     WaitLimit, block_on,
 };
-use rm_core::resource::ResourceType;
 
 /// The common interface of the types of this crate and of `rm-dlm`.
 pub trait Kind: ResourceType + sealed::Sealed {

@@ -10,10 +10,10 @@
 //!
 //! **Cancellation.** A number that was granted and not seen is a gap.
 
-use rm_core::front::{Acquire, Resource};
-use rm_core::front::{AcquireError, Ask, Domain, Handle, Held, Patience};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{Acquire, Resource};
+use rm_core::runtime::{AcquireError, Ask, Domain, Handle, Held, Patience};
 
 use crate::semaphore::Units;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rm_core::front::Domain;
+use rm_core::runtime::Domain;
 use rm_types::doc::{block_on, domain};
 use rm_types::id_range::TAKE_MAX;
 use rm_types::{AcquireError, IdRange, Sequence};

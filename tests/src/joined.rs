@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
-use rm_core::front::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::id::{Boot, NodeId, Party, PeerId};
 use rm_core::owner::Settings;
+use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::time::Time;
 use rm_rwlock::{RwLock, RwLockType};
 

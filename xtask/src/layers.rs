@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::workspace::Workspace;
 
 /// The folders that are held to it. A folder within one counts as one file: it is one type and its parts.
-const FOLDERS: [&str; 1] = ["rm-core/src/front"];
+const FOLDERS: [&str; 1] = ["rm-core/src/runtime"];
 
 /// The files that each file of a folder imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;

@@ -55,7 +55,7 @@ const TESTS: [(&str, &[&str]); 4] = [
             "forgotten",
         ],
     ),
-    ("rm-core", &["--lib", "--", "front"]),
+    ("rm-core", &["--lib", "--", "runtime"]),
 ];
 
 /// The options of Miri.

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use rm_core::front::{Held, LeaseDeadline};
+use rm_core::runtime::{Held, LeaseDeadline};
 use rm_loom::check::{Bound, check, check_each};
 use rm_loom::engine::{block_on, join, thread};
 use rm_loom::local::Local;

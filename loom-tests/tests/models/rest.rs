@@ -5,7 +5,7 @@
 use core::task::Poll;
 use std::sync::Arc;
 
-use rm_core::front::LeaseDeadline;
+use rm_core::runtime::LeaseDeadline;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{join, thread};
 use rm_loom::pair::{DEBTOR, LEASE_END, ROOT};

@@ -5,9 +5,9 @@
 use core::future::Future;
 
 use rm_core::credit::Bits;
-use rm_core::front::{Acquire, Ask, Held, Patience};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{Acquire, Ask, Held, Patience};
 use rm_loom::lock::ModelLock;
 use rm_loom::node::{HandleOf, HeldOf, Node};
 use rm_loom::subject::Subject;

@@ -2,7 +2,7 @@
 //!
 //! Each model lets the first use of a lock race one call of the session's driver or of the sweeper.
 
-use rm_core::front::Role;
+use rm_core::runtime::Role;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{join, thread};
 use rm_loom::pair::ROOT;

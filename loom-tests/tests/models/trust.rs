@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rm_core::front::LeaseDeadline;
+use rm_core::runtime::LeaseDeadline;
 use rm_core::time::Time;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{join, thread};

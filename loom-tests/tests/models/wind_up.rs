@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rm_core::front::{Scope, WindUp};
+use rm_core::runtime::{Scope, WindUp};
 use rm_loom::by_hand::ByHand;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{block_on, join, thread};

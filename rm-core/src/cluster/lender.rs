@@ -1,6 +1,6 @@
 //! The lender: one member's part as a root, from view to view.
 //!
-//! It drives a [`Domain`] of the role [`Root`](crate::front::Role::Root) that has no local holds: what its own process
+//! It drives a [`Domain`] of the role [`Root`](crate::runtime::Role::Root) that has no local holds: what its own process
 //! uses is borrowed from it like by anybody else, so that an eviction does not take it.
 //!
 //! # The course of a view
@@ -34,8 +34,8 @@ use super::report::{Report, ReportedBook};
 use super::reporting::{Arrival, Reporting, parts};
 use crate::book::{Book, BookLoan, Lessee};
 use crate::credit::Opaque;
-use crate::front::{Domain, GivenUp, WeakDomain};
 use crate::id::{Party, PeerId, ResourceKey, TypeId};
+use crate::runtime::{Domain, GivenUp, WeakDomain};
 use crate::session::lease::LeaseTerms;
 use crate::session::packet::Body;
 use crate::time::Time;

@@ -1,6 +1,6 @@
 //! The terms of the fast path: what callers may take and give back by themselves, while there is nothing to decide.
 //!
-//! The async face lets them in and out by a word beside the book ([`gate`](crate::front)), and enters it here
+//! The async face lets them in and out by a word beside the book ([`gate`](crate::runtime)), and enters it here
 //! before the owner gets any input: who is inside then, as one hold, and which numbers the others were given. To the owner
 //! it is as if each had come by [`take`](Owner::take) and left by [`put_back`](Owner::put_back) in between.
 //!

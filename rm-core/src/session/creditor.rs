@@ -52,7 +52,7 @@ pub enum Membership {
     /// It is a member beyond doubt, and what it lends is its own.
     Good,
     /// It has borrowed what it lends, and is trusted for so long by its own clock
-    /// ([`Domain::trusted_for`](crate::front::Domain::trusted_for)): it answers renewals with no more than that.
+    /// ([`Domain::trusted_for`](crate::runtime::Domain::trusted_for)): it answers renewals with no more than that.
     Within(Duration),
     /// It may have been evicted, or has no session with its own creditor: it answers no renewal until it knows better.
     Suspended,

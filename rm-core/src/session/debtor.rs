@@ -51,7 +51,7 @@ pub struct DebtorConfig {
     pub session: u64,
     /// The creditor's registration; 0: whoever answers.
     pub reg: u64,
-    /// The capitals of its types, as it goes by them ([`Domain::capitals`](crate::front::Domain::capitals)).
+    /// The capitals of its types, as it goes by them ([`Domain::capitals`](crate::runtime::Domain::capitals)).
     pub capitals: Vec<Capital>,
     /// The amount that may wait for the creditor to acknowledge it.
     pub window: Window,

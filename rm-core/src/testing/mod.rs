@@ -77,7 +77,7 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
 /// At how many resources `f` looks in this thread, so that a test can say what an input to a domain may cost: one that
 /// concerns a session or a resource must not look at all of them.
 pub fn visits(f: impl FnOnce()) -> usize {
-    crate::front::visits_during(f)
+    crate::runtime::visits_during(f)
 }
 
 /// The resource whose capital is explored or simulated: a type under test answers the same for all.

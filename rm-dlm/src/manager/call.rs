@@ -5,7 +5,7 @@ use core::num::NonZero;
 use core::time::Duration;
 
 use bitflags::bitflags;
-use rm_core::front::{Patience, Transaction};
+use rm_core::runtime::{Patience, Transaction};
 use thiserror::Error;
 
 use crate::mode::Mode;

@@ -5,7 +5,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use rm_core::front::{AcquireError, Patience};
+use rm_core::runtime::{AcquireError, Patience};
 use rm_core::value::Value;
 
 use super::call::{Flags, ValidCall};

@@ -13,7 +13,7 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rm_core::front::AcquireError;
+use rm_core::runtime::AcquireError;
 use thiserror::Error;
 
 use crate::guard::OwnedGuard;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bitflags::bitflags;
-use rm_core::front::AcquireError;
+use rm_core::runtime::AcquireError;
 use rm_core::value::Value;
 
 use super::call::{Callback, LockId};

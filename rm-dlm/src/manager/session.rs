@@ -5,7 +5,7 @@ use core::task::{Context, Poll, Waker};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rm_core::front::block_on;
+use rm_core::runtime::block_on;
 
 use super::call::{Call, CallError, CallTarget, Callback, Flags, LockId, Unlock, ValidCall};
 use super::driver::drive;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rm_core::error::LostReason;
-use rm_core::front::{Domain, Transaction};
+use rm_core::runtime::{Domain, Transaction};
 use thiserror::Error;
 
 use super::call::{CallError, LockId, NAME_MAX};

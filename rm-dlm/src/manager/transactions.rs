@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 
-use rm_core::front::{Domain, Transaction};
+use rm_core::runtime::{Domain, Transaction};
 
 /// So many numbers are remembered: of more, the one that came first is forgotten, and means another transaction from then on.
 const NUMBERS_MAX: usize = 1 << 16;

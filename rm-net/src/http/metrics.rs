@@ -460,7 +460,7 @@ mod tests {
         let mut status = StatusView {
             software: "1.2.3".into(),
             uptime: Duration::from_millis(1_500),
-            counters: crate::server::totals_by_name(&rm_core::front::Totals::default()),
+            counters: crate::server::totals_by_name(&rm_core::runtime::Totals::default()),
             ..StatusView::default()
         };
         status.counters.extend(operators.counters());

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use rm_core::access::Rules;
 use rm_core::cluster::Lender;
-use rm_core::front::Role;
 use rm_core::id::BadName;
 use rm_core::resource::ResourceType;
+use rm_core::runtime::Role;
 use rm_core::session::lease::{LEASE_DEFAULT, LEASE_MAX, LEASE_MIN};
 use rm_core::session::{CreditorConfig, LeaseTerms, Window};
 use rm_core::time::Time;

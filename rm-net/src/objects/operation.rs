@@ -9,8 +9,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use rm_core::front::AcquireError;
 use rm_core::message::BlockerKind;
+use rm_core::runtime::AcquireError;
 use rm_rwlock::all::{AllGuards, LockAllError, Named};
 use rm_txn::TransactionId;
 use serde::{Deserialize, Serialize};

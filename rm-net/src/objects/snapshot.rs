@@ -40,7 +40,7 @@ impl Snapshot {
     /// # Errors
     /// As the awaited read.
     pub fn blocking(self) -> Result<Vec<Seen>, CommitError> {
-        rm_core::front::block_on(self.into_future())
+        rm_core::runtime::block_on(self.into_future())
     }
 
     async fn look(self) -> Result<Vec<Seen>, CommitError> {

@@ -181,7 +181,7 @@ impl Transaction {
     /// # Errors
     /// As the awaited transaction.
     pub fn blocking(self) -> Result<Committed, CommitError> {
-        rm_core::front::block_on(self.into_future())
+        rm_core::runtime::block_on(self.into_future())
     }
 
     /// Says what is wrong with it before anything is sent.

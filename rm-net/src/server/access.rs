@@ -3,15 +3,15 @@
 //! What debtors want and claim is asked in the core, through [`Host::allowance`]. This process's own borrowing is not
 //! asked about: the ends of its connection prove that it called itself, which its ticket, that each creditor knows, does not.
 //!
-//! [`Host::allowance`]: rm_core::front::Host::allowance
+//! [`Host::allowance`]: rm_core::runtime::Host::allowance
 
 use std::sync::{MutexGuard, PoisonError};
 
 use rm_core::access::{Action, Forbidden, Identity, Target};
 use rm_core::command;
-use rm_core::front::{Domain, Host as _};
 use rm_core::id::{NodeId, ResourceKey, TypeId};
 use rm_core::inspect::Query;
+use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::Refusal;
 use rm_core::session::packet::{Hello, RefuseCode};
 use rm_core::time::Time;

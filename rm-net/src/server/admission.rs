@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
-use rm_core::front::Host as _;
 use rm_core::id::{NodeId, Party, PeerId};
+use rm_core::runtime::Host as _;
 use rm_core::session::packet::{Body, Hello, Packet, RefuseCode};
 #[cfg(feature = "objects")]
 use rm_core::session::packet::{WIRE_VERSION, Welcome};

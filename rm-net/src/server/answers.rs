@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::front::{Domain, Host as _};
 use rm_core::id::{NAME_BYTES_MAX, NodeId, Order, PeerId, ResourceKey};
 use rm_core::inspect::{
     Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, Query, ResourceView, StatusView,
 };
 use rm_core::policy::Decision;
+use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::packet::Body;
 
 use super::Server;
@@ -335,7 +335,7 @@ fn way(debtor: &str, entry: &Entry) -> String {
     }
 }
 
-pub(crate) fn totals_by_name(totals: &rm_core::front::Totals) -> Vec<(String, u64)> {
+pub(crate) fn totals_by_name(totals: &rm_core::runtime::Totals) -> Vec<(String, u64)> {
     let decisions =
         Decision::ALL.map(|decision| (decision.name(), totals.decisions.count(decision)));
     let losses =

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::command::{Action, Command, Force, LoanEnd, Outcome, RELEASED_MAX, Released};
-use rm_core::front::{Domain, Host as _, Lent};
 use rm_core::id::{LoanId, PeerId, ResourceKey, TypeId};
 use rm_core::inspect::{MembersView, NodeRole, Standing};
+use rm_core::runtime::{Domain, Host as _, Lent};
 use rm_core::session::LeaseTerms;
 use rm_core::session::packet::Body;
 use rm_core::view::Member;

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use rm_core::front::{Domain, Host as _};
 use rm_core::id::Party;
+use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::packet::{Body, Packet};
 use rm_core::session::{SessionEffect, SessionEffects, VoidReason};
 use rm_core::time::Time;

@@ -1,9 +1,9 @@
 //! The files that the process may have open: most are for sessions, and some are kept for operators, who find out why there
 //! are no more.
 
-use rm_core::front::Host as _;
 #[cfg(feature = "http")]
 use rm_core::inspect::HealthView;
+use rm_core::runtime::Host as _;
 use rm_core::session::Refusal;
 use rm_core::session::packet::{Hello, RefuseCode};
 use rustix::process::{Resource, getrlimit};

@@ -10,8 +10,8 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rm_core::cluster::{Adopted, Frozen, Lender, Report};
-use rm_core::front::Host as _;
 use rm_core::id::{Party, PeerId};
+use rm_core::runtime::Host as _;
 use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};

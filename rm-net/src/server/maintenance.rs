@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 
-use rm_core::front::Host as _;
 use rm_core::inspect::NodeRole;
+use rm_core::runtime::Host as _;
 
 use super::Server;
 use crate::store::LoanNotes;

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use rm_core::cluster::Lender;
-use rm_core::front::Host as _;
 use rm_core::id::Party;
 use rm_core::inspect::{
     CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
 };
+use rm_core::runtime::Host as _;
 use rm_core::session::packet::{Hello, WIRE_VERSION};
 use rm_core::time::Time;
 use rm_core::view::{MemberState, RootId, View};

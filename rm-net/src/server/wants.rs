@@ -2,12 +2,12 @@
 //!
 //! **Invariant.** Each want counts for its session and for the node, also one that is refused, and each grant or denial gives one
 //! back to both (`NodeContext::queue`). What is gone without an answer is found by counting anew
-//! ([`Quota`](rm_core::front::Quota)).
+//! ([`Quota`](rm_core::runtime::Quota)).
 
 use std::sync::{Mutex, PoisonError};
 
-use rm_core::front::{Domain, Host as _, Quota};
 use rm_core::message::Message;
+use rm_core::runtime::{Domain, Host as _, Quota};
 use rm_core::session::packet::Item;
 
 use super::Server;

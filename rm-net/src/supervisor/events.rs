@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::front::Domain;
 use rm_core::id::{Boot, NodeId};
+use rm_core::runtime::Domain;
 use rm_core::session::packet::{Body, Packet, Welcome};
 use rm_core::session::{EndReason, Refusal, SessionEffect, SessionEffects, VoidReason};
 use rm_core::time::Time;

@@ -1,9 +1,9 @@
 //! Tests of a supervisor, with a server that the test plays.
 
 use bytes::BytesMut;
-use rm_core::front::{Domain, DomainSettings, Role};
 use rm_core::id::{Boot, Stamp};
 use rm_core::owner::Settings;
+use rm_core::runtime::{Domain, DomainSettings, Role};
 use rm_core::session::packet::{Body, Packet, WIRE_VERSION, Welcome};
 use rm_core::time::Time;
 use rm_rwlock::RwLockType;

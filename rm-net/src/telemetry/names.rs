@@ -34,7 +34,7 @@ pub enum Kind {
 pub const TYPE: &str = "type";
 /// The label of a mode as its type calls it, such as `read`.
 pub const MODE: &str = "mode";
-/// The label of what became of a request: see [`Outcome::name`](rm_core::front::Outcome::name).
+/// The label of what became of a request: see [`Outcome::name`](rm_core::runtime::Outcome::name).
 pub const OUTCOME: &str = "outcome";
 /// The label of why a hold was lost: see [`LostReason::name`](rm_core::error::LostReason::name).
 pub const REASON: &str = "reason";

@@ -3,7 +3,7 @@
 use opentelemetry::trace::{
     SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState,
 };
-use rm_core::front::trace::Source;
+use rm_core::runtime::trace::Source;
 use rm_core::trace::TraceContext;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
@@ -12,8 +12,8 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 /// the span of the one that it waited for.
 ///
 /// ```
-/// # fn main() -> Result<(), rm_core::front::trace::AlreadySet> {
-/// rm_core::front::trace::set_source(rm_net::telemetry::OpenTelemetry)
+/// # fn main() -> Result<(), rm_core::runtime::trace::AlreadySet> {
+/// rm_core::runtime::trace::set_source(rm_net::telemetry::OpenTelemetry)
 /// # }
 /// ```
 #[derive(Clone, Copy, Debug, Default)]

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::credit::Opaque;
-use rm_core::front::Domain;
 use rm_core::id::{Boot, Class, LoanId, NodeId, Order, Party, ResourceKey, Stamp, TypeId, Version};
 use rm_core::message::{Grant, Message, Steps, Want};
+use rm_core::runtime::Domain;
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Hello, Item, Packet, RefuseCode, WIRE_VERSION, Welcome};
 use rm_core::time::Time;

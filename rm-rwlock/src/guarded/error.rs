@@ -3,9 +3,9 @@
 use core::ops::Deref;
 
 use rm_core::error::LostReason;
-use rm_core::front::{AcquireError, Resource};
 use rm_core::id::{Note, Party};
 use rm_core::message::{Blocker, BlockerKind};
+use rm_core::runtime::{AcquireError, Resource};
 use thiserror::Error;
 
 use crate::credit::RwLockType;

@@ -4,7 +4,7 @@ use core::fmt;
 use core::ops::Deref;
 use std::sync::Arc;
 
-use rm_core::front::{Handle, Resource};
+use rm_core::runtime::{Handle, Resource};
 use tokio::sync::Mutex;
 
 use super::error::OpenError;

@@ -20,7 +20,7 @@ use core::fmt;
 use core::ops::Deref;
 use std::sync::Arc;
 
-use rm_core::front::Resource;
+use rm_core::runtime::Resource;
 
 pub(crate) use self::borrow::Opens;
 pub use self::error::{OpenError, OpenRefused};

@@ -5,7 +5,7 @@ use core::marker::PhantomData;
 use core::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use rm_core::front::{Handle, Resource};
+use rm_core::runtime::{Handle, Resource};
 use rm_core::sync::{AtomicU64, Ordering};
 use tokio::sync::OwnedMutexGuard;
 

@@ -10,8 +10,8 @@ use core::task::{Context, Poll, ready};
 use std::sync::Arc;
 use std::time::Instant;
 
-use rm_core::front::{AcquireError, Options, Resource, WaitLimit, block_on};
 use rm_core::id::GroupId;
+use rm_core::runtime::{AcquireError, Options, Resource, WaitLimit, block_on};
 use rm_core::sync::AtomicU64;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 

@@ -4,7 +4,7 @@ use core::fmt;
 use core::ops::Deref;
 use std::sync::Arc;
 
-use rm_core::front::Resource;
+use rm_core::runtime::Resource;
 use rm_core::sync::AtomicU64;
 
 use super::error::{OpenError, OpenRefused};

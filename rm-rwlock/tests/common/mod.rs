@@ -12,13 +12,13 @@ use std::task::Wake;
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
-use rm_core::front::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::id::{
     Boot, Class, LoanId, NodeId, Note, Order, Party, PeerId, ResourceKey, Stamp, Version,
 };
 use rm_core::message::{Grant, Message, Steps};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
+use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};

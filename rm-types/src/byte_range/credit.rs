@@ -11,10 +11,10 @@ use core::ops::{Bound, RangeBounds, RangeInclusive};
 
 use rm_core::access::Access;
 use rm_core::credit::{Credit, Malformed};
-use rm_core::front::{AcquireError, Domain, Resource};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::number;
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{AcquireError, Domain, Resource};
 use smallvec::SmallVec;
 
 use crate::request::{Kind, sealed};

@@ -5,7 +5,7 @@
 use core::ops::{Deref, RangeBounds, RangeInclusive};
 
 use rm_core::credit::Credit;
-use rm_core::front::{AcquireError, Handle, Held, Patience, Resource};
+use rm_core::runtime::{AcquireError, Handle, Held, Patience, Resource};
 use thiserror::Error;
 
 use super::credit::{ByteRangeType, ByteSpan, RangeCredit, span};

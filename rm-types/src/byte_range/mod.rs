@@ -25,8 +25,8 @@ mod guard;
 
 use core::ops::RangeBounds;
 
-use rm_core::front::{AcquireError, Domain, Handle, Held, Patience, Resource};
 use rm_core::id::ResourceKey;
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
 
 pub use self::credit::{
     ByteRangeType, CACHED_PIECES_MAX, GUARDS_MAX, PIECES_MAX, RangeCredit, SHARES,

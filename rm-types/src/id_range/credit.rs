@@ -10,10 +10,10 @@
 use core::fmt;
 
 use rm_core::credit::{Credit, Level, Malformed};
-use rm_core::front::Domain;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::number;
 use rm_core::resource::{Lending, ResourceType};
+use rm_core::runtime::Domain;
 use smallvec::SmallVec;
 
 use crate::request::{Kind, sealed};

@@ -20,8 +20,8 @@ mod credit;
 
 use core::ops::Deref;
 
-use rm_core::front::{AcquireError, Domain, Handle, Held, Patience, Resource};
 use rm_core::id::ResourceKey;
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
 
 pub use self::credit::{Count, IdRangeType, Ids, RANGES_MAX};
 use crate::request::{Outcome, Request, sealed};

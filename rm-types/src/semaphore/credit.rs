@@ -1,9 +1,9 @@
 //! The resource type of semaphores, whose credit is a count.
 
 pub use rm_core::credit::Units;
-use rm_core::front::Domain;
 use rm_core::id::{BadName, NAME_BYTES_MAX, ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
+use rm_core::runtime::Domain;
 
 use crate::request::{Kind, sealed};
 

@@ -17,7 +17,7 @@
 mod credit;
 mod permit;
 
-use rm_core::front::{AcquireError, Domain, Handle, Held, Patience, Resource};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
 use thiserror::Error;
 
 pub use self::credit::{SemaphoreType, Units};

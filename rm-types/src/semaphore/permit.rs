@@ -3,7 +3,7 @@
 use core::ops::Deref;
 
 use rm_core::error::LostReason;
-use rm_core::front::{AcquireError, Handle, Held, Resource};
+use rm_core::runtime::{AcquireError, Handle, Held, Resource};
 
 use super::{SemaphoreType, TooFewUnits, Units};
 use crate::request::{Outcome, sealed};

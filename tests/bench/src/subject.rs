@@ -7,9 +7,9 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rm_core::front::{Acquire, Ask, Domain, DomainSettings, Host, Observer, Role};
 use rm_core::id::PeerId;
 use rm_core::owner::Settings;
+use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Host, Observer, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use opentelemetry::trace::{SpanContext, TracerProvider as _};
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
-use rm_core::front::trace::set_source;
+use rm_core::runtime::trace::set_source;
 use rm_net::telemetry::{OpenTelemetry, trace_context};
 use rm_rwlock::AcquireError;
 use tracing::Instrument as _;

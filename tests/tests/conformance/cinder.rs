@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use rm_core::front::AcquireError;
+use rm_core::runtime::AcquireError;
 use rm_tests::joined::{Asking, Joined};
 
 use crate::play;

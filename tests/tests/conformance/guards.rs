@@ -3,7 +3,7 @@
 //!
 //! `n0` is the root; the others borrow from it, as other processes do.
 
-use rm_core::front::AcquireError;
+use rm_core::runtime::AcquireError;
 use rm_rwlock::all::{Named, lock_all, try_lock_all};
 use rm_rwlock::guarded::{Guarded, OpenRefused, Opened};
 use rm_tests::joined::{Asking, Joined};

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use rm_core::front::AcquireError;
+use rm_core::runtime::AcquireError;
 use rm_tests::joined::Joined;
 
 use crate::play;

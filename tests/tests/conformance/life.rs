@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use rm_core::front::{AcquireError, Handle};
 use rm_core::id::{BadName, ResourceKey};
+use rm_core::runtime::{AcquireError, Handle};
 use rm_rwlock::{RwLock, RwLockType};
 use rm_tests::joined::{Asking, Joined};
 

@@ -1,9 +1,9 @@
 //! Groups F and G of the lock manager of the VMS line (`dlm`): notices that cross, requests that are given up.
 
 use rm_core::credit::Credit as _;
-use rm_core::front::Patience;
 use rm_core::id::GroupId;
 use rm_core::policy::Policy;
+use rm_core::runtime::Patience;
 use rm_core::testing::cluster::{Asked, Cluster, Options};
 use rm_core::testing::explore::Tree;
 use rm_core::testing::fresh_seed;

@@ -260,7 +260,7 @@ fn a_return_under_another_loan_s_name_is_dropped() {
 }
 
 #[test]
-fn a_return_of_more_than_was_lent_is_a_crime_and_changes_nothing() {
+fn a_return_of_more_than_was_lent_is_a_violation_and_changes_nothing() {
     let (mut top, _) = lent(Policy::Exact, 1);
     let before = top.clone();
     let loan = LoanId {
@@ -280,7 +280,7 @@ fn a_return_of_more_than_was_lent_is_a_crime_and_changes_nothing() {
 }
 
 #[test]
-fn a_creditor_s_message_from_a_debtor_is_a_crime() {
+fn a_creditor_s_message_from_a_debtor_is_a_violation() {
     let (mut top, _) = lent(Policy::Exact, 1);
     let message = Message::Recall {
         loan: LoanId::default(),

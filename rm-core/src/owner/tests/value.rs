@@ -366,7 +366,7 @@ fn the_next_write_is_above_a_version_that_was_as_high_as_it_may_be() {
 }
 
 #[test]
-fn a_value_over_the_limit_from_a_debtor_is_a_crime_and_changes_nothing() {
+fn a_value_over_the_limit_from_a_debtor_is_a_violation_and_changes_nothing() {
     let (mut top, _) = written();
     let before = top.clone();
     let message = returned(1, 0, value(1, &[0; 1025]));

@@ -14,9 +14,9 @@ use super::checks::Oracle;
 use super::driver::{Fault, Outbox};
 use super::plan::Plan;
 use crate::credit::Level as _;
-use crate::front::{Acquire, AcquireError, Ask, Domain, FastPath, Handle, Held, Patience};
 use crate::id::ResourceKey;
 use crate::resource::ResourceType;
+use crate::runtime::{Acquire, AcquireError, Ask, Domain, FastPath, Handle, Held, Patience};
 use crate::testing::random::Random;
 use crate::time::Time;
 

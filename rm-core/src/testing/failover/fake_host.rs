@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::front::Host;
 use crate::id::{Party, PeerId};
+use crate::runtime::Host;
 use crate::session::packet::Item;
 use crate::time::Time;
 

@@ -1,6 +1,6 @@
 //! A simulator of clusters that fail: members come and go, roots die, and what was lent is claimed from the next.
 //!
-//! Everything that decides is the production's: [`Domain`](crate::front::Domain), [`Lender`](crate::cluster::Lender),
+//! Everything that decides is the production's: [`Domain`](crate::runtime::Domain), [`Lender`](crate::cluster::Lender),
 //! the sessions, [`Coordination`](crate::coordination::Coordination). Simulated are clocks, the network, the coordinator's
 //! store, the disk of a server alone, pauses and crashes, and what callers do.
 

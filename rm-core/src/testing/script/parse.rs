@@ -8,10 +8,10 @@ use super::step::{Options, Placed, Rank, Row, Step};
 use super::tokens::{Reading, Tokens, list};
 use super::{Mistake, SCRIPT_BYTES_MAX, Script};
 use crate::credit::Credit;
-use crate::front::Patience;
 use crate::id::GroupId;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
+use crate::runtime::Patience;
 use crate::testing::cluster::ROOT;
 use crate::testing::explore::{NODES_MAX, Tree};
 

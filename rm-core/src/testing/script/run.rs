@@ -378,7 +378,7 @@ fn is(denied: &Denied, why: Why) -> bool {
         Denied::WouldDeadlock { .. } => why == Why::Deadlock,
         // No owner has rules, and all have the same types.
         Denied::NotAllowed { .. } | Denied::Unlike { .. } => false,
-        // A front says these, when it gives an outcome to a caller.
+        // The runtime says these, when it gives an outcome to a caller.
         Denied::InCircle { .. } | Denied::Lost(_) => false,
     }
 }

@@ -3,9 +3,9 @@
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use crate::front::Patience;
 use crate::id::GroupId;
 use crate::resource::ResourceType;
+use crate::runtime::Patience;
 
 /// One step, and where it stands.
 #[derive(Clone, Debug)]

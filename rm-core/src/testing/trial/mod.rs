@@ -107,8 +107,8 @@ use self::run::{Found, Incident, Ran};
 pub use self::stage::{Node, Stage};
 use super::how_to_replay;
 use super::simulate::seeds;
-use crate::front::Domain;
 use crate::resource::ResourceType;
+use crate::runtime::Domain;
 
 /// The most points of a scenario without faults: every one of them is a run for each node and each fault.
 pub const POINTS_MAX: usize = 1_000;

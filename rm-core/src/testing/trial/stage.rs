@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::world::World;
-use crate::front::Domain;
+use crate::runtime::Domain;
 use crate::time::Time;
 
 /// One run of a scenario, while it is being set up.

@@ -22,9 +22,9 @@ use std::task::Wake;
 use super::{Fault, Register};
 use crate::error::LostReason;
 use crate::fake::FakeNetwork;
-use crate::front::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use crate::id::{Boot, NodeId, Party, PeerId};
 use crate::owner::Settings;
+use crate::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use crate::testing::words;
 use crate::time::Time;
 

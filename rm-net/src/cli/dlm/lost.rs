@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::str::FromStr;
 use std::time::Duration;
 
-use rm_core::front::Domain;
+use rm_core::runtime::Domain;
 use rm_dlm::manager::{Lockspace, Manager, Session};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use rm_core::front::Domain;
+use rm_core::runtime::Domain;
 use rm_dlm::manager::Manager;
 use rm_dlm::packet::{Answer, Code, List, Name};
 use rustix::process::Pid;

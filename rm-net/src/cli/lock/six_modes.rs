@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use rm_core::front::AcquireError;
 use rm_core::id::ResourceKey;
+use rm_core::runtime::AcquireError;
 use rm_dlm::{DlmLock, Mode, OwnedGuard};
 use rm_rwlock::all::{LockAllError, LostLock};
 

@@ -9,10 +9,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::front::Domain;
 use rm_core::id::ResourceKey;
 use rm_core::message::BlockerKind;
 use rm_core::resource::ResourceType as _;
+use rm_core::runtime::Domain;
 use rm_dlm::{DlmType, Mode};
 use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LostLock, Named};
 use rm_rwlock::{AcquireError, LockMode, RwLockType};

@@ -1,6 +1,6 @@
 //! The events that `rmd` prints: when it is ready, what was in the way of its end, and when it has stopped.
 
-use rm_core::front::InTheWay;
+use rm_core::runtime::InTheWay;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -6,9 +6,9 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::cluster::{Frozen, Lender};
-use rm_core::front::{Domain, Host as _, block_on};
 use rm_core::id::PeerId;
 use rm_core::message::Message;
+use rm_core::runtime::{Domain, Host as _, block_on};
 use rm_core::session::packet::{Body, Item};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};

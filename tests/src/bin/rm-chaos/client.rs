@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rm_core::front::Resource;
+use rm_core::runtime::Resource;
 use rm_net::Client;
 use rm_rwlock::{AcquireError, Guard, LockMode, Mode as GuardMode, RwLockType};
 use tokio::sync::watch;

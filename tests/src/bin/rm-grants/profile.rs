@@ -42,7 +42,7 @@ const GROUPS: [(&str, &[&str]); 12] = [
     ),
     (
         "resource: table, lock, reclaim",
-        &["rm_core::front", "hashbrown", "xxhash"],
+        &["rm_core::runtime", "hashbrown", "xxhash"],
     ),
     ("other of rm-core", &["rm_core::"]),
     ("runtime: tasks and sockets", &["tokio::", "mio::"]),

@@ -8,8 +8,8 @@ use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, Voice, Windows};
 use crate::error::LostReason;
-use crate::front::{Domain, Host as _, LeaseDeadline};
 use crate::id::{Party, PeerId};
+use crate::runtime::{Domain, Host as _, LeaseDeadline};
 use crate::session::packet::Packet;
 use crate::session::{
     DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, Ticket, VoidReason,

@@ -9,8 +9,8 @@ use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, Voice, Windows};
 use crate::access::Identity;
 use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Report};
-use crate::front::{Domain, Host as _};
 use crate::id::{Boot, NodeId, Party, PeerId};
+use crate::runtime::{Domain, Host as _};
 use crate::session::packet::{Body, Hello, Packet};
 use crate::session::{
     Admission, ClockLook, CreditorConfig, CreditorSession, CreditorSessions, EndReason, JumpWatch,

@@ -1,4 +1,4 @@
-//! The thread-safe async face of owners: what every resource type gets without writing it.
+//! The runtime, a thread-safe async layer over the state machines: what every resource type gets without writing it.
 //!
 //! ```text
 //! Domain         one node's resources of all registered types
@@ -14,7 +14,7 @@
 //! **Layers.** A file imports only from the lines below its own; the step `purity` of `cargo xtask` refuses a circle.
 //!
 //! ```text
-//! runtime inspect lending permit release deadlocks windup ..  one task of a domain each, from its tables down
+//! inspect lending permit release deadlocks windup ..         one task of a domain each, from its tables down
 //! batches                                                    work on very many resources, some at a time
 //! domain                                                     the tables of all types
 //! wanted convert acquire request_span                        futures of callers
@@ -45,6 +45,7 @@ mod capitals;
 mod connect_queue;
 mod context;
 mod convert;
+mod cooperation;
 mod creditors;
 mod deadlocks;
 mod debtors;
@@ -73,7 +74,6 @@ mod request_methods;
 mod request_span;
 mod resource;
 mod routes;
-mod runtime;
 mod settings;
 mod shard;
 mod slots;

@@ -1,6 +1,6 @@
 //! The methods that the guards of all lock types have alike.
 
-/// Adds them to a guard that has its [`Held`](crate::front::Held) in the field `held`: whether it is valid, and who waits for it.
+/// Adds them to a guard that has its [`Held`](crate::runtime::Held) in the field `held`: whether it is valid, and who waits for it.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! guard_methods {
@@ -30,7 +30,7 @@ macro_rules! guard_methods {
         ///
         /// # Errors
         /// Why it was lost, if it is.
-        pub async fn wanted(&self) -> Result<$crate::front::Waiter, $crate::error::LostReason> {
+        pub async fn wanted(&self) -> Result<$crate::runtime::Waiter, $crate::error::LostReason> {
             self.held.wanted().await
         }
 

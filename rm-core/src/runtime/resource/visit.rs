@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::{ClockPrecision, Resource, ResourceState};
-use crate::front::eviction::{Age, Occupancy, Use};
-use crate::front::routes::CreditorLink;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
+use crate::runtime::eviction::{Age, Occupancy, Use};
+use crate::runtime::routes::CreditorLink;
 use crate::sync::Ordering;
 
 impl<T: ResourceType> Resource<T> {
     /// A resource that was compact goes on: what it had borrowed is good for as long as `link` is trusted.
-    pub(in crate::front) fn go_on(&self, link: Option<Arc<CreditorLink>>, age: Age, seen: u32) {
+    pub(in crate::runtime) fn go_on(&self, link: Option<Arc<CreditorLink>>, age: Age, seen: u32) {
         let mut inner = self.wake();
         inner.link = link;
         inner.age = age;
@@ -19,7 +19,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// A look of the reclaimer, which is no use.
-    pub(in crate::front) fn visit<R>(
+    pub(in crate::runtime) fn visit<R>(
         &self,
         f: impl FnOnce(Occupancy, &mut Age, &Owner<T>) -> R,
     ) -> R {
@@ -53,7 +53,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Queues what sends its spare credit home. The caller flushes, once for many.
-    pub(in crate::front) fn send_home(&self) {
+    pub(in crate::runtime) fn send_home(&self) {
         let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);
         inner.owner.return_spare(now, &mut inner.fx);

@@ -8,15 +8,15 @@ use crate::circle::{Circle, Look};
 use crate::credit::Opaque;
 use crate::effect::Effect;
 use crate::error::Denied;
-use crate::front::transaction_state::{DeadlockSearch, TransactionState};
 use crate::id::{Order, PeerId, Token};
 use crate::owner::{AskedFrom, Blocked};
 use crate::resource::ResourceType;
+use crate::runtime::transaction_state::{DeadlockSearch, TransactionState};
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// The sure obstacles of the request at which a look is, which comes from a neighbour or was made here.
-    pub(in crate::front) fn in_the_way(
+    pub(in crate::runtime) fn in_the_way(
         &self,
         from: Option<PeerId>,
         look: &Look,
@@ -56,7 +56,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// The older request of that order, if it is in the way of the one at which a look is.
-    pub(in crate::front) fn older(
+    pub(in crate::runtime) fn older(
         &self,
         look: &Look,
         request: Order,
@@ -82,7 +82,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// A local request that waits.
-    pub(in crate::front) fn wait(&self, token: Token) -> Option<Wait> {
+    pub(in crate::runtime) fn wait(&self, token: Token) -> Option<Wait> {
         let inner = self.lock();
         let wait = self.wait_of(&inner, token);
         self.unlock(inner);
@@ -101,7 +101,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Denies a request that waits in a circle. Returns whether it still waited.
-    pub(in crate::front) fn deny_in_circle(&self, request: Order, circle: &Arc<Circle>) -> bool {
+    pub(in crate::runtime) fn deny_in_circle(&self, request: Order, circle: &Arc<Circle>) -> bool {
         let mut is_denied = false;
         self.input(|inner, now| {
             if let Some(Ok(token)) = inner.owner.asker_of(request) {
@@ -117,7 +117,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Makes a hold part of a transaction, if it is of none.
-    pub(in crate::front) fn join(&self, token: Token, transaction: &Arc<TransactionState>) {
+    pub(in crate::runtime) fn join(&self, token: Token, transaction: &Arc<TransactionState>) {
         let mut inner = self.lock();
         if inner.slots.transaction(token).is_none() {
             inner.slots.join(token, transaction);

@@ -38,7 +38,7 @@ struct Audience {
     notices: u32,
     notice: Option<(Conflict, Time)>,
     /// Who let go last of what was then granted.
-    let_go: Option<Arc<Note>>,
+    released_by: Option<Arc<Note>>,
     /// The transaction that it is part of.
     member: Option<TransactionRef>,
 }
@@ -221,15 +221,15 @@ impl Slots {
     }
 
     /// Notes who let go last of what is granted to it.
-    pub(super) fn note_let_go(&mut self, token: Token, who: Arc<Note>) {
+    pub(super) fn note_released_by(&mut self, token: Token, who: Arc<Note>) {
         if let Some(slot) = self.slot_mut(token) {
-            slot.audience.get_or_insert_default().let_go = Some(who);
+            slot.audience.get_or_insert_default().released_by = Some(who);
         }
     }
 
     /// Takes out who let go last of what was granted to it. Told once.
-    pub(super) fn take_let_go(&mut self, token: Token) -> Option<Arc<Note>> {
-        self.slot_mut(token)?.audience.as_mut()?.let_go.take()
+    pub(super) fn take_released_by(&mut self, token: Token) -> Option<Arc<Note>> {
+        self.slot_mut(token)?.audience.as_mut()?.released_by.take()
     }
 
     /// One more guard shares the hold.

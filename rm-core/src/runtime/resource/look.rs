@@ -6,7 +6,7 @@ use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// The time until which a hold may be used, by this node's clock; `None` where its loss is known.
-    pub(in crate::front) fn valid_until(&self, claim: HoldKey) -> Option<Time> {
+    pub(in crate::runtime) fn valid_until(&self, claim: HoldKey) -> Option<Time> {
         let inner = self.lock();
         let is_lost = inner.why_lost(inner.token(claim)).is_some();
         let until = inner.trusted_until();

@@ -316,7 +316,7 @@ impl<T: ResourceType> Resource<T> {
             parting = inner.parting(self, token);
             let hold = inner.owner.hold(token).filter(|hold| hold.is_wanted());
             let note = hold.and_then(|hold| hold.note.as_ref());
-            transition.let_go = note.filter(|note| note.trace().is_some()).cloned();
+            transition.released_by = note.filter(|note| note.trace().is_some()).cloned();
             inner.end(now, token);
             self.leave(transition);
         }
@@ -524,7 +524,7 @@ impl<T: ResourceType> ResourceState<T> {
         };
         Some(Decided {
             outcome: outcome?,
-            let_go: self.slots.take_let_go(token),
+            released_by: self.slots.take_released_by(token),
         })
     }
 
@@ -565,7 +565,7 @@ pub(super) struct Decided {
     /// Its fencing token, or why it failed.
     pub(super) outcome: Result<u64, Denied>,
     /// Who let go last of what was granted, where that is in a distributed trace.
-    pub(super) let_go: Option<Arc<Note>>,
+    pub(super) released_by: Option<Arc<Note>>,
 }
 
 impl<T: ResourceType> Due for Resource<T> {

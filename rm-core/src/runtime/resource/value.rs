@@ -11,7 +11,10 @@ use crate::value::{Value, WriteError};
 
 impl<T: ResourceType> Resource<T> {
     /// The value, as a holder may rely on it.
-    pub(in crate::front) fn value(&self, claim: HoldKey) -> Result<Option<Arc<Value>>, LostReason> {
+    pub(in crate::runtime) fn value(
+        &self,
+        claim: HoldKey,
+    ) -> Result<Option<Arc<Value>>, LostReason> {
         let transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let value = match transition.inner.why_lost(token) {
@@ -23,7 +26,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// The value as this node knows it, for a holder that does not keep others from writing.
-    pub(in crate::front) fn known_value(
+    pub(in crate::runtime) fn known_value(
         &self,
         claim: HoldKey,
     ) -> Result<Option<Arc<Value>>, LostReason> {
@@ -38,7 +41,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Makes the value doubtful, for a holder who may write it.
-    pub(in crate::front) fn doubt_value(&self, claim: HoldKey) -> Result<(), WriteError> {
+    pub(in crate::runtime) fn doubt_value(&self, claim: HoldKey) -> Result<(), WriteError> {
         let mut transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let doubted = match transition.inner.why_lost(token) {
@@ -50,7 +53,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Writes the value for a holder of everything.
-    pub(in crate::front) fn set_value(
+    pub(in crate::runtime) fn set_value(
         &self,
         claim: HoldKey,
         bytes: &[u8],
@@ -66,7 +69,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// The number of bytes that the value has, if the creditor would doubt it without this node and can be told.
-    pub(in crate::front) fn unreturned_bytes(&self) -> Option<usize> {
+    pub(in crate::runtime) fn unreturned_bytes(&self) -> Option<usize> {
         self.with_owner(|owner| owner.unreturned_value().map(|value| value.bytes.len()))
     }
 }

@@ -15,14 +15,14 @@ use super::{Resource, ResourceState};
 use crate::credit::Opaque;
 use crate::effect::Effect;
 use crate::error::LostReason;
-use crate::front::context::DomainContext;
-use crate::front::drain_report::Draining;
-use crate::front::foreign::shielded;
-use crate::front::slots::SlotState;
-use crate::front::trace::{self, Happened};
 use crate::id::{Note, PeerId};
 use crate::message::Message;
 use crate::resource::ResourceType;
+use crate::runtime::context::DomainContext;
+use crate::runtime::drain_report::Draining;
+use crate::runtime::foreign::shielded;
+use crate::runtime::slots::SlotState;
+use crate::runtime::trace::{self, Happened};
 use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
 use crate::sync::Ordering;
 use crate::time::Time;
@@ -42,7 +42,7 @@ pub(super) struct Transition<'a, T: ResourceType> {
     pub(super) now: Time,
     pub(super) after: Deferred,
     /// Who lets go of what moves in it, where that is in a distributed trace.
-    pub(super) let_go: Option<Arc<Note>>,
+    pub(super) released_by: Option<Arc<Note>>,
     /// A caller that had to wait takes its grant in it.
     pub(super) is_granted: bool,
 }
@@ -105,7 +105,7 @@ impl<T: ResourceType> Resource<T> {
             inner,
             now,
             after: Deferred::default(),
-            let_go: None,
+            released_by: None,
             is_granted: false,
         };
         let inner = &mut *transition.inner;
@@ -154,7 +154,7 @@ impl<T: ResourceType> Resource<T> {
         let Transition {
             inner,
             after,
-            let_go,
+            released_by,
             ..
         } = transition;
         let inner = &mut **inner;
@@ -176,8 +176,8 @@ impl<T: ResourceType> Resource<T> {
             let wake = match effect {
                 Effect::Deny { token, why } => slots.deny(token, why),
                 Effect::Grant { token, fence } => {
-                    if let Some(who) = &*let_go {
-                        slots.note_let_go(token, Arc::clone(who));
+                    if let Some(who) = &*released_by {
+                        slots.note_released_by(token, Arc::clone(who));
                     }
                     slots.set(token, SlotState::Held(fence))
                 }
@@ -205,7 +205,7 @@ impl<T: ResourceType> Resource<T> {
                     let item = Item {
                         type_id: T::ID,
                         capital: self.said_capital(&message),
-                        let_go: let_go.clone().filter(|_| moves_credit(&message)),
+                        let_go: released_by.clone().filter(|_| moves_credit(&message)),
                         key: self.key.clone(),
                         message,
                     };

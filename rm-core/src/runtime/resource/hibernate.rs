@@ -1,6 +1,6 @@
 //! A hibernated book: what is left of a resource that nobody uses while somebody keeps its handle.
 //!
-//! A resource without handles is *compacted* in its shard ([`shard`](crate::front::shard)): it is gone, and its place has the
+//! A resource without handles is *compacted* in its shard ([`shard`](crate::runtime::shard)): it is gone, and its place has the
 //! numbers.
 //! One whose handles are kept has to stay where they point to. So it keeps its name and its gate, and the rest of it, most
 //! of its memory, is exchanged for the same numbers.
@@ -18,16 +18,16 @@ use core::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use super::{Resource, ResourceState};
-use crate::front::debtors::Concern;
-use crate::front::eviction::{Age, Tick};
-use crate::front::routes::CreditorLink;
-use crate::front::slots::{SlotState, Slots};
-use crate::front::totals::Totals;
-use crate::front::visits;
 use crate::id::PeerId;
 use crate::owner::{CompactHold, CompactOwner, Owner};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
+use crate::runtime::debtors::Concern;
+use crate::runtime::eviction::{Age, Tick};
+use crate::runtime::routes::CreditorLink;
+use crate::runtime::slots::{SlotState, Slots};
+use crate::runtime::totals::Totals;
+use crate::runtime::visits;
 use crate::sync::{MutexGuard, Ordering};
 use crate::time::Time;
 
@@ -51,7 +51,7 @@ pub(super) struct Hibernated<T: ResourceType> {
 }
 
 /// A locked book, awake.
-pub(in crate::front) struct LockedBook<'a, T: ResourceType>(MutexGuard<'a, ResourceCell<T>>);
+pub(in crate::runtime) struct LockedBook<'a, T: ResourceType>(MutexGuard<'a, ResourceCell<T>>);
 
 impl<T: ResourceType> Deref for LockedBook<'_, T> {
     type Target = ResourceState<T>;
@@ -76,13 +76,13 @@ impl<T: ResourceType> DerefMut for LockedBook<'_, T> {
 }
 
 /// A summary of a hibernated book, which the reclaimer reads without waking it.
-pub(in crate::front) struct HibernatedSummary {
-    pub(in crate::front) age: Age,
-    pub(in crate::front) has_spare: bool,
-    pub(in crate::front) debtors: usize,
+pub(in crate::runtime) struct HibernatedSummary {
+    pub(in crate::runtime) age: Age,
+    pub(in crate::runtime) has_spare: bool,
+    pub(in crate::runtime) debtors: usize,
     /// The time since which it is held, if it is.
-    pub(in crate::front) held_since: Option<Time>,
-    pub(in crate::front) creditor: Option<PeerId>,
+    pub(in crate::runtime) held_since: Option<Time>,
+    pub(in crate::runtime) creditor: Option<PeerId>,
 }
 
 impl<T: ResourceType> Resource<T> {
@@ -120,7 +120,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Hibernates it, if nothing happens in it and it was not used since the reclaimer's last visit. Returns what it had,
     /// to be dropped without a lock.
-    pub(in crate::front) fn hibernate(&self) -> Option<Box<ResourceState<T>>> {
+    pub(in crate::runtime) fn hibernate(&self) -> Option<Box<ResourceState<T>>> {
         let mut inner = self.lock();
         // Relaxed: the mutex is held by whoever sets it.
         let is_used = inner.leave_closed() || self.used.load(Ordering::Relaxed);
@@ -156,7 +156,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// The summary of its book while it is hibernated.
-    pub(in crate::front) fn hibernated(&self) -> Option<HibernatedSummary> {
+    pub(in crate::runtime) fn hibernated(&self) -> Option<HibernatedSummary> {
         visits::count(1);
         match &*self.inner.lock() {
             ResourceCell::Awake(_) => None,
@@ -171,7 +171,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// A visit of the reclaimer to a hibernated book that is held: it is in use, and so does not age.
-    pub(in crate::front) fn visit_held(&self, now: Tick) {
+    pub(in crate::runtime) fn visit_held(&self, now: Tick) {
         if let ResourceCell::Hibernated(hibernated) = &mut *self.inner.lock() {
             hibernated.age.on_held(now);
             // Relaxed: the mutex is held by whoever sets it.
@@ -180,7 +180,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Whether it concerns that debtor. Wakes nobody, and is no use.
-    pub(in crate::front) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
+    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {
             (ResourceCell::Awake(inner), Concern::Known) => inner.owner.is_concerned_with(debtor),
@@ -258,7 +258,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 
     /// The counts of this resource.
-    pub(in crate::front) fn counted(&self) -> Totals {
+    pub(in crate::runtime) fn counted(&self) -> Totals {
         Totals {
             cached_acquires: self.cached_acquires,
             asked_acquires: self.asked_acquires,

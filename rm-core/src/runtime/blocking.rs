@@ -54,7 +54,7 @@ thread_local! {
 /// other task of its thread, perhaps the one that is to let go.
 ///
 /// ```
-/// assert_eq!(rm_core::front::block_on(async { 42 }), 42);
+/// assert_eq!(rm_core::runtime::block_on(async { 42 }), 42);
 /// ```
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let parker = Parker::of_this_thread();

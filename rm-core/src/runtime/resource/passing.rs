@@ -8,14 +8,14 @@
 //! after which there is still nothing to decide, if it was open before. A gate whose holders were lost stays closed until
 //! the last of them has left: nobody else shares their hold.
 
-use crate::front::context::DomainContext;
-use crate::front::gate::{
-    Contention, FOR_EVER, FastPath, Gate, GateRefusal, GateTerms, Inside, Lease, Pass,
-};
-use crate::front::slots::SlotState;
 use crate::id::Token;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
+use crate::runtime::context::DomainContext;
+use crate::runtime::gate::{
+    Contention, FOR_EVER, FastPath, Gate, GateRefusal, GateTerms, Inside, Lease, Pass,
+};
+use crate::runtime::slots::SlotState;
 use crate::time::Time;
 
 use super::hibernate::LockedBook;
@@ -23,7 +23,7 @@ use super::{ClockPrecision, Resource, ResourceState};
 
 /// The claim by which a holder is known to its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::front) enum HoldKey {
+pub(in crate::runtime) enum HoldKey {
     /// It came by the gate, and leaves by it.
     Gate(Pass),
     /// It has a slot.
@@ -77,7 +77,7 @@ impl Lease for DomainContext {
 impl<T: ResourceType> Resource<T> {
     /// Enters by the gate, if it is open. Takes no lock.
     #[inline(always)]
-    pub(in crate::front) fn pass(&self, path: FastPath) -> Option<(Pass, u64)> {
+    pub(in crate::runtime) fn pass(&self, path: FastPath) -> Option<(Pass, u64)> {
         match self.gate.enter(path, &*self.context) {
             Ok(entered) => Some(entered),
             Err(GateRefusal::Shut) => None,
@@ -90,7 +90,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Leaves by the gate.
     #[inline]
-    pub(in crate::front) fn leave_gate(&self, pass: Pass) {
+    pub(in crate::runtime) fn leave_gate(&self, pass: Pass) {
         if self.gate.leave(pass) {
             self.settle();
         }
@@ -100,7 +100,7 @@ impl<T: ResourceType> Resource<T> {
     ///
     /// # Panics
     /// If that guard came by the gate alone.
-    pub(in crate::front) fn share(&self, claim: HoldKey) -> HoldKey {
+    pub(in crate::runtime) fn share(&self, claim: HoldKey) -> HoldKey {
         match claim {
             HoldKey::Gate(pass @ Pass::Shared(_)) => {
                 self.gate.share(pass);
@@ -118,7 +118,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Whether what came by the gate is surely not lost, without the lock.
     #[inline]
-    pub(in crate::front) fn is_good_inside(&self, claim: HoldKey) -> bool {
+    pub(in crate::runtime) fn is_good_inside(&self, claim: HoldKey) -> bool {
         matches!(claim, HoldKey::Gate(_)) && self.gate.is_good(&*self.context)
     }
 
@@ -137,7 +137,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Locks it, and closes its gate.
-    pub(in crate::front) fn lock(&self) -> LockedBook<'_, T> {
+    pub(in crate::runtime) fn lock(&self) -> LockedBook<'_, T> {
         let mut inner = self.wake();
         if inner.passing.is_open {
             let inside = self.gate.close();
@@ -147,7 +147,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Unlocks it, and opens its gate again if that was open and still may be.
-    pub(in crate::front) fn unlock(&self, mut inner: LockedBook<'_, T>) {
+    pub(in crate::runtime) fn unlock(&self, mut inner: LockedBook<'_, T>) {
         if core::mem::take(&mut inner.passing.was_open) {
             inner.reopen(self, None);
         }
@@ -157,7 +157,7 @@ impl<T: ResourceType> Resource<T> {
 
 impl<T: ResourceType> ResourceState<T> {
     /// The token of a claim's hold. The gate is closed.
-    pub(in crate::front) fn token(&self, claim: HoldKey) -> Token {
+    pub(in crate::runtime) fn token(&self, claim: HoldKey) -> Token {
         match claim {
             HoldKey::Slot(token) => token,
             HoldKey::Gate(_) => {
@@ -169,7 +169,7 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// The token of a claim's hold as one of its own, which it is to leave by from now on; `None` where it shares it with
     /// others.
-    pub(in crate::front) fn adopt(
+    pub(in crate::runtime) fn adopt(
         &mut self,
         resource: &Resource<T>,
         claim: HoldKey,
@@ -345,7 +345,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// The same, with how many guards share a hold.
-    pub(in crate::front) fn with_holders<R>(
+    pub(in crate::runtime) fn with_holders<R>(
         &self,
         f: impl FnOnce(&Owner<T>, &dyn Fn(Token) -> u32) -> R,
     ) -> R {

@@ -2,13 +2,13 @@
 
 use super::Resource;
 use crate::credit::Credit as _;
-use crate::front::drain_report::{InTheWay, Obstacle, WindUpReport};
 use crate::owner::Owner;
 use crate::resource::ResourceType;
+use crate::runtime::drain_report::{InTheWay, Obstacle, WindUpReport};
 
 impl<T: ResourceType> Resource<T> {
     /// Adds what keeps a resource from being wound up.
-    pub(in crate::front) fn list_in_the_way(&self, owner: &Owner<T>, report: &mut WindUpReport) {
+    pub(in crate::runtime) fn list_in_the_way(&self, owner: &Owner<T>, report: &mut WindUpReport) {
         let context = &self.context;
         let now = context.host.now();
         let entry = |what| InTheWay {

@@ -6,15 +6,15 @@ use core::task::{Poll, Waker};
 use super::{ClockPrecision, HoldKey, Resource};
 use crate::effect::Conflict;
 use crate::error::LostReason;
-use crate::front::slots::WatcherId;
-use crate::front::waiter::Waiter;
 use crate::owner::Hold;
 use crate::resource::ResourceType;
+use crate::runtime::slots::WatcherId;
+use crate::runtime::waiter::Waiter;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// Returns who began to wait for a hold and was not told of; if nobody, `waker` is woken when somebody does.
-    pub(in crate::front) fn poll_wanted(
+    pub(in crate::runtime) fn poll_wanted(
         &self,
         claim: HoldKey,
         told: &AtomicU32,
@@ -56,7 +56,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Whether somebody waits for a hold.
-    pub(in crate::front) fn is_wanted(&self, claim: HoldKey) -> bool {
+    pub(in crate::runtime) fn is_wanted(&self, claim: HoldKey) -> bool {
         let inner = self.lock();
         let hold = inner.owner.hold(inner.token(claim));
         let is_wanted = hold.is_some_and(Hold::is_wanted);
@@ -65,11 +65,11 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// How often credit has left.
-    pub(in crate::front) fn departures(&self) -> u64 {
+    pub(in crate::runtime) fn departures(&self) -> u64 {
         self.wake().slots.departures()
     }
 
-    pub(in crate::front) fn poll_leaving(
+    pub(in crate::runtime) fn poll_leaving(
         &self,
         seen: u64,
         watch: &mut Option<WatcherId>,
@@ -87,7 +87,7 @@ impl<T: ResourceType> Resource<T> {
         poll
     }
 
-    pub(in crate::front) fn unwatch_leaving(&self, watch: WatcherId) {
+    pub(in crate::runtime) fn unwatch_leaving(&self, watch: WatcherId) {
         let mut transition = self.enter(ClockPrecision::Recent);
         transition.inner.slots.unwatch_leaving(watch);
         self.leave(transition);

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::Resource;
 use crate::command::Force;
-use crate::front::lent::Lent;
 use crate::resource::ResourceType;
+use crate::runtime::lent::Lent;
 
 impl<T: ResourceType> Resource<T> {
     /// Takes back what is lent. Returns what was lent before.
-    pub(in crate::front) fn force(&self, force: Force, reason: &Arc<str>) -> Lent {
+    pub(in crate::runtime) fn force(&self, force: Force, reason: &Arc<str>) -> Lent {
         let mut lent = Lent::default();
         self.input(|inner, now| {
             lent = Lent::of(&inner.owner);
@@ -22,14 +22,14 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Whether all debtors that are to give something back can be told now.
-    pub(in crate::front) fn can_enforce(&self) -> bool {
+    pub(in crate::runtime) fn can_enforce(&self) -> bool {
         let host = &self.context.host;
         let allowance = |peer| host.allowance(peer, T::ID, &self.key);
         self.with_owner(|owner| owner.beyond(&allowance).all(|peer| host.has_room(peer)))
     }
 
     /// The rules have changed.
-    pub(in crate::front) fn enforce(&self) {
+    pub(in crate::runtime) fn enforce(&self) {
         let host = &self.context.host;
         let allowance = |peer| host.allowance(peer, T::ID, &self.key);
         self.input(|inner, now| inner.owner.enforce(now, &allowance, &mut inner.fx));

@@ -4,14 +4,14 @@ use core::time::Duration;
 
 use super::Resource;
 use crate::error::Denied;
-use crate::front::failure::{AcquireError, Holder};
-use crate::front::mismatch;
 use crate::message::{BlockerKind, Blockers};
 use crate::resource::ResourceType;
+use crate::runtime::failure::{AcquireError, Holder};
+use crate::runtime::mismatch;
 
 impl<T: ResourceType> Resource<T> {
     /// Says why a request was denied, with those in its way.
-    pub(in crate::front) fn explain(&self, why: Denied, waited: Duration) -> AcquireError {
+    pub(in crate::runtime) fn explain(&self, why: Denied, waited: Duration) -> AcquireError {
         let named = |blockers: Blockers| blockers.into_iter().map(Holder::from).collect::<Vec<_>>();
         match why {
             Denied::Busy { blockers } if blockers.is_empty() && self.is_cut_off() => {

@@ -164,10 +164,13 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
             },
             Some(waiting) => match resource.poll(waiting.token, cx.waker()) {
                 Poll::Pending => None,
-                Poll::Ready(Decided { outcome, let_go }) => Some(Resolution {
+                Poll::Ready(Decided {
+                    outcome,
+                    released_by,
+                }) => Some(Resolution {
                     outcome: outcome.map(|fence| (HoldKey::Slot(waiting.token), fence)),
                     waited: resource.context().host.now().since(waiting.since),
-                    let_go,
+                    released_by,
                     watched: self.waiting.take().and_then(|waiting| waiting.watched),
                 }),
             },
@@ -214,7 +217,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
         Some(Resolution {
             outcome,
             waited: Duration::ZERO,
-            let_go: None,
+            released_by: None,
             watched,
         })
     }
@@ -223,14 +226,14 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
         let Resolution {
             outcome,
             waited,
-            let_go,
+            released_by,
             watched,
         } = answer;
         match outcome {
             Ok((claim, fence)) => {
                 let held = self.hold(claim, fence);
                 if let Some(watched) = watched {
-                    watched.on_granted(&held.resource, waited, fence, let_go.as_deref());
+                    watched.on_granted(&held.resource, waited, fence, released_by.as_deref());
                 }
                 Ok(held)
             }
@@ -268,7 +271,7 @@ struct Resolution {
     outcome: Result<(HoldKey, u64), Denied>,
     waited: Duration,
     /// Who let go last, where that is in a distributed trace.
-    let_go: Option<Arc<Note>>,
+    released_by: Option<Arc<Note>>,
     watched: Option<Watched>,
 }
 

@@ -9,21 +9,21 @@ use crate::access::Access;
 use crate::credit::Opaque;
 use crate::effect::{Effect, Effects};
 use crate::error::PeerMisbehaved;
-use crate::front::node_event::NodeEvent;
-use crate::front::trace;
 use crate::id::{Note, Order, PeerId};
 use crate::message::Message;
 use crate::owner::Origin;
 use crate::resource::ResourceType;
+use crate::runtime::node_event::NodeEvent;
+use crate::runtime::trace;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// Returns whether a debtor has asked for something that it has to wait for.
-    pub(in crate::front) fn on_message(
+    pub(in crate::runtime) fn on_message(
         &self,
         from: PeerId,
         message: Message<Opaque>,
-        (may_have, let_go): (Access, Option<Arc<Note>>),
+        (may_have, released_by): (Access, Option<Arc<Note>>),
     ) -> Result<bool, PeerMisbehaved> {
         let decoded = message
             .try_map(
@@ -60,7 +60,7 @@ impl<T: ResourceType> Resource<T> {
             Some(_) => self.enter_to_ask(),
             None => self.enter(ClockPrecision::Exact),
         };
-        transition.let_go = let_go;
+        transition.released_by = released_by;
         let (inner, now) = (&mut *transition.inner, transition.now);
         if asked.is_some() {
             // While it waited for nothing here, nobody said so.
@@ -76,12 +76,12 @@ impl<T: ResourceType> Resource<T> {
         result.map(|()| waits)
     }
 
-    pub(in crate::front) fn on_debtor_down(&self, peer: PeerId) {
+    pub(in crate::runtime) fn on_debtor_down(&self, peer: PeerId) {
         self.input_unused(|inner, now| inner.owner.on_debtor_down(now, peer, &mut inner.fx));
     }
 
     /// An event of the node that concerns this resource.
-    pub(in crate::front) fn on_event(&self, event: NodeEvent<'_>) {
+    pub(in crate::runtime) fn on_event(&self, event: NodeEvent<'_>) {
         match event {
             NodeEvent::Adopted(adoption) => self.adopt(adoption),
             NodeEvent::CreditorDown(peer, why) => self.input(|inner, now| {
@@ -107,7 +107,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Whether there is a creditor, but no session with it.
-    pub(in crate::front) fn is_cut_off(&self) -> bool {
+    pub(in crate::runtime) fn is_cut_off(&self) -> bool {
         let inner = self.lock();
         let is_cut_off = inner.is_cut_off();
         self.unlock(inner);

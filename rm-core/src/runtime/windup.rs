@@ -240,9 +240,9 @@ impl Domain {
     /// have something to return, a resource takes requests until its turn comes, 50 ms later for each such number.
     ///
     /// ```
-    /// # fn stop(domain: &rm_core::front::Domain) -> impl Future<Output = ()> {
+    /// # fn stop(domain: &rm_core::runtime::Domain) -> impl Future<Output = ()> {
     /// use std::time::Duration;
-    /// use rm_core::front::Scope;
+    /// use rm_core::runtime::Scope;
     ///
     /// let end = domain.wind_up(Scope::Everything, Duration::from_secs(5));
     /// async {

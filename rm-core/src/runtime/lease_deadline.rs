@@ -124,13 +124,13 @@ impl LeaseDeadline {
         Self::until(self.deadline().unwrap_or(Time::ZERO))
     }
 
-    /// From now on extensions wait until [`let_go`](Self::let_go).
+    /// From now on extensions wait until [`resume`](Self::resume).
     pub(super) fn hold(&self) {
         self.dependents.lock().held.get_or_insert(Time::ZERO);
     }
 
     /// Extensions count again, and those that came meanwhile.
-    pub(super) fn let_go(&self) {
+    pub(super) fn resume(&self) {
         let held = self.dependents.lock().held.take();
         if let Some(deadline) = held.filter(|&held| held > Time::ZERO) {
             // If it is over by now, whoever extends it next finds out.

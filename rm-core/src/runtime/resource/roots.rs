@@ -11,17 +11,17 @@ use super::{ClockPrecision, Resource, ResourceState};
 use crate::credit::Credit as _;
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
-use crate::front::context::DomainContext;
-use crate::front::routes::{Adoption, Connect, CreditorLink, OpenClaim};
 use crate::id::PeerId;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
+use crate::runtime::context::DomainContext;
+use crate::runtime::routes::{Adoption, Connect, CreditorLink, OpenClaim};
 use crate::sync::Ordering;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// It has just come to be: it goes by the present routes.
-    pub(in crate::front) fn on_new(&self) {
+    pub(in crate::runtime) fn on_new(&self) {
         let (link, seen) = {
             let routes = self.context.routes();
             (routes.find(T::ID, &self.key).cloned(), routes.epoch())
@@ -99,7 +99,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// An input to the owner of a lender.
-    pub(in crate::front) fn lend(&self, f: impl FnOnce(&mut Owner<T>, Time, &mut Effects<T>)) {
+    pub(in crate::runtime) fn lend(&self, f: impl FnOnce(&mut Owner<T>, Time, &mut Effects<T>)) {
         self.input(|inner, now| f(&mut inner.owner, now, &mut inner.fx));
     }
 }

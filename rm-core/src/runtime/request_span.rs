@@ -106,17 +106,17 @@ impl Watched {
         });
     }
 
-    /// It was granted, when `let_go` was the last to let go.
+    /// It was granted, when `released_by` was the last to let go.
     pub(super) fn on_granted<T: ResourceType>(
         self,
         resource: &Resource<T>,
         waited: Duration,
         fence: u64,
-        let_go: Option<&Note>,
+        released_by: Option<&Note>,
     ) {
         self.close(|this| {
             this.span.record("fence", fence);
-            if let Some(note) = let_go {
+            if let Some(note) = released_by {
                 this.blocked_by(&note.node, &note.label, note.trace());
             }
             this.end(resource, Outcome::Granted, waited);

@@ -12,16 +12,16 @@ use core::time::Duration;
 use super::{ClockPrecision, HoldKey, Resource, ResourceState};
 use crate::credit::Credit;
 use crate::error::{Denied, LostReason};
-use crate::front::ask::Patience;
-use crate::front::slots::SlotState;
 use crate::id::{Class, Token};
 use crate::owner::Conversion;
 use crate::resource::ResourceType;
+use crate::runtime::ask::Patience;
+use crate::runtime::slots::SlotState;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// The credit that a hold has. Nothing, once it was lost.
-    pub(in crate::front) fn credit_of(&self, claim: HoldKey) -> T::Credit {
+    pub(in crate::runtime) fn credit_of(&self, claim: HoldKey) -> T::Credit {
         let transition = self.enter(ClockPrecision::Recent);
         let held = transition.inner.held(transition.inner.token(claim));
         self.leave(transition);
@@ -29,7 +29,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// The token of a claim's hold, with a slot of its own from here on; `None` where others share it.
-    pub(in crate::front) fn own(&self, claim: HoldKey) -> Option<Token> {
+    pub(in crate::runtime) fn own(&self, claim: HoldKey) -> Option<Token> {
         let mut inner = self.lock();
         let token = inner.adopt(self, claim);
         self.unlock(inner);
@@ -37,12 +37,12 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Whether a hold is shared with others of its group.
-    pub(in crate::front) fn is_of_group(&self, token: Token) -> bool {
+    pub(in crate::runtime) fn is_of_group(&self, token: Token) -> bool {
         self.with_owner(|owner| owner.hold(token).is_some_and(|hold| hold.group().is_some()))
     }
 
     /// Makes a hold that nobody shares `to`, where that has no effect on anybody else. Returns its fencing token from now on.
-    pub(in crate::front) fn convert_at_once(&self, token: Token, to: &T::Level) -> Option<u64> {
+    pub(in crate::runtime) fn convert_at_once(&self, token: Token, to: &T::Level) -> Option<u64> {
         let (mut inner, now) = self.lock_in_good_time();
         now?;
         let is_held = matches!(inner.slots.state(token), Some(SlotState::Held(_)));
@@ -55,7 +55,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Asks that a hold become `to`; if that takes time, `waker` is woken when it is decided.
-    pub(in crate::front) fn convert(
+    pub(in crate::runtime) fn convert(
         &self,
         token: Token,
         to: &T::Level,
@@ -89,7 +89,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Whether a conversion has its outcome; if not, `waker` is woken when it has.
-    pub(in crate::front) fn poll_converted(
+    pub(in crate::runtime) fn poll_converted(
         &self,
         token: Token,
         waker: &Waker,
@@ -105,7 +105,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// The caller no longer looks for the outcome of its conversion: the hold is what it was before, `from`.
     /// Returns its fencing token from now on.
-    pub(in crate::front) fn withdraw(&self, token: Token, from: &T::Credit) -> Option<u64> {
+    pub(in crate::runtime) fn withdraw(&self, token: Token, from: &T::Credit) -> Option<u64> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
@@ -117,7 +117,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Makes a hold what it has in common with `keep`. Returns its fencing token from now on; `None` where it was
     /// lost.
-    pub(in crate::front) fn reduce(&self, token: Token, keep: &T::Credit) -> Option<u64> {
+    pub(in crate::runtime) fn reduce(&self, token: Token, keep: &T::Credit) -> Option<u64> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
@@ -127,7 +127,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Gives what a hold has in common with `part` a hold of its own. Of one that was lost both parts are lost.
-    pub(in crate::front) fn split(&self, token: Token, part: &T::Credit) -> Token {
+    pub(in crate::runtime) fn split(&self, token: Token, part: &T::Credit) -> Token {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
@@ -149,7 +149,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Makes the hold `from` part of the hold `into`. Returns its fencing token from now on; `None` where one of
     /// them was lost, or there is no number for both: then they are as they were.
-    pub(in crate::front) fn merge(&self, into: Token, from: Token) -> Option<u64> {
+    pub(in crate::runtime) fn merge(&self, into: Token, from: Token) -> Option<u64> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         for token in [into, from] {
@@ -161,7 +161,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// The node keeps a hold: its caller will not release it.
-    pub(in crate::front) fn keep(&self, token: Token) -> Result<(), LostReason> {
+    pub(in crate::runtime) fn keep(&self, token: Token) -> Result<(), LostReason> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
@@ -177,7 +177,7 @@ impl<T: ResourceType> Resource<T> {
         held
     }
 
-    /// The credit that the node keeps without a caller: see [`Held::keep`](crate::front::Held::keep).
+    /// The credit that the node keeps without a caller: see [`Held::keep`](crate::runtime::Held::keep).
     #[must_use]
     pub fn kept(&self) -> T::Credit {
         let transition = self.enter(ClockPrecision::Exact);

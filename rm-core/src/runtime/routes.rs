@@ -283,7 +283,7 @@ impl Routes {
     /// All resources have been told of the view. Returns the sessions with those who left it.
     pub(super) fn adopted(&mut self) -> Vec<PeerId> {
         for link in &self.links {
-            link.lease.let_go();
+            link.lease.resume();
         }
         self.is_adopting = false;
         self.leaving.drain(..).map(|link| link.peer).collect()

@@ -61,7 +61,7 @@ macro_rules! wait_methods {
         /// What is cached here is granted even with a timeout of zero.
         pub const fn timeout(mut self, timeout: ::core::time::Duration) -> Self {
             if let Some(wait) = self.wait_mut() {
-                wait.set($crate::front::WaitLimit::Within(timeout));
+                wait.set($crate::runtime::WaitLimit::Within(timeout));
             }
             self
         }
@@ -73,7 +73,7 @@ macro_rules! wait_methods {
         /// sleeps, where an `Instant` may stand.
         pub const fn deadline(mut self, deadline: ::std::time::Instant) -> Self {
             if let Some(wait) = self.wait_mut() {
-                wait.set($crate::front::WaitLimit::Until(deadline));
+                wait.set($crate::runtime::WaitLimit::Until(deadline));
             }
             self
         }
@@ -92,7 +92,7 @@ macro_rules! option_methods {
         }
 
         /// Sets where the request belongs in a distributed trace; else it is where the process's
-        /// [source](rm_core::front::trace::set_source) says. Those who wait for its guard learn it, and the guard learns theirs by
+        /// [source](rm_core::runtime::trace::set_source) says. Those who wait for its guard learn it, and the guard learns theirs by
         /// `wanted`.
         ///
         /// Its guard has a hold of its own, which costs what a [`label`](Self::label) costs.
