@@ -16,13 +16,13 @@ use crate::error::{ConnectError, InspectError};
 use crate::executor::{Executor, Threads};
 use crate::locks::lock_constructors;
 use crate::maintenance;
-use crate::node::host_name;
 #[cfg(feature = "txn")]
 use crate::objects::operation::OperationRequest;
 #[cfg(feature = "txn")]
 use crate::objects::{
     BadObject, CommitError, Fate, Object, ObjectClient, Snapshot, Transaction, TransactionId,
 };
+use crate::process_identity::host_name;
 use crate::supervisor::ClientPhase;
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
@@ -197,7 +197,7 @@ impl Client {
     /// one that published last.
     #[cfg(feature = "metrics")]
     pub fn publish_metrics(&self) {
-        crate::telemetry::publish(&[(&self.context, &self.domain)]);
+        crate::telemetry::publish(&[self.context.counted(&self.domain)]);
     }
 
     /// Asks the server something. Read-only. Cancel safe.
@@ -227,7 +227,7 @@ impl Client {
             .ok_or(InspectError::Unavailable)?;
         self.context
             .inquiries
-            .ask(&self.context, &peer, query, INSPECT_TIMEOUT)
+            .ask(&self.context.executor, &peer, query, INSPECT_TIMEOUT)
             .await
     }
 
@@ -383,7 +383,7 @@ impl ClientBuilder {
             ConnectError::NoThread { why }
         })?;
         let context = NodeContext::new(&name, executor);
-        self.transport.keep_fresh(&context);
+        self.transport.keep_fresh(&context.executor, &context.ended);
         let limits = DomainLimits {
             value_bytes_max: self.value_bytes_max,
             ..DomainLimits::default()

@@ -12,9 +12,9 @@ use rm_core::session::packet::{Hello, Packet};
 use tokio::sync::Notify;
 use tokio_util::codec::Encoder as _;
 
+use crate::connection_limiter::ConnectionPermit;
 use crate::frame::PacketCodec;
 use crate::self_connections::{MadeConnection, SelfConnections};
-use crate::server::ConnectionPermit;
 use crate::transport::Stream;
 
 /// Whoever is turned away is given so long to hear why.

@@ -32,10 +32,12 @@ use crate::objects::home::ObjectHome;
 use crate::operator_state::OperatorState;
 use crate::peer::PARTING_MAX;
 use crate::peer_table::PeerTable;
+use crate::process_identity::fresh_ticket;
 use crate::self_connections::SelfConnections;
 use crate::standing::NodeStanding;
+use crate::suspend::Suspendable;
 #[cfg(feature = "metrics")]
-use crate::telemetry::Telemetry;
+use crate::telemetry::{NodePart, Telemetry};
 
 /// What people read where a debtor's name died with the former life of the server.
 pub(crate) const BEFORE_RESTART: &str = "(before the restart)";
@@ -113,7 +115,8 @@ impl NodeContext {
 
     fn shared(self) -> Arc<Self> {
         let context = Arc::new(self);
-        context.executor.wake_after_suspend(&context);
+        let weak = Arc::downgrade(&context);
+        context.executor.wake_after_suspend(weak);
         context
     }
 
@@ -155,12 +158,6 @@ impl NodeContext {
         }
     }
 
-    /// Wakes the domain's timer and all sessions: each looks at the clock, and does what is due.
-    pub(crate) fn look_at_time(&self) {
-        self.timer.notify_one();
-        self.peers.all().iter().for_each(|peer| peer.look_at_time());
-    }
-
     /// Tells the context which domain it serves. Once.
     pub(crate) fn serve(&self, domain: &Domain) {
         let is_first = self.standing.domain.set(domain.downgrade()).is_ok();
@@ -175,6 +172,17 @@ impl NodeContext {
     /// The same, which then counts as a use.
     pub(crate) fn domain_in_use(&self) -> Option<Domain> {
         self.standing.domain.get()?.upgrade_as_user()
+    }
+
+    /// Returns the counts of this context and its domain, for metrics.
+    #[cfg(feature = "metrics")]
+    pub(crate) fn counted<'a>(&'a self, domain: &'a Domain) -> NodePart<'a> {
+        NodePart {
+            telemetry: &self.telemetry,
+            domain,
+            sessions: self.peers.all().len(),
+            jeopardies: self.operators.jeopardies(),
+        }
     }
 
     /// Puts off what this thread flushes: each peer is written to once, when the result is dropped.
@@ -418,23 +426,18 @@ impl Host for NodeContext {
     }
 }
 
+impl Suspendable for NodeContext {
+    /// Wakes the domain's timer and all sessions.
+    fn look_at_time(&self) {
+        self.timer.notify_one();
+        self.peers.all().iter().for_each(|peer| peer.look_at_time());
+    }
+}
+
 impl std::fmt::Debug for NodeContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NodeContext")
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
-}
-
-/// The secret of this run, from which its number is made: no other run has either.
-pub(crate) fn fresh_ticket() -> Ticket {
-    let mut ticket = Ticket::default();
-    if getrandom::fill(&mut ticket.0).is_err() {
-        // Without randomness from the system: the clock and the process, which differ between runs of one machine, but
-        // which others may guess.
-        tracing::warn!("the system gives no random numbers: others may guess this run's ticket");
-        let seed = u128::from(stamp_now().as_nanos()) << 32 | u128::from(std::process::id());
-        ticket.0 = seed.to_be_bytes();
-    }
-    ticket
 }

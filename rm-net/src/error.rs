@@ -8,7 +8,7 @@ use rm_core::id::BadName;
 use rm_core::session::packet::RefuseCode;
 use thiserror::Error;
 
-use crate::transport::AddressError;
+use crate::address::AddressError;
 
 /// The reason why a node did not start.
 #[derive(Debug, Error)]

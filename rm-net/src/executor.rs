@@ -20,15 +20,14 @@
 use std::io;
 use std::num::NonZero;
 use std::panic;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 
-use crate::context::NodeContext;
-use crate::suspend::SuspendWatch;
+use crate::suspend::{SuspendWatch, Suspendable};
 
 /// The thread of clients.
 static CLIENTS: LazyExecutor = LazyExecutor::new();
@@ -101,8 +100,8 @@ impl Executor {
     }
 
     /// Sees to it that the sessions of `context` are woken when the machine was suspended.
-    pub(crate) fn wake_after_suspend(&self, context: &Arc<NodeContext>) {
-        self.suspend.add(context);
+    pub(crate) fn wake_after_suspend(&self, context: Weak<dyn Suspendable>) {
+        self.suspend.add(context, &self.handle);
     }
 
     /// Starts a task. It goes on when the handle is dropped.

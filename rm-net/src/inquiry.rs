@@ -10,8 +10,8 @@ use rm_core::inspect::{Answer, Query};
 use rm_core::session::packet::Body;
 use tokio::sync::oneshot;
 
-use crate::context::NodeContext;
 use crate::error::InspectError;
+use crate::executor::Executor;
 use crate::peer::Peer;
 
 /// The questions that this node has asked and that have not been answered.
@@ -28,7 +28,7 @@ impl Inquiries {
     /// Asks a peer, and waits for its answer.
     pub(crate) async fn ask(
         &self,
-        context: &NodeContext,
+        executor: &Executor,
         peer: &Peer,
         query: Query,
         patience: Duration,
@@ -45,7 +45,7 @@ impl Inquiries {
         if !peer.say(Body::Inspect { id, query }) {
             return Err(InspectError::Unavailable);
         }
-        match context.executor.within(patience, receiver).await {
+        match executor.within(patience, receiver).await {
             Some(Ok(Answer::NotAllowed { text })) => Err(InspectError::NotAllowed { text }),
             Some(Ok(answer)) => Ok(answer),
             Some(Err(_)) => Err(InspectError::Unavailable),

@@ -51,8 +51,10 @@ pub mod transport;
 pub mod wire;
 
 mod access_rules;
+mod address;
 mod cluster_sessions;
 mod connection;
+mod connection_limiter;
 mod context;
 mod domain;
 mod executor;
@@ -66,6 +68,7 @@ mod member;
 mod operator_state;
 mod peer;
 mod peer_table;
+mod process_identity;
 mod reconnect;
 mod renewal_hold;
 mod self_connections;

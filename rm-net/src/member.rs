@@ -122,7 +122,10 @@ impl ClusterMember {
             .peer(member)
             .and_then(|id| context.peers.get(id));
         let peer = peer.ok_or(InspectError::Unavailable)?;
-        context.inquiries.ask(context, &peer, query, ANSWER).await
+        context
+            .inquiries
+            .ask(&context.executor, &peer, query, ANSWER)
+            .await
     }
 
     /// Follows the coordinator until the borrower is told to stop.

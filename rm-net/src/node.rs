@@ -175,14 +175,14 @@ impl Node {
         if let Some(objects) = self.context.objects.get() {
             crate::telemetry::set_transactions(objects.pending());
         }
-        let own = (&*self.context, &self.domain);
+        let own = self.context.counted(&self.domain);
         #[cfg(feature = "etcd")]
         if let Some(registration) = self
             .member
             .as_ref()
             .and_then(|member| member.registration())
         {
-            let lender = (&*registration.server.context, &registration.domain);
+            let lender = registration.server.context.counted(&registration.domain);
             return crate::telemetry::publish(&[own, lender]);
         }
         crate::telemetry::publish(&[own]);
@@ -353,13 +353,4 @@ impl Node {
             objects.stop().await;
         }
     }
-}
-
-/// The host's name, as far as the system knows one.
-pub(crate) fn host_name() -> String {
-    let name = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
-    if name.is_empty() { "node".into() } else { name }
 }

@@ -18,10 +18,9 @@ use rm_core::session::{
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use crate::clock::BootClock;
-use crate::context::fresh_ticket;
 use crate::error::{ConnectError, InspectError};
 use crate::frame::PacketCodec;
-use crate::node::host_name;
+use crate::process_identity::{fresh_ticket, host_name};
 use crate::transport::{self, Stream, Transport};
 
 /// An answer comes within so long, or not at all.

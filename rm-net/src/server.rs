@@ -43,7 +43,7 @@ mod refusals;
 mod wants;
 mod wrong_clocks;
 
-pub(crate) use self::accept::{ConnectionPermit, accept};
+pub(crate) use self::accept::accept;
 #[cfg(feature = "etcd")]
 pub(crate) use self::accept::{NoServer, why_no_member};
 pub(crate) use self::answers::totals_by_name;

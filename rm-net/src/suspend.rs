@@ -8,14 +8,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use rm_core::time::Time;
+use tokio::runtime::Handle;
 
 use crate::clock::look_at_clock;
-use crate::context::NodeContext;
 
 /// Time between two comparisons.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Difference that is no suspension: the clocks are read one after the other.
 const TOLERANCE: Duration = Duration::from_millis(50);
+
+/// A context whose timers stand still while the machine is suspended.
+pub(crate) trait Suspendable: Send + Sync {
+    /// Looks at the clock of leases, and does what is due.
+    fn look_at_time(&self);
+}
 
 /// A watch that wakes its contexts after the machine was suspended.
 #[derive(Debug, Default)]
@@ -23,7 +29,7 @@ pub(crate) struct SuspendWatch(Mutex<Contexts>);
 
 #[derive(Debug, Default)]
 struct Contexts {
-    all: Vec<Weak<NodeContext>>,
+    all: Vec<Weak<dyn Suspendable>>,
     /// Whether there is a task that compares the clocks.
     is_watched: bool,
 }
@@ -55,17 +61,17 @@ impl ClockPair {
 
 impl SuspendWatch {
     /// Wakes this context as well, as long as it lives.
-    pub(crate) fn add(self: &Arc<Self>, context: &Arc<NodeContext>) {
+    pub(crate) fn add(self: &Arc<Self>, context: Weak<dyn Suspendable>, runtime: &Handle) {
         let mut contexts = self.contexts();
         if contexts.all.len() == contexts.all.capacity() {
             // Before the list grows, so that the cost of this is constant on average.
             contexts.all.retain(|context| context.strong_count() > 0);
         }
-        contexts.all.push(Arc::downgrade(context));
+        contexts.all.push(context);
         let was_watched = std::mem::replace(&mut contexts.is_watched, true);
         drop(contexts);
         if !was_watched {
-            context.executor.spawn(Arc::clone(self).run());
+            runtime.spawn(Arc::clone(self).run());
         }
     }
 

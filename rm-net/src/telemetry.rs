@@ -26,7 +26,6 @@ use rm_core::runtime::{Domain, Observer, Outcome, Subject, Totals};
 use self::names::{Kind, MODE, OUTCOME, REASON, TYPE};
 #[cfg(feature = "opentelemetry")]
 pub use self::opentelemetry::{OpenTelemetry, trace_context};
-use crate::context::NodeContext;
 
 /// Tells the recorder what each metric means, and in which unit it is. Once, after the recorder was installed.
 pub fn describe() {
@@ -85,20 +84,28 @@ impl Telemetry {
     }
 }
 
+/// The counts of one part of a node: its borrower, or its lender.
+pub(crate) struct NodePart<'a> {
+    pub(crate) telemetry: &'a Telemetry,
+    pub(crate) domain: &'a Domain,
+    pub(crate) sessions: usize,
+    pub(crate) jeopardies: u64,
+}
+
 /// Records what is counted elsewhere, of all parts of one node.
-pub(crate) fn publish(parts: &[(&NodeContext, &Domain)]) {
+pub(crate) fn publish(parts: &[NodePart<'_>]) {
     let mut all: BTreeMap<&'static str, Totals> = BTreeMap::new();
     let mut sessions = 0;
-    for (context, domain) in parts {
-        let mut told = context.telemetry.lock();
-        sessions += context.peers.all().len();
-        for (name, totals) in domain.totals_by_type() {
+    for part in parts {
+        let mut told = part.telemetry.lock();
+        sessions += part.sessions;
+        for (name, totals) in part.domain.totals_by_type() {
             let cached = told.cached.entry(name).or_default();
             let new = since(cached, totals.cached_acquires);
             counter!(names::CACHED_TOTAL.name, TYPE => name).increment(new);
             add_gauges(all.entry(name).or_default(), &totals);
         }
-        count(&mut told, &domain.sums(), context.operators.jeopardies());
+        count(&mut told, &part.domain.sums(), part.jeopardies);
     }
     for (name, totals) in all {
         set_gauges(name, &totals);

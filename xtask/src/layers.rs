@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::workspace::Workspace;
 
 /// The folders that are held to it. A folder within one counts as one file: it is one type and its parts.
-const FOLDERS: [&str; 1] = ["rm-core/src/runtime"];
+const FOLDERS: [&str; 3] = ["rm-core/src/runtime", "rm-net/src/cli", "rm-net/src/wire"];
 
 /// The files that each file of a folder imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
@@ -45,13 +45,17 @@ fn imports(folder: &Path) -> Result<Imports, String> {
     Ok(imports)
 }
 
-/// The files beside it that a file imports: `use super::name`.
+/// The files beside it that a file imports: `use super::name`, `use super::{one, other}`.
 fn siblings(text: &str) -> BTreeSet<String> {
     let paths = text.lines().filter_map(|line| {
         let path = line
             .strip_prefix("use ")
             .or(line.strip_prefix("pub use "))?;
         path.strip_prefix("super::")
+    });
+    let paths = paths.flat_map(|path| match path.strip_prefix('{') {
+        Some(list) => list.split(", ").collect(),
+        None => vec![path],
     });
     let names = paths.filter_map(|path| {
         path.split(|it: char| !it.is_alphanumeric() && it != '_')
@@ -119,7 +123,7 @@ mod tests {
     fn a_circle_is_named_from_a_file_back_to_itself() {
         let files = [
             ("domain", "use super::table::Table;"),
-            ("shared", "use super::domain::Domain;"),
+            ("shared", "use super::{any, domain};"),
             ("table", "use super::shared::{AnyTable, Shared};"),
         ];
         let found = ["domain", "table", "shared", "domain"];

@@ -5,11 +5,11 @@ use std::time::Duration;
 use rm_core::command::{Action, Command, Outcome};
 use rm_core::inspect::{Answer, MembersView, Query};
 
-use super::connect::transport;
+use super::endpoints::transport;
 use super::exit::{Exit, Failure};
 use super::output::tame;
 use crate::Operator;
-use crate::node::host_name;
+use crate::process_identity::host_name;
 
 /// A server answers within so long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(3);

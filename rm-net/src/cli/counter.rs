@@ -14,7 +14,7 @@ use super::args::CounterArgs;
 use super::connect::connect_as;
 use super::exit::{Exit, Failure};
 use super::output::{Output, hex, readable, span};
-use crate::node::host_name;
+use crate::process_identity::host_name;
 
 /// A counter.
 #[derive(JsonSchema, Serialize)]

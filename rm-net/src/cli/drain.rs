@@ -14,8 +14,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::args::DrainArgs;
-use super::connect::addresses;
 use super::contact;
+use super::endpoints::addresses;
 use super::exit::{Exit, Failure};
 use super::output::{Output, tame};
 use super::status::{standing, standing_in_words};

@@ -10,8 +10,8 @@ use rm_core::view::{Member, MemberState};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::connect::addresses;
 use super::contact;
+use super::endpoints::addresses;
 use super::exit::{Exit, Failure};
 use super::output::{self, Output, hex, millis, readable, span, tame};
 use super::status::{OUT_OF_USE, role, standing, standing_in_words};

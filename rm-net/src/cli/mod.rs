@@ -49,6 +49,7 @@ mod demo;
 mod dlm;
 mod doctor;
 mod drain;
+mod endpoints;
 pub(crate) mod exit;
 mod hold;
 mod increment;
@@ -144,9 +145,9 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         RmctlCommand::Demo(_) | RmctlCommand::DemoClient(_)
     ) {
         #[cfg(feature = "tls")]
-        connect::set_transport(args.tls.transport(None)?);
+        endpoints::set_transport(args.tls.transport(None)?);
         #[cfg(not(feature = "tls"))]
-        connect::set_transport(args.tls.transport()?);
+        endpoints::set_transport(args.tls.transport()?);
     }
     match args.command {
         RmctlCommand::Completions(completions) => manual::completions(&completions),

@@ -16,12 +16,12 @@ use super::output::{self, Output, span, table, tame};
 use super::servers::past_agent;
 use super::signals::{ENDING, Signals};
 use super::txn::{locks_of_environment, object_client};
-use crate::node::host_name;
 use crate::objects::operation::{BeginError, JOURNAL, JournalEntry, NAME_BYTES_MAX, object_of};
 use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{STEPS_MAX, cut, pb};
 use crate::objects::{Object, Snapshot, Transaction};
+use crate::process_identity::host_name;
 
 /// An entity that an operation works on, or left behind.
 #[derive(JsonSchema, Serialize)]

@@ -9,8 +9,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::args::ReleaseArgs;
-use super::connect::addresses;
 use super::contact;
+use super::endpoints::addresses;
 use super::exit::{Exit, Failure};
 use super::output::{Output, hex, millis, readable, span, tame};
 

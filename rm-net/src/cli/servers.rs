@@ -18,8 +18,8 @@ use tokio::task::JoinSet;
 
 use super::agent;
 use super::asked::AskedServer;
-use super::connect::addresses;
 use super::contact;
+use super::endpoints::addresses;
 use super::exit::{Exit, Failure};
 use super::output::{Output, span, tame};
 use super::pages;

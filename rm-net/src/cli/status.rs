@@ -8,8 +8,8 @@ use rm_core::inspect::{Answer, NodeRole, Query, Standing, StatusView};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::connect::addresses;
 use super::contact;
+use super::endpoints::addresses;
 use super::exit::{Exit, Failure};
 use super::output::{self, Output, millis, span, tame};
 

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::args::{PutArgs, SettleArgs, TxnArgs, TxnCommand};
-use super::connect::transport;
+use super::endpoints::transport;
 use super::exit::{Exit, Failure};
 use super::output::{self, Output, hex, readable, span, table, tame};
 use super::servers::past_agent;

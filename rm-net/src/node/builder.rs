@@ -42,7 +42,8 @@ use crate::transport::TlsConfig;
 use crate::transport::{Address, Listeners, SOCKET_MODE_DEFAULT, Transport};
 use crate::types::TypeList;
 
-use super::{Node, TRY_LIMIT, host_name};
+use super::{Node, TRY_LIMIT};
+use crate::process_identity::host_name;
 
 /// The settings of a node that is to start.
 #[derive(Clone, Debug, Default)]
@@ -426,7 +427,7 @@ impl NodeBuilder {
         context
             .rules
             .set_knows_callers(self.transport.knows_callers());
-        self.transport.keep_fresh(&context);
+        self.transport.keep_fresh(&context.executor, &context.ended);
         context
     }
 

@@ -17,8 +17,8 @@ use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
 use super::wire::{self, Said, pb};
 use crate::clock::stamp_now;
-use crate::context::fresh_ticket;
 use crate::executor::Executor;
+use crate::process_identity::fresh_ticket;
 use crate::transport::Transport;
 
 /// A server welcomes whoever calls within so long, or another one is asked.

@@ -16,10 +16,9 @@ use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use super::outlet::Inlet;
 use super::wire::{self, Said};
-use crate::context::fresh_ticket;
 use crate::error::ConnectError;
 use crate::frame::PacketCodec;
-use crate::node::host_name;
+use crate::process_identity::{fresh_ticket, host_name};
 use crate::transport::{Stream, Transport};
 
 /// What the names begin with of those who come for objects.

@@ -15,9 +15,10 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::Decoder as _;
 
 use super::Server;
-use super::accept::{ConnectionPermit, why_no_member};
+use super::accept::why_no_member;
 use crate::clock::stamp_now;
 use crate::connection::{PendingConnection, say_and_close};
+use crate::connection_limiter::ConnectionPermit;
 use crate::frame::PacketCodec;
 use crate::peer::Peer;
 use crate::transport::{Caller, Unopened};

@@ -138,7 +138,7 @@ impl Server {
             asked.spawn(async move {
                 let answer = context
                     .inquiries
-                    .ask(&context, &peer, query, patience)
+                    .ask(&context.executor, &peer, query, patience)
                     .await;
                 (peer, answer)
             });

@@ -26,11 +26,11 @@ use std::path::Path;
 
 use thiserror::Error;
 use tokio::net::{TcpStream, UnixStream};
+use tokio_util::sync::CancellationToken;
 
-use crate::context::NodeContext;
 use crate::error::ConnectError;
+use crate::executor::Executor;
 
-mod address;
 mod listener;
 mod resolve;
 mod stream;
@@ -38,14 +38,14 @@ mod stream;
 mod tls;
 pub(crate) mod unix;
 
-#[cfg(any(feature = "cli", feature = "etcd"))]
-pub(crate) use self::address::is_loopback;
-pub use self::address::{Address, AddressError, HostPort, UNIX_PATH_BYTES_MAX};
 pub(crate) use self::listener::{Caller, Listeners, Unopened};
 pub(crate) use self::stream::Stream;
 #[cfg(feature = "tls")]
 pub use self::tls::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
 pub use self::unix::SOCKET_MODE_DEFAULT;
+#[cfg(any(feature = "cli", feature = "etcd"))]
+pub(crate) use crate::address::is_loopback;
+pub use crate::address::{Address, AddressError, HostPort, UNIX_PATH_BYTES_MAX};
 
 /// The settings by which connections are made and accepted. By default in plain text, and on this machine alone.
 ///
@@ -230,15 +230,15 @@ impl Transport {
 
     /// Logs what has to change in certificates and keys, and takes new ones from their files whenever these change, until
     /// told to stop.
-    pub(crate) fn keep_fresh(&self, context: &NodeContext) {
+    pub(crate) fn keep_fresh(&self, executor: &Executor, ended: &CancellationToken) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             tls.remark();
-            let watch = tls.clone().watch(context.ended.clone());
-            context.executor.spawn(watch);
+            let watch = tls.clone().watch(ended.clone());
+            executor.spawn(watch);
         }
         #[cfg(not(feature = "tls"))]
-        let _ = context;
+        let _ = (executor, ended);
     }
 
     /// Whether whoever calls over TCP has to prove who it is.

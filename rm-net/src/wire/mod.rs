@@ -5,13 +5,13 @@
 //! * `scan` counts the elements of lists in the bytes, before memory is given to them. Two bytes can stand for
 //!   an element that takes hundreds in memory; with the counts bounded, so is what a frame can cost.
 //! * The structs in `generated`, made from the schema, take the bytes. Nothing outside this module sees them.
-//! * `incoming` makes them the core's types. What these cannot say, or may not, is an error here: nothing behind
+//! * `packet_in` and `incoming` make them the core's types. What these cannot say, or may not, is an error here: nothing behind
 //!   this module checks a packet again.
 //!
 //! Nearly all packets are a few credit messages. Those that `data_in` knows it reads straight into the core's types, and
 //! `data_out` writes them so; all else goes by the schema's structs. The bytes are the same either way.
 //!
-//! Writing goes back the same way, by `outgoing`, and holds to the same [`limits`], so a mistake of ours shows
+//! Writing goes back the same way, by `packet_out` and `outgoing`, and holds to the same [`limits`], so a mistake of ours shows
 //! here and not at the peer. Only texts for people and far deadlines are cut instead. A decoded packet holds
 //! no slice of its frame: the frame's memory is free at once.
 
@@ -35,6 +35,8 @@ pub mod limits;
 mod look;
 mod members;
 mod outgoing;
+mod packet_in;
+mod packet_out;
 mod scan;
 mod top;
 
@@ -83,7 +85,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) -> Result<(), WireError> {
         out.extend_from_slice(&usual);
         return Ok(());
     }
-    let message = outgoing::packet(packet)?;
+    let message = packet_out::packet(packet)?;
     if let Some(pb::packet::Body::Data(data)) = &message.body {
         limits::count("Data.items", data.items.len(), limits::ITEMS_MAX)?;
     }
@@ -119,13 +121,13 @@ pub(crate) fn decode_by_schema(bytes: Bytes) -> Result<Packet, WireError> {
     let message = pb::Packet::decode(bytes).map_err(|error| WireError::Malformed {
         detail: error.to_string(),
     })?;
-    incoming::packet(message, later_body)
+    packet_in::packet(message, later_body)
 }
 
 /// Packets that say the same as `packet`, in order: as many as it takes for each to have no more than
 /// [`limits::ITEMS_MAX`] items and `bytes_max` bytes. Only what is no `Data` can be longer.
 pub(crate) fn parts(packet: &Packet, bytes_max: usize) -> Result<Parts, WireError> {
-    let message = outgoing::packet(packet)?;
+    let message = packet_out::packet(packet)?;
     let fits = is_surely_short(packet, bytes_max) || message.encoded_len() <= bytes_max;
     Ok(match message.body {
         Some(pb::packet::Body::Data(data)) if !fits || data.items.len() > limits::ITEMS_MAX => {

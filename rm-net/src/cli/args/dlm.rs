@@ -1,16 +1,45 @@
 //! The flags by which `rmd` serves programs of `libdlm`, and those of `rmctl dlm`.
 
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use rm_dlm::packet::Name;
 
 use super::parse::parse_mode;
-use crate::cli::dlm;
-use crate::cli::dlm::lost::LossPolicy;
+use crate::cli::agent;
+
+/// The treatment of programs whose locks are lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LossPolicy {
+    /// SIGTERM shortly before, SIGKILL at the end.
+    Kill,
+    /// Their connection is closed at the end, and no more.
+    Close,
+    /// As `Kill`, and this command for a shell shortly before.
+    Command(String),
+}
+
+impl FromStr for LossPolicy {
+    type Err = Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        Ok(match text {
+            "kill" => Self::Kill,
+            "close" => Self::Close,
+            command => Self::Command(command.into()),
+        })
+    }
+}
+
+/// The path of the daemon's socket, unless told: beside that of the agent.
+pub(crate) fn default_dlm_socket() -> PathBuf {
+    agent::own_dir().join("dlm.sock")
+}
 
 /// The flags by which an agent serves programs of `libdlm`.
 #[derive(Args, Debug)]
@@ -23,7 +52,7 @@ pub(crate) struct ServingArgs {
         long,
         env = "RM_DLM_SOCKET",
         value_name = "PATH",
-        default_value_os_t = dlm::socket(),
+        default_value_os_t = default_dlm_socket(),
         help_heading = "Programs of libdlm"
     )]
     pub(crate) dlm_socket: PathBuf,

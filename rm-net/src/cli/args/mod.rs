@@ -15,7 +15,7 @@ use rm_rwlock::RwLockType;
 
 pub(crate) use self::counter::CounterArgs;
 #[cfg(target_os = "linux")]
-pub(crate) use self::dlm::{DlmArgs, DlmCommand, ServingArgs};
+pub(crate) use self::dlm::{DlmArgs, DlmCommand, LossPolicy, ServingArgs, default_dlm_socket};
 pub(crate) use self::look::{
     CompletionsArgs, ManArgs, SchemaArgs, SchemaFormat, Sort, TopArgs, TreeArgs, Until, WaitArgs,
     WatchArgs, WhyArgs,

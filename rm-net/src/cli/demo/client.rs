@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::tally::{ClientLine, DemoCounts, DemoFault, Tally};
-use super::{ledger, volumes};
+use super::{ledger, pause, volumes};
 use crate::Client;
 use crate::cli::args::DemoClientArgs;
 use crate::cli::connect::connect_as;
@@ -68,11 +68,6 @@ pub(crate) async fn run(args: &DemoClientArgs) -> Result<Exit, Failure> {
     worker.client.close().await;
     worker.report(true)?;
     Ok(Exit::OK)
-}
-
-/// A moment in which others get to run: between two steps of a piece of work, and between two pieces.
-pub(super) async fn pause() {
-    tokio::time::sleep(Duration::from_millis(1)).await;
 }
 
 impl Worker {

@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use super::client::pause;
+use super::pause;
 use super::tally::DemoFault;
 
 /// The lock of the file.

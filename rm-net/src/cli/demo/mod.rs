@@ -198,3 +198,8 @@ async fn settle(judge: &Client) -> Result<Books, Failure> {
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
+
+/// A moment in which others get to run: between two steps of a piece of work, and between two pieces.
+async fn pause() {
+    tokio::time::sleep(Duration::from_millis(1)).await;
+}

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::client::pause;
+use super::pause;
 use super::tally::DemoFault;
 
 /// How many volumes there are.

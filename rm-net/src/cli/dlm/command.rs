@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::NO_DAEMON;
 use super::files::Files;
 use super::socket::DlmCaller;
-use crate::cli::args::{DlmArgs, DlmCommand};
+use crate::cli::args::{DlmArgs, DlmCommand, default_dlm_socket};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, hex, readable};
 
@@ -39,7 +39,7 @@ pub(in crate::cli) struct SpaceLine {
 }
 
 pub(in crate::cli) fn run(args: DlmArgs, output: Output) -> Result<Exit, Failure> {
-    let socket = args.socket.unwrap_or_else(super::socket);
+    let socket = args.socket.unwrap_or_else(default_dlm_socket);
     match args.command {
         DlmCommand::Ls => list(&socket, output),
         DlmCommand::Join { name } => join(&socket, &name),

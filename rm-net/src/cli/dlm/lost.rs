@@ -6,7 +6,6 @@
 //! and has left its locks behind.
 
 use std::convert::Infallible;
-use std::str::FromStr;
 use std::time::Duration;
 
 use rm_core::runtime::Domain;
@@ -17,34 +16,11 @@ use tokio::process::Command;
 use tokio::sync::watch::Receiver;
 
 use super::server::{Ending, LOOK_AT_END};
-use crate::cli::args::OnLost as OfCommand;
+use crate::cli::args::{LossPolicy, OnLost};
 use crate::cli::lock::watch::LeaseWatch;
 
 /// The longest time between two looks at the lease, and the shortest.
 const LOOKS: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1)];
-
-/// The treatment of programs whose locks are lost.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum LossPolicy {
-    /// SIGTERM shortly before, SIGKILL at the end.
-    Kill,
-    /// Their connection is closed at the end, and no more.
-    Close,
-    /// As `Kill`, and this command for a shell shortly before.
-    Command(String),
-}
-
-impl FromStr for LossPolicy {
-    type Err = Infallible;
-
-    fn from_str(text: &str) -> Result<Self, Infallible> {
-        Ok(match text {
-            "kill" => Self::Kill,
-            "close" => Self::Close,
-            command => Self::Command(command.into()),
-        })
-    }
-}
 
 /// Watches the lease for a program, and returns when the program's locks are lost, or are about to be as the daemon ends; then also
 /// where nobody has any in its lockspace.
@@ -69,7 +45,7 @@ pub(super) async fn watch_program(
         }
     };
     let lease = space.valid_for().unwrap_or(Duration::MAX);
-    let mut watch = LeaseWatch::new(OfCommand::Kill, lease);
+    let mut watch = LeaseWatch::new(OnLost::Kill, lease);
     while !watch.is_over() {
         let left = space.valid_for();
         if let Some(signal) = watch.look(left).and_then(|action| action.signal) {

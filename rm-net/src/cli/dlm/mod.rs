@@ -9,23 +9,15 @@
 //! socket    Unix sockets of packets
 //! ```
 
-use std::path::PathBuf;
-
 use self::files::HOST_NUMBER;
 pub(in crate::cli) use self::server::DlmServer;
-use super::agent;
 
 pub(in crate::cli) mod command;
 mod files;
-pub(in crate::cli) mod lost;
+mod lost;
 mod program;
 mod server;
 mod socket;
-
-/// The path of the daemon's socket, unless told: beside that of the agent.
-pub(in crate::cli) fn socket() -> PathBuf {
-    agent::own_dir().join("dlm.sock")
-}
 
 /// Says what to do about a daemon that does not answer.
 const NO_DAEMON: &str =

@@ -15,9 +15,10 @@ use tokio::sync::watch::Sender;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::files::Files;
-use super::lost::{self, LossPolicy};
+use super::lost;
 use super::program;
 use super::socket::{DlmListener, PacketSocket};
+use crate::cli::args::LossPolicy;
 use crate::cli::args::ServingArgs;
 
 /// The pause after a connection could not be accepted, such as for want of files.

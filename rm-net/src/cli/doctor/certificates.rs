@@ -24,7 +24,7 @@ pub(super) struct Certificate {
 /// Those that this process was given.
 #[cfg(feature = "tls")]
 pub(super) fn configured() -> Vec<Certificate> {
-    use crate::cli::connect::transport;
+    use crate::cli::endpoints::transport;
     use crate::transport::{CertificateRole, CertificateView, TlsConfig};
     let config = transport().tls_config();
     let views = config.map(TlsConfig::certificates);
@@ -51,7 +51,7 @@ pub(super) fn configured() -> Vec<Certificate> {
 pub(super) fn open_key() -> Option<PathBuf> {
     #[cfg(feature = "tls")]
     {
-        crate::cli::connect::transport().tls_config()?.open_key()
+        crate::cli::endpoints::transport().tls_config()?.open_key()
     }
     #[cfg(not(feature = "tls"))]
     None

@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 
 use super::args::DoctorArgs;
-use super::connect::addresses;
+use super::endpoints::addresses;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 

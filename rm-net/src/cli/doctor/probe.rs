@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 
 use super::certificates::{self, Certificate};
 use crate::Operator;
-use crate::cli::connect::transport;
 use crate::cli::contact::{PATIENCE, not_understood};
+use crate::cli::endpoints::transport;
 use crate::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
 use crate::error::{ConnectError, InspectError};
 use crate::executor::{Executor, Threads};

@@ -63,7 +63,7 @@ pub(super) fn run(
 /// The value that a setting comes to of which nothing was said.
 fn implied(key: &str, plan: Option<&ServePlan>) -> Option<String> {
     match key {
-        "name" => Some(crate::node::host_name()),
+        "name" => Some(crate::process_identity::host_name()),
         "data-dir" => {
             let dir = plan?.data_dir.as_ref()?;
             Some(dir.display().to_string())

@@ -173,7 +173,7 @@ async fn serve_programs(
     if !args.dlm {
         return Ok(None);
     }
-    if args.dlm_socket == dlm::socket() {
+    if args.dlm_socket == args::default_dlm_socket() {
         agent::make_own_dir()?;
     }
     let server = dlm::DlmServer::start(node.domain(), args).await;
@@ -235,7 +235,10 @@ fn tell(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<Str
         #[cfg(feature = "etcd")]
         (Coordinator::Etcd(_), _) => ServeEvent::Joining {
             address,
-            name: args.name.clone().unwrap_or_else(crate::node::host_name),
+            name: args
+                .name
+                .clone()
+                .unwrap_or_else(crate::process_identity::host_name),
             coordinator: args.cluster.coordinator.clone(),
             cluster: args.cluster.cluster.clone(),
         },

@@ -7,7 +7,7 @@ use super::*;
 proptest! {
     #[test]
     fn the_bytes_of_a_packet_are_those_of_the_schema(packet in arbitrary::packet()) {
-        let by_schema = outgoing::packet(&packet).unwrap().encode_to_vec();
+        let by_schema = packet_out::packet(&packet).unwrap().encode_to_vec();
         prop_assert_eq!(&encoded(&packet)[..], &by_schema[..]);
     }
 
@@ -16,7 +16,7 @@ proptest! {
         let length = Duration::from_millis(millis);
         for body in [Body::Renew { sent, heard }, Body::RenewAck { sent, length }] {
             let packet = Packet { wall_nanos, body, ..data(Vec::new()) };
-            let by_schema = outgoing::packet(&packet).unwrap().encode_to_vec();
+            let by_schema = packet_out::packet(&packet).unwrap().encode_to_vec();
             prop_assert_eq!(&encoded(&packet)[..], &by_schema[..]);
             prop_assert_eq!(decode_usual(&by_schema), Some(packet));
         }
