@@ -24,12 +24,12 @@ use tokio::task::JoinSet;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 use tokio_util::sync::CancellationToken;
 
+use crate::backoff::Backoff;
 use crate::context::NodeContext;
 use crate::error::ConnectError;
 use crate::frame::PacketCodec;
-use crate::reconnect::{ATTEMPT, jittered};
 use crate::server::Server;
-use crate::supervisor::{ClientPhase, Supervisor};
+use crate::supervisor::{ATTEMPT, ClientPhase, Supervisor};
 use crate::transport::Transport;
 
 /// Without any session for so long, the addresses are asked for a view: all members may be others by now, or the only one in a
@@ -294,19 +294,21 @@ impl ClusterSessions {
         });
     }
 
-    /// Waits until there has been no session for that pause, and doubles it. Cancel safe.
-    async fn lost(&self, pause: &mut Duration) {
+    /// Waits until there has been no session for the next pause. Cancel safe.
+    async fn lost(&self, backoff: &mut Backoff) {
         let mut phase = self.phase.subscribe();
         let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
         loop {
             if is_connected(&phase.borrow()) {
-                *pause = ASK_AFTER_MIN;
+                backoff.reset();
             }
             // The sender is ours: it does not go away.
             let _ = phase.wait_for(|phase| !is_connected(phase)).await;
             let back = phase.wait_for(is_connected);
-            if tokio::time::timeout(jittered(*pause), back).await.is_err() {
-                *pause = (2 * *pause).min(ASK_AFTER_MAX);
+            if tokio::time::timeout(backoff.next_pause(), back)
+                .await
+                .is_err()
+            {
                 return;
             }
         }
@@ -316,13 +318,13 @@ impl ClusterSessions {
     async fn follow(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
         let mut views = self.newest.subscribe();
         views.mark_changed();
-        let mut pause = ASK_AFTER_MIN;
+        let mut backoff = Backoff::new(ASK_AFTER_MIN, ASK_AFTER_MAX);
         loop {
             let may_ask = !self.endpoints.is_empty() && views.borrow().is_some();
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
                 () = self.context.stopping.cancelled() => return,
-                () = self.lost(&mut pause), if may_ask => {
+                () = self.lost(&mut backoff), if may_ask => {
                     let mut newer = views.clone();
                     tokio::select! {
                         () = self.ask_all() => {}

@@ -52,6 +52,7 @@ pub mod wire;
 
 mod access_rules;
 mod address;
+mod backoff;
 mod cluster_sessions;
 mod connection;
 mod connection_limiter;
@@ -69,7 +70,6 @@ mod operator_state;
 mod peer;
 mod peer_table;
 mod process_identity;
-mod reconnect;
 mod renewal_hold;
 mod self_connections;
 mod server;

@@ -1,6 +1,9 @@
 //! The supervisor, which keeps a client connected, or a node in the middle of a tree: one session after the other.
 //!
-//! A session outlives its connections ([`Reconnector`]). The next session begins when the one before is void, since opening
+//! **Connections.** A session outlives its connections. Where one breaks, the supervisor makes another; so it does where nothing
+//! is heard for half a lease, since a middlebox may have forgotten the connection. One [`Backoff`] paces all attempts.
+//!
+//! **Sessions.** The next session begins when the one before is void, since opening
 //! it tells the server that the former was dropped. So where a session cannot go on, because the server stopped or
 //! knows nothing of it, a wait follows until what is held is released or its deadline has passed; where nothing is held,
 //! the next session is opened at once. A session whose server is not there is given up in the same way if there are
@@ -14,27 +17,34 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rm_core::access::Identity;
 use rm_core::error::LostReason;
-use rm_core::id::{Boot, PeerId};
-use rm_core::session::SessionEffect;
+use rm_core::id::{Boot, Party, PeerId};
+use rm_core::runtime::Host as _;
+use rm_core::session::{DebtorConfig, DebtorSession, Session, SessionEffect};
 use rm_core::view::RootId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use self::connectivity::Connectivity;
 use self::events::ClientHandler;
+use crate::backoff::Backoff;
 use crate::cluster_sessions::ClusterSessions;
+use crate::connection::PendingConnection;
 use crate::context::NodeContext;
 use crate::error::ConnectError;
-use crate::peer::Peer;
-use crate::reconnect::{ATTEMPT, Opening, Reconnector};
+use crate::peer::{Peer, WINDOW};
 use crate::renewal_hold::{DismissedDebtors, RenewalHold};
 use crate::server::Server;
 use crate::transport::Stream;
 
+mod connectivity;
 mod events;
 
+/// One attempt at a connection, and the wait for a welcome.
+pub(crate) const ATTEMPT: Duration = Duration::from_secs(3);
 /// The first pause between attempts; each further one is twice as long.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The longest pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// After a lease ran out: opening the next session tells the server that the former was dropped, upon which it
@@ -150,37 +160,30 @@ impl Supervisor {
 
     /// Runs until the client is closed, or nobody uses it, or the member has left.
     pub(crate) async fn run(mut self) {
-        self.keep_connected().await;
-    }
-
-    async fn keep_connected(&mut self) {
         let stopping = self.context.stopping.clone();
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut turn = 0;
         // By the first endpoint that refused in this round.
         let mut refused = None;
         while !stopping.is_cancelled() && !self.has_left() {
             let endpoint = self.endpoints[turn % self.endpoints.len()].clone();
             turn += 1;
-            let attempt = tokio::time::timeout(ATTEMPT, self.cluster.transport().dial(&endpoint));
-            let connected = tokio::select! {
-                connected = attempt => connected,
+            let dialled = tokio::select! {
+                dialled = self.dial(&endpoint) => dialled,
                 () = stopping.cancelled() => break,
             };
-            match connected {
-                Ok(Ok(stream)) => {
-                    let (outcome, refusal) = self.session(stream, &endpoint).await;
-                    match outcome {
-                        SessionOutcome::Expired => (refused, pause) = (None, AFTERMATH),
-                        SessionOutcome::Established => (refused, pause) = (None, PAUSE_MIN),
-                        SessionOutcome::NeverEstablished => refused = weightier(refused, refusal),
-                    }
+            let (outcome, refusal) = match dialled {
+                Ok(stream) => self.session(stream, &endpoint, &mut backoff).await,
+                Err((why, refusal)) => {
+                    self.note(why);
+                    (SessionOutcome::NeverEstablished, refusal)
                 }
-                Ok(Err(error)) => {
-                    self.note(error.to_string());
-                    refused = weightier(refused, error.decided(&endpoint));
-                }
-                Err(_) => self.note(format!("no answer within {ATTEMPT:?}")),
+            };
+            if outcome == SessionOutcome::NeverEstablished {
+                refused = weightier(refused, refusal);
+            } else {
+                refused = None;
+                backoff.reset();
             }
             // Not before all were asked: where one refuses, another may be willing.
             if turn % self.endpoints.len() == 0
@@ -191,12 +194,83 @@ impl Supervisor {
                     refused: Some(refused),
                 });
             }
+            let pause = match outcome {
+                SessionOutcome::Expired => AFTERMATH,
+                SessionOutcome::Established | SessionOutcome::NeverEstablished => {
+                    backoff.next_pause()
+                }
+            };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = stopping.cancelled() => {}
             }
-            pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    /// Makes one connection. The error has the reason for people, and the refusal if there was one.
+    async fn dial(&self, endpoint: &str) -> Result<Stream, (String, Option<ConnectError>)> {
+        match tokio::time::timeout(ATTEMPT, self.cluster.transport().dial(endpoint)).await {
+            Ok(dialled) => dialled.map_err(|error| (error.to_string(), error.decided(endpoint))),
+            Err(_) => Err((format!("no answer within {ATTEMPT:?}"), None)),
+        }
+    }
+
+    /// Offers the session another connection whenever it has none. Never ends.
+    async fn redial(
+        &self,
+        peer: &Peer,
+        connectivity: &watch::Sender<Connectivity>,
+        backoff: &mut Backoff,
+    ) {
+        let endpoint = &peer.name;
+        let mut seen = connectivity.subscribe();
+        loop {
+            // The sender is ours: it does not go away.
+            let _ = seen
+                .wait_for(|now| matches!(now, Connectivity::Broken(_)))
+                .await;
+            // Only a session that was welcomed can break: the attempt before was a success.
+            backoff.reset();
+            while matches!(*seen.borrow(), Connectivity::Broken(_)) {
+                tokio::time::sleep(backoff.next_pause()).await;
+                match self.dial(endpoint).await {
+                    Ok(stream) if connectivity.send_if_modified(Connectivity::on_dialled) => {
+                        peer.offer(self.pending(stream));
+                        let _ = seen
+                            .wait_for(|now| !matches!(now, Connectivity::Calling(_)))
+                            .await;
+                    }
+                    Ok(_) => {}
+                    Err((error, _)) => tracing::debug!(endpoint, error, "no connection"),
+                }
+            }
+        }
+    }
+
+    fn pending(&self, stream: Stream) -> PendingConnection {
+        PendingConnection::dialled(&self.context.self_connections, stream)
+    }
+
+    /// Makes the next session, which is named after its endpoint.
+    fn next_peer(&mut self, endpoint: &str) -> Arc<Peer> {
+        self.sessions += 1;
+        let context = &self.context;
+        let config = DebtorConfig {
+            name: context.name.clone().into_bytes(),
+            boot: context.party.boot,
+            ticket: context.ticket,
+            session: self.sessions,
+            reg: self.member.as_ref().map_or(0, |member| member.root.reg),
+            capitals: context
+                .domain()
+                .map_or_else(Vec::new, |domain| domain.capitals()),
+            window: WINDOW,
+            patience: ATTEMPT,
+        };
+        let session = Session::Debtor(DebtorSession::connect(context.now(), config));
+        let id = context.peers.fresh_id();
+        let known = (endpoint.to_owned(), Identity::anonymous());
+        Peer::new(&context.standing, id, Party::default(), known, session)
     }
 
     /// Whether it is that of a member that is one no more: nothing rests on its sessions.
@@ -227,31 +301,23 @@ impl Supervisor {
         &mut self,
         stream: Stream,
         endpoint: &str,
+        backoff: &mut Backoff,
     ) -> (SessionOutcome, Option<ConnectError>) {
-        self.sessions += 1;
-        let opening = Opening {
-            endpoint: endpoint.to_owned(),
-            reg: self.member.as_ref().map_or(0, |member| member.root.reg),
-            session: self.sessions,
-            transport: self.cluster.transport().clone(),
-        };
-        let reconnector = Reconnector::new(&self.context, opening);
-        let mut events = ClientHandler::new(self, &reconnector, endpoint);
-        let left = events.left.subscribe();
-        let (over, is_over) = watch::channel(false);
-        let runner = async {
-            reconnector.run(stream, &mut events).await;
-            over.send_replace(true);
-        };
-        let known = left.clone();
-        let both = async { tokio::join!(runner, self.watch(&reconnector, is_over, known)) };
-        let departure = tokio::select! {
-            (_, departure) = both => departure,
-            () = has_left(left) => None,
-        };
+        let peer = self.next_peer(endpoint);
+        let mut events = ClientHandler::new(self, &peer, endpoint);
+        let (connectivity, left) = (events.connectivity.clone(), events.left.subscribe());
+        let mut departure = None;
+        self.context.peers.add(&peer);
+        tokio::select! {
+            biased;
+            () = peer.run(self.pending(stream), &mut events) => {}
+            () = has_left(left.clone()) => {}
+            () = self.redial(&peer, &connectivity, backoff) => {}
+            () = self.watch(&peer, connectivity.subscribe(), left, &mut departure) => {}
+        }
+        self.context.peers.remove(peer.id);
         self.become_member(&events);
         if self.has_left() {
-            self.context.peers.remove(reconnector.peer().id);
             // Debtors that were to go for its sake need not any more.
             self.renewals.allow();
         } else if events.outcome != SessionOutcome::NeverEstablished {
@@ -271,7 +337,7 @@ impl Supervisor {
     }
 
     /// The first session turned out to be that with a member, and so are all that follow.
-    fn become_member(&mut self, events: &ClientHandler<'_>) {
+    fn become_member(&mut self, events: &ClientHandler) {
         if self.member.is_none() && events.member.is_some() {
             self.member.clone_from(&events.member);
             self.phase = events.phase.clone();
@@ -282,23 +348,22 @@ impl Supervisor {
     }
 
     /// Ends a session that is of no more use: when told to stop, and when it cannot go on and nothing is held. Either
-    /// way debtors go first. Returns those that were told to.
+    /// way debtors go first. `departure` has those that were told to. Never ends.
     async fn watch(
         &self,
-        reconnector: &Reconnector,
-        mut is_over: watch::Receiver<bool>,
+        peer: &Peer,
+        mut seen: watch::Receiver<Connectivity>,
         left: watch::Receiver<Option<CancellationToken>>,
-    ) -> Option<DismissedDebtors> {
+        departure: &mut Option<DismissedDebtors>,
+    ) {
         let mut told: Option<Instant> = None;
-        let mut departure: Option<DismissedDebtors> = None;
         loop {
             tokio::select! {
-                _ = is_over.wait_for(|over| *over) => return departure,
                 () = self.context.stopping.cancelled(), if told.is_none() => told = Some(Instant::now()),
-                () = look_again(reconnector, told.is_some() || departure.is_some()) => {}
+                () = look_again(&mut seen, told.is_some() || departure.is_some()) => {}
             }
-            let is_member = left.borrow().is_some();
-            if told.is_none() && !self.gives_up(reconnector, is_member) {
+            let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
+            if told.is_none() && !self.gives_up(connectivity, is_member) {
                 // It goes on after all. Those who were let go come back.
                 if departure.take().is_some() {
                     self.renewals.allow();
@@ -309,38 +374,35 @@ impl Supervisor {
             if !departure.is_over() {
                 continue;
             }
-            let id = reconnector.peer().id;
             let is_held = || {
                 let domain = self.context.domain();
-                domain.is_some_and(|domain| domain.is_held_over(id))
+                domain.is_some_and(|domain| domain.is_held_over(peer.id))
             };
             if let Some(told) = told {
                 self.context.leaving.cancel();
-                if told.elapsed() < LAST_CALL && self.waits_to_be_heard(reconnector) {
+                if told.elapsed() < LAST_CALL && self.waits_to_be_heard(peer, connectivity) {
                     continue;
                 }
-                self.end(reconnector.peer(), "the client is done");
+                self.end(peer, "the client is done");
             } else if !is_held() {
-                self.end(
-                    reconnector.peer(),
-                    "the session cannot go on, and nothing was held",
-                );
+                self.end(peer, "the session cannot go on, and nothing was held");
             }
         }
     }
 
     /// Whether the session is of no more use, as soon as nothing is held.
-    fn gives_up(&self, reconnector: &Reconnector, is_member: bool) -> bool {
+    fn gives_up(&self, connectivity: Connectivity, is_member: bool) -> bool {
         // The other addresses are those of other members, unless all lead to one.
         let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
-        reconnector.is_over() || (elsewhere && reconnector.fruitless_for() >= FRUITLESS_MAX)
+        connectivity == Connectivity::Over
+            || (elsewhere && connectivity.broken_for() >= Some(FRUITLESS_MAX))
     }
 
     /// Whether the connection is broken, so that a goodbye would leave behind what was written here.
-    fn waits_to_be_heard(&self, reconnector: &Reconnector) -> bool {
-        reconnector.is_broken() && {
+    fn waits_to_be_heard(&self, peer: &Peer, connectivity: Connectivity) -> bool {
+        connectivity.broken_for().is_some() && {
             self.return_values();
-            reconnector.peer().has_unheard()
+            peer.has_unheard()
         }
     }
 
@@ -350,7 +412,7 @@ impl Supervisor {
         }
     }
 
-    fn end(&self, peer: &Arc<Peer>, reason: &str) {
+    fn end(&self, peer: &Peer, reason: &str) {
         self.return_values();
         peer.bye(reason, |effect| {
             if let SessionEffect::Void(_) = effect
@@ -371,9 +433,10 @@ fn weightier(one: Option<ConnectError>, other: Option<ConnectError>) -> Option<C
 }
 
 /// Waits until a session is to be looked at again: not while it is connected, unless it is to end.
-async fn look_again(reconnector: &Reconnector, is_ending: bool) {
+async fn look_again(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     if !is_ending {
-        reconnector.breaks().await;
+        // The sender outlives the session.
+        let _ = seen.wait_for(|now| *now != Connectivity::Connected).await;
     }
     tokio::time::sleep(LOOK).await;
 }

@@ -13,19 +13,19 @@ use rm_core::view::{RootId, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::connectivity::Connectivity;
 use super::{ClientPhase, SessionOutcome, SupervisedMember, Supervisor, own_phase, set};
 use crate::cluster_sessions::ClusterSessions;
 use crate::context::NodeContext;
 use crate::error::ConnectError;
 use crate::peer::{Conduct, Extended, Handler, Peer};
-use crate::reconnect::Reconnector;
 use crate::renewal_hold::RenewalHold;
 use crate::server::{Server, commands};
 use crate::transport;
 
 /// The effects of one session's packets and ticks on the client.
-pub(super) struct ClientHandler<'a> {
-    reconnector: &'a Reconnector,
+pub(super) struct ClientHandler {
+    pub(super) connectivity: watch::Sender<Connectivity>,
     context: Arc<NodeContext>,
     peer: Arc<Peer>,
     pub(super) phase: watch::Sender<ClientPhase>,
@@ -50,18 +50,14 @@ pub(super) struct ClientHandler<'a> {
     pub(super) left: watch::Sender<Option<CancellationToken>>,
 }
 
-impl<'a> ClientHandler<'a> {
+impl ClientHandler {
     /// Those of a session that is about to begin.
-    pub(super) fn new(
-        supervisor: &mut Supervisor,
-        reconnector: &'a Reconnector,
-        endpoint: &str,
-    ) -> Self {
+    pub(super) fn new(supervisor: &mut Supervisor, peer: &Arc<Peer>, endpoint: &str) -> Self {
         let left = (supervisor.member.as_ref()).map(|member| member.left.clone());
         Self {
             context: Arc::clone(&supervisor.context),
-            reconnector,
-            peer: Arc::clone(reconnector.peer()),
+            connectivity: watch::Sender::new(Connectivity::Connected),
+            peer: Arc::clone(peer),
             phase: supervisor.phase.clone(),
             endpoint: endpoint.to_owned(),
             lease: Duration::ZERO,
@@ -235,7 +231,7 @@ impl<'a> ClientHandler<'a> {
     }
 }
 
-impl Handler for ClientHandler<'_> {
+impl Handler for ClientHandler {
     fn on_head(&mut self, _: Time, packet: &Packet) {
         if self.member.is_none() {
             self.context.standing.set_epoch(packet.epoch);
@@ -299,7 +295,15 @@ impl Handler for ClientHandler<'_> {
         let domain = context.domain();
         let mut conduct = Ok(());
         for effect in fx.drain() {
-            self.reconnector.note(&effect);
+            self.connectivity
+                .send_if_modified(|now| now.on_effect(&effect));
+            if matches!(effect, SessionEffect::Silent) {
+                tracing::info!(
+                    endpoint = self.endpoint,
+                    "nothing is heard: connecting again"
+                );
+                self.peer.hang_up();
+            }
             if let Some(domain) = &domain {
                 conduct = self.on_effect(domain, effect).and(conduct);
             }

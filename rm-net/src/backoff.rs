@@ -1,0 +1,66 @@
+//! Exponential backoff with jitter.
+//!
+//! Each pause is shorter by chance, so that the clients of a server that comes back do not all call at the same moment.
+
+use std::time::Duration;
+
+/// The pauses between attempts, which double up to a limit.
+#[derive(Debug)]
+pub(crate) struct Backoff {
+    min: Duration,
+    max: Duration,
+    next: Duration,
+}
+
+impl Backoff {
+    pub(crate) const fn new(min: Duration, max: Duration) -> Self {
+        Self {
+            min,
+            max,
+            next: min,
+        }
+    }
+
+    /// Returns the pause before the next attempt, shortened by up to half, and doubles the one after it.
+    pub(crate) fn next_pause(&mut self) -> Duration {
+        let half = self.next / 2;
+        self.next = (2 * self.next).min(self.max);
+        // Without randomness from the system clients come at the same moment, which is no more than a nuisance.
+        let random = getrandom::u32().unwrap_or(u32::MAX);
+        half + half.mul_f64(f64::from(random) / f64::from(u32::MAX))
+    }
+
+    /// Begins with the shortest pause again, after a success.
+    pub(crate) const fn reset(&mut self) {
+        self.next = self.min;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn pauses_double_up_to_the_limit_and_lose_half_at_most() {
+        for _ in 0..200 {
+            let mut backoff = Backoff::new(SECOND, 5 * SECOND);
+            for longest in [1, 2, 4, 5, 5].map(Duration::from_secs) {
+                let pause = backoff.next_pause();
+                assert!(
+                    (longest / 2..=longest).contains(&pause),
+                    "{pause:?} of {longest:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_success_brings_back_the_shortest_pause() {
+        let mut backoff = Backoff::new(SECOND, 60 * SECOND);
+        while backoff.next_pause() < 4 * SECOND {}
+        backoff.reset();
+        assert!(backoff.next_pause() <= SECOND);
+    }
+}
