@@ -172,6 +172,7 @@ struct Joined {
 }
 
 /// Each lock is lent to one of a few sessions, and its book comes in one of many parts.
+#[expect(clippy::too_many_lines, reason = "one scenario")]
 fn join(locks: u64) -> Joined {
     let ((there, _), (joins, fake_host)) = (
         fake_host::domain(fake_host::ROOT),

@@ -409,13 +409,9 @@ impl ClientBuilder {
             #[cfg(feature = "txn")]
             objects,
         };
+        let executor = client.context.executor.clone();
         let ready = phase.wait_for(ClientPhase::is_decided);
-        let outcome = match client
-            .context
-            .executor
-            .within(self.connect_timeout, ready)
-            .await
-        {
+        let outcome = match executor.within(self.connect_timeout, ready).await {
             Some(Ok(phase)) => phase.clone(),
             Some(Err(_)) => ClientPhase::Closed,
             None => client.phase.borrow().clone(),
@@ -423,11 +419,7 @@ impl ClientBuilder {
         match outcome {
             ClientPhase::Connected { .. } => {
                 let cluster = Arc::clone(&client.cluster);
-                let looked = client
-                    .context
-                    .executor
-                    .run(cluster.look_for_clusters())
-                    .await;
+                let looked = executor.run(cluster.look_for_clusters()).await;
                 looked.unwrap_or(Ok(())).map(|()| client)
             }
             ClientPhase::Connecting {

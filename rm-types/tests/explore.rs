@@ -189,6 +189,7 @@ fn ranges_of_two_leaves() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one scenario")]
 fn parts_of_ranges_change() {
     let part_written = both(&write(0, 0), &read(1, 2));
     let scenarios = [

@@ -25,8 +25,7 @@ fn faults(root: &Value, schema: &Value, value: &Value, path: &str, found: &mut V
         for (name, property) in schema["properties"].as_object().into_iter().flatten() {
             target["properties"][name] = property.clone();
         }
-        faults(root, &target, value, path, found);
-        return;
+        return faults(root, &target, value, path, found);
     }
     for choice in ["oneOf", "anyOf"] {
         let Some(variants) = schema[choice].as_array() else {

@@ -240,17 +240,11 @@ impl<T: ResourceType> Owner<T> {
                     if let (Some(tail), Some(delta)) = (tail, total)
                         && !delta.is_empty()
                     {
-                        let grant = PendingGrant {
-                            peer,
-                            order: item.order,
-                            version,
-                            delta,
-                            colour: None,
-                        };
                         if recolours {
                             self.recolour(level);
                             self.fence.tick();
                         }
+                        let grant = PendingGrant::new(peer, item.order, version, delta);
                         self.lend(walk, grant, level, &taken, &tail);
                         self.waiting.note_gone(&item);
                         fx.waited(now.since(item.since));
@@ -281,14 +275,28 @@ impl<T: ResourceType> Owner<T> {
             return None;
         }
         let have = need.draw(&walk.free);
-        let miss = need.beyond(&T::Level::of(&have));
         if item.try_only && self.is_hopeless(walk, &item, &have, &need) {
             self.deny(&item, Refusal::Busy, fx);
             self.waiting.note_gone(&item);
             return None;
         }
-        walk.free = walk.free.less(&have);
-        let group = self.group_of(&item);
+        self.reserve_and_ask(walk, &item, &have, &need);
+        item.busy.retain(|peer| self.debtors.contains(*peer));
+        Some(item)
+    }
+
+    /// Reserves what there is for a request that waits on, and asks debtors and the creditor for the rest.
+    fn reserve_and_ask(
+        &self,
+        walk: &mut Walk<T::Credit, T::Level>,
+        item: &Waiting<T::Level>,
+        have: &T::Credit,
+        need: &T::Level,
+    ) {
+        let debtor = item.asker.debtor();
+        let miss = need.beyond(&T::Level::of(have));
+        walk.free = walk.free.less(have);
+        let group = self.group_of(item);
         walk.note_convert(item.order, group, &miss);
         if !miss.is_zero() && !item.try_only && !self.holds.is_empty() {
             walk.note_missed(Missed {
@@ -307,7 +315,7 @@ impl<T: ResourceType> Owner<T> {
             debtor,
             order: item.order,
             try_only: item.try_only,
-            whole: need.reaches(&self.pot(walk, &item, &have, &[])),
+            whole: need.reaches(&self.pot(walk, item, have, &[])),
             note: item.note.as_ref(),
         };
         walk.ask(self, &asking, |keep| miss.draw(keep));
@@ -315,7 +323,7 @@ impl<T: ResourceType> Owner<T> {
             let plan = walk.plan(self, peer);
             // Not what it reckons with in another colour: once that is changed it keeps what it asked for.
             plan.serve(&item.level, T::LENDING);
-            walk.reserve(self, peer, &have);
+            walk.reserve(self, peer, have);
         }
         if !self.is_root() && !item.denied_above {
             let level = walk.loan.plus(&miss, &self.capital);
@@ -328,8 +336,6 @@ impl<T: ResourceType> Owner<T> {
                 walk.wanted.push((item.order, level));
             }
         }
-        item.busy.retain(|peer| self.debtors.contains(*peer));
-        Some(item)
     }
 
     /// Denies those that wait for nobody, of requests which can only wait.

@@ -99,9 +99,7 @@ impl<T: ResourceType> Owner<T> {
                 version,
                 why,
                 blockers,
-            } => {
-                self.on_deny(order, version, why, blockers, fx);
-            }
+            } => self.on_deny(order, version, why, blockers, fx),
             Message::Grant(grant) => self.on_grant((from, epoch), grant, fx)?,
             Message::Limit { loan, limit } => self.on_limit(loan, limit, fx),
             Message::Recall { loan, steps } => self.on_recall(loan, steps, fx)?,

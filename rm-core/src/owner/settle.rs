@@ -185,17 +185,22 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Sends the grants, each with its debtor's register, and the registers that changed otherwise.
-    fn tell_debtors(&mut self, mut walk: Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
+    /// Gives each debtor under a recall a plan, so that a recall which the walk did not renew is lifted.
+    fn plan_recalled(&self, walk: &mut Walk<T::Credit, T::Level>) {
         if self.recalling > 0 && !walk.is_cut {
             let recalled = self
                 .debtors
                 .lessees()
                 .filter(|(_, debtor)| !debtor.sent.is_empty());
-            for peer in recalled.map(|(peer, _)| peer).collect::<Vec<_>>() {
+            for (peer, _) in recalled {
                 walk.plan(self, peer);
             }
         }
+    }
+
+    /// Sends the grants, each with its debtor's register, and the registers that changed otherwise.
+    fn tell_debtors(&mut self, mut walk: Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
+        self.plan_recalled(&mut walk);
         // By peer, as the plans are; those to one peer in the order in which they were given.
         let mut grants = core::mem::take(&mut walk.grants);
         grants.sort_by_key(|grant| grant.peer);

@@ -117,6 +117,10 @@ impl<T: ResourceType> Owner<T> {
 
     /// Hashes what tells this state of the owner from another one, but for the numbers of its links: they are
     /// noted.
+    #[expect(
+        clippy::too_many_lines,
+        reason = "it names every field, so that a new one is not forgotten"
+    )]
     pub(crate) fn hash_state<H: Hasher>(
         &self,
         clocks: FenceHashing,

@@ -88,6 +88,19 @@ pub(super) struct PendingGrant<C> {
     pub(super) colour: Option<Colour>,
 }
 
+impl<C> PendingGrant<C> {
+    /// The answer to that version of a want. It gets its colour when it is lent.
+    pub(super) const fn new(peer: PeerId, order: Order, version: Version, delta: C) -> Self {
+        Self {
+            peer,
+            order,
+            version,
+            delta,
+            colour: None,
+        }
+    }
+}
+
 /// The request for which debtors are asked.
 pub(super) struct Asking<'a> {
     /// The debtor that asks: it is not asked.

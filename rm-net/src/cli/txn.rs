@@ -332,25 +332,7 @@ async fn list(
                 output::line(&output::json(&line))?;
                 continue;
             }
-            let behind = line.behind.map(|behind| format!("transaction {behind}"));
-            // Whoever has prepared it waits for the one who decides.
-            let decides = (line.state == "prepared").then_some(line.coordinator);
-            let waits_for = line
-                .waits_for
-                .into_iter()
-                .chain(decides)
-                .chain(behind)
-                .collect::<Vec<_>>()
-                .join(", ");
-            let age = span(std::time::Duration::from_millis(line.age_ms));
-            rows.push(vec![
-                line.id,
-                line.node,
-                line.state.into(),
-                age,
-                waits_for,
-                line.label,
-            ]);
+            rows.push(row_of(line));
         }
         if list.omitted > 0 {
             output.notice(
@@ -484,19 +466,7 @@ async fn settle(
                 "--gone needs --force: what that server has not done is never done there",
             ));
         }
-        let place = |entry: &PendingEntry| {
-            let place = entry.waits_for.iter().position(|home| home == gone);
-            place.and_then(|place| entry.waits_for_ids.get(place).cloned())
-        };
-        let home = entries.iter().find_map(|(_, entry)| place(entry));
-        settlement.gone = home.ok_or_else(|| {
-            let error = format_args!(
-                "no server waits for '{}' to end that transaction",
-                tame(gone)
-            );
-            Failure::new(Exit::NOT_DONE, error)
-                .hint("'rmctl txn show' with its identity tells who waits for whom")
-        })?;
+        settlement.gone = awaited_home(entries.iter().map(|(_, entry)| entry), gone)?;
         Role::Committed
     } else {
         match fate_of(client, args.id, &entries).await? {
@@ -527,10 +497,8 @@ async fn settle(
     };
     let mut settled = Vec::new();
     for (node, _) in entries.iter().filter(|(_, entry)| entry.role() == state) {
-        match client
-            .ask_one(node, Question::Settle(settlement.clone()))
-            .await?
-        {
+        let question = Question::Settle(settlement.clone());
+        match client.ask_one(node, question).await? {
             Answer::Settled(_) => settled.push(tame(node)),
             Answer::Failure(failure) => return Err(CommitError::of(failure).into()),
             _ => {}
@@ -581,4 +549,47 @@ fn entries_of(answers: &Answers, id: TransactionId) -> Vec<(String, PendingEntry
     entries
         .map(|(node, entry)| (node.clone(), entry.clone()))
         .collect()
+}
+
+/// Returns the row of a transaction in the table for people.
+fn row_of(line: TransactionLine) -> Vec<String> {
+    let behind = line.behind.map(|behind| format!("transaction {behind}"));
+    // Whoever has prepared it waits for the one who decides.
+    let decides = (line.state == "prepared").then_some(line.coordinator);
+    let waits_for = line
+        .waits_for
+        .into_iter()
+        .chain(decides)
+        .chain(behind)
+        .collect::<Vec<_>>()
+        .join(", ");
+    let age = span(std::time::Duration::from_millis(line.age_ms));
+    vec![
+        line.id,
+        line.node,
+        line.state.into(),
+        age,
+        waits_for,
+        line.label,
+    ]
+}
+
+/// Returns the identity of the home of that name, for which one of these entries waits.
+fn awaited_home<'a>(
+    mut entries: impl Iterator<Item = &'a PendingEntry>,
+    gone: &str,
+) -> Result<bytes::Bytes, Failure> {
+    let place = |entry: &PendingEntry| {
+        let place = entry.waits_for.iter().position(|home| home == gone);
+        place.and_then(|place| entry.waits_for_ids.get(place).cloned())
+    };
+    let home = entries.find_map(place);
+    home.ok_or_else(|| {
+        let error = format_args!(
+            "no server waits for '{}' to end that transaction",
+            tame(gone)
+        );
+        Failure::new(Exit::NOT_DONE, error)
+            .hint("'rmctl txn show' with its identity tells who waits for whom")
+    })
 }

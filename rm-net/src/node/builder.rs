@@ -524,12 +524,8 @@ impl NodeBuilder {
             let dir = self.data_dir.clone();
             self.keep_objects(&context, dir, &addresses).await?;
         }
-        let domain = start(
-            &context,
-            self.domain_limits.settings(&context),
-            Role::Debtor,
-            &self.types,
-        );
+        let settings = self.domain_limits.settings(&context);
+        let domain = start(&context, settings, Role::Debtor, &self.types);
         let coordinator = format!("etcd at {}", etcd.endpoints().join(","));
         let record = NodeRecord {
             name: context.name.clone().into_bytes(),

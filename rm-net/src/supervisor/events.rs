@@ -100,9 +100,7 @@ impl ClientHandler {
                     .map_err(|violation| violation.to_string());
             }
             SessionEffect::Established(welcome) => return self.on_welcome(domain, welcome),
-            SessionEffect::Extended { deadline } => {
-                self.on_extended(domain, deadline);
-            }
+            SessionEffect::Extended { deadline } => self.on_extended(domain, deadline),
             SessionEffect::Disconnected(why) => {
                 let why = self.reason(&why);
                 tracing::info!(endpoint = self.endpoint, why, "connecting again");

@@ -48,6 +48,7 @@ fn colour(number: Option<u32>) -> Option<Colour> {
         .map(Colour)
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each message")]
 fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
     use pb::item::Message as In;
     Ok(match message {

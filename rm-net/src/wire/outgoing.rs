@@ -32,6 +32,7 @@ fn own_capital(capital: &Opaque) -> Result<Bytes, WireError> {
     Ok(bytes(&capital.0))
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each message")]
 fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
     use pb::item::Message as Out;
     Ok(match message {

@@ -384,6 +384,7 @@ impl World {
 }
 
 /// An honest debtor, whose creditor says what the bytes make of it.
+#[expect(clippy::too_many_lines, reason = "one scenario")]
 fn below_a_hostile_creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let capital = RwLockType::with_shares(SHARES).write();
     let settings = Settings::default().with_party(hostile::party(1), "honest");

@@ -182,6 +182,7 @@ fn welcome(bytes: &mut Unstructured<'_>) -> Result<Welcome> {
 }
 
 /// A server's side, and its list of sessions.
+#[expect(clippy::too_many_lines, reason = "one scenario")]
 fn creditor(bytes: &mut Unstructured<'_>) -> Result<()> {
     let terms = LeaseTerms::new(Duration::from_secs(2)).expect("a lease");
     let config = CreditorConfig {

@@ -20,6 +20,7 @@ fn value(handle: &PrometheusHandle, series: &str) -> Option<f64> {
 }
 
 #[tokio::test]
+#[expect(clippy::too_many_lines, reason = "one scenario")]
 async fn each_metric_is_recorded_under_its_name() {
     let builder = PrometheusBuilder::new()
         .set_buckets(&names::BUCKETS_SECONDS)

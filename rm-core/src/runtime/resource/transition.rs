@@ -198,17 +198,7 @@ impl<T: ResourceType> Resource<T> {
                         // What is lent leaves, too.
                         after.wake.extend(slots.depart());
                     }
-                    let Ok(message) = message.try_map(
-                        |credit| Ok::<_, Infallible>(Opaque::of(&credit)),
-                        |level| Ok(Opaque::of_level::<T::Credit, _>(&level)),
-                    );
-                    let item = Item {
-                        type_id: T::ID,
-                        capital: self.said_capital(&message),
-                        let_go: released_by.clone().filter(|_| moves_credit(&message)),
-                        key: self.key.clone(),
-                        message,
-                    };
+                    let item = self.item_of(message, released_by.as_ref());
                     self.context.host.queue(to, item);
                     if after.flush.last() != Some(&to) {
                         after.flush.push(to);
@@ -228,6 +218,11 @@ impl<T: ResourceType> Resource<T> {
             };
             after.wake.extend(wake);
         }
+        self.set_timer(inner, after);
+    }
+
+    /// Sets the timer, if the owner's next deadline is earlier than the one that it is set for.
+    fn set_timer(&self, inner: &mut ResourceState<T>, after: &mut Deferred) {
         if let Some(at) = inner.owner.next_deadline()
             && inner.armed.is_none_or(|armed| at < armed.at)
         {
@@ -237,9 +232,26 @@ impl<T: ResourceType> Resource<T> {
             after.rearm |= is_first;
         }
     }
-}
 
-impl<T: ResourceType> Resource<T> {
+    /// Encodes a message of the owner for a session.
+    fn item_of(
+        &self,
+        message: Message<T::Credit, T::Level>,
+        released_by: Option<&Arc<Note>>,
+    ) -> Item {
+        let Ok(message) = message.try_map(
+            |credit| Ok::<_, Infallible>(Opaque::of(&credit)),
+            |level| Ok(Opaque::of_level::<T::Credit, _>(&level)),
+        );
+        Item {
+            type_id: T::ID,
+            capital: self.said_capital(&message),
+            let_go: released_by.filter(|_| moves_credit(&message)).cloned(),
+            key: self.key.clone(),
+            message,
+        }
+    }
+
     /// The capital that a creditor is told with what is asked of it: where it is the usual one, it was told that before.
     fn said_capital(&self, message: &Message<Opaque>) -> Option<Box<Opaque>> {
         let asks = matches!(message, Message::Want(_) | Message::Claim(_));

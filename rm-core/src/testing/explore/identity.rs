@@ -110,6 +110,7 @@ fn number_of(colour: Option<Colour>) -> u32 {
 }
 
 /// Hashes a message, all but the numbers of its link: they are noted. Like an owner, it is taken apart field by field.
+#[expect(clippy::too_many_lines, reason = "one arm for each message")]
 pub(super) fn hash_message<C: Credit, L: Hash>(
     message: &Message<C, L>,
     clocks: FenceHashing,

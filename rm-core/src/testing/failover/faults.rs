@@ -169,6 +169,7 @@ impl Faults {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each fault")]
     fn befall<T: ResourceType>(&mut self, world: &mut World<T>, ill: Ill) -> Result<(), Fault> {
         let now = world.now;
         let members = world.plan.members as u64;

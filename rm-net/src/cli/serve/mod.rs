@@ -76,6 +76,10 @@ pub(crate) struct Invocation {
     settings: DaemonSettings,
 }
 
+#[expect(
+    clippy::too_many_lines,
+    reason = "the steps of start and stop, in their order"
+)]
 pub(crate) async fn run(
     told: Invocation,
     types: TypeList,

@@ -80,6 +80,24 @@ impl GraphWait {
     }
 }
 
+impl GraphHolder {
+    fn of(entry: &Entry, has: Has, wanted_by: Vec<usize>, asked: Option<Duration>) -> Self {
+        Self {
+            has,
+            node: entry.node.clone(),
+            via: entry.via.clone(),
+            mode: entry.mode.clone(),
+            label: entry.label.clone(),
+            age: entry.age,
+            fence: entry.fence,
+            guards: entry.guards,
+            lease_left: entry.lease_left,
+            wanted_by,
+            asked,
+        }
+    }
+}
+
 impl Graph {
     pub(crate) fn new(view: ResourceView) -> Self {
         let mut waits: Vec<&Entry> = of_kind(&view, EntryKind::Waits).collect();
@@ -116,19 +134,7 @@ impl Graph {
                 Has::Held => asked.min(entry.age),
                 Has::Cached | Has::Unknown => asked,
             });
-            holders.push(GraphHolder {
-                has,
-                node: entry.node.clone(),
-                via: entry.via.clone(),
-                mode: entry.mode.clone(),
-                label: entry.label.clone(),
-                age: entry.age,
-                fence: entry.fence,
-                guards: entry.guards,
-                lease_left: entry.lease_left,
-                wanted_by,
-                asked,
-            });
+            holders.push(GraphHolder::of(entry, has, wanted_by, asked));
         }
         let waits = waits.iter().enumerate().filter_map(|(index, entry)| {
             let behind = entry.behind.iter().filter_map(place);
