@@ -1,7 +1,7 @@
 //! Tests of credit that is given for good: any so many of 64 tickets, eight for each epoch.
 
 use super::units::{CREDITOR, NOW, converting, order, settings, token};
-use crate::credit::{Credit, Level, Malformed};
+use crate::credit::{Bits, Level, Malformed};
 use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};
 use crate::id::{GroupId, LoanId, PeerId, ResourceKey, TypeId, Version};
@@ -10,71 +10,12 @@ use crate::owner::{Conversion, Owner, Request};
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 
-/// A set of tickets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Tickets(u64);
-
-impl Credit for Tickets {
-    fn empty() -> Self {
-        Self(0)
-    }
-
-    fn is_empty(&self) -> bool {
-        self.0 == 0
-    }
-
-    fn join(&self, other: &Self) -> Option<Self> {
-        (self.0 & other.0 == 0).then_some(Self(self.0 | other.0))
-    }
-
-    fn covers(&self, part: &Self) -> bool {
-        part.0 & !self.0 == 0
-    }
-
-    fn meet(&self, other: &Self) -> Self {
-        Self(self.0 & other.0)
-    }
-
-    fn sup(&self, other: &Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    fn less(&self, other: &Self) -> Self {
-        Self(self.0 & !other.0)
-    }
-
-    fn raise(&self, other: &Self, capital: &Self) -> Self {
-        Self((self.0 | other.0) & capital.0)
-    }
-
-    fn restrict(&self, to: &Self) -> Self {
-        self.meet(to)
-    }
-
-    fn conflicts(&self, other: &Self, _: &Self) -> bool {
-        self.0 & other.0 != 0
-    }
-
-    fn slice(&self, _: u32) -> Self {
-        Self(0)
-    }
-
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.0.to_be_bytes());
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let bytes = bytes.try_into().map_err(|_| Malformed)?;
-        Ok(Self(u64::from_be_bytes(bytes)))
-    }
-}
-
 /// A number of tickets, whichever they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Many(u32);
 
-impl Level<Tickets> for Many {
-    fn of(credit: &Tickets) -> Self {
+impl Level<Bits> for Many {
+    fn of(credit: &Bits) -> Self {
         Self(credit.0.count_ones())
     }
 
@@ -94,7 +35,7 @@ impl Level<Tickets> for Many {
         Self(self.0.saturating_sub(other.0))
     }
 
-    fn plus(&self, other: &Self, capital: &Tickets) -> Self {
+    fn plus(&self, other: &Self, capital: &Bits) -> Self {
         Self((self.0 + other.0).min(capital.0.count_ones()))
     }
 
@@ -102,12 +43,12 @@ impl Level<Tickets> for Many {
         Self(if to.0 == 0 { 0 } else { self.0 })
     }
 
-    fn draw(&self, credit: &Tickets) -> Tickets {
+    fn draw(&self, credit: &Bits) -> Bits {
         let mut rest = credit.0;
         for _ in 0..self.0.min(rest.count_ones()) {
             rest &= rest - 1;
         }
-        Tickets(credit.0 & !rest)
+        Bits(credit.0 & !rest)
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -124,18 +65,18 @@ impl Level<Tickets> for Many {
 struct Counter;
 
 impl ResourceType for Counter {
-    type Credit = Tickets;
+    type Credit = Bits;
     type Level = Many;
     const LENDING: Lending = Lending::UsedUp;
     const ID: TypeId = TypeId(902);
     const NAME: &'static str = "counter";
 
-    fn capital(&self, _: &ResourceKey) -> Tickets {
-        Tickets(u64::MAX)
+    fn capital(&self, _: &ResourceKey) -> Bits {
+        Bits(u64::MAX)
     }
 
-    fn opening(_: &Tickets, epoch: u32) -> Tickets {
-        Tickets(0xff << (8 * (epoch % 8)))
+    fn opening(_: &Bits, epoch: u32) -> Bits {
+        Bits(0xff << (8 * (epoch % 8)))
     }
 }
 
@@ -144,7 +85,7 @@ const PEER: PeerId = PeerId(7);
 fn root() -> Owner<Counter> {
     Owner::root(
         settings(Policy::Exact),
-        Tickets(u64::MAX),
+        Bits(u64::MAX),
         0,
         0,
         LoanId::default(),
@@ -154,7 +95,7 @@ fn root() -> Owner<Counter> {
 fn debtor() -> Owner<Counter> {
     let mut owner = Owner::debtor(
         settings(Policy::Exact),
-        Tickets(u64::MAX),
+        Bits(u64::MAX),
         0,
         LoanId::default(),
     );
@@ -162,7 +103,7 @@ fn debtor() -> Owner<Counter> {
     owner
 }
 
-fn take(owner: &mut Owner<Counter>, index: u32, many: u32) -> (Option<Tickets>, Effects<Counter>) {
+fn take(owner: &mut Owner<Counter>, index: u32, many: u32) -> (Option<Bits>, Effects<Counter>) {
     let mut fx = Effects::new();
     let request = Request::new(token(index), order(u64::from(index)), Many(many));
     owner.acquire(NOW, request, &mut fx);
@@ -173,7 +114,7 @@ fn take(owner: &mut Owner<Counter>, index: u32, many: u32) -> (Option<Tickets>, 
     (got, fx)
 }
 
-fn sent(fx: &Effects<Counter>) -> Vec<Message<Tickets, Many>> {
+fn sent(fx: &Effects<Counter>) -> Vec<Message<Bits, Many>> {
     let sent = |effect: &Effect<Counter>| match effect {
         Effect::Send { message, .. } => Some(message.clone()),
         _ => None,
@@ -181,7 +122,7 @@ fn sent(fx: &Effects<Counter>) -> Vec<Message<Tickets, Many>> {
     fx.as_slice().iter().filter_map(sent).collect()
 }
 
-fn want(number: u64, many: u32) -> Message<Tickets, Many> {
+fn want(number: u64, many: u32) -> Message<Bits, Many> {
     Message::Want(Want {
         order: order(number),
         version: Version(number),
@@ -195,9 +136,9 @@ fn want(number: u64, many: u32) -> Message<Tickets, Many> {
 #[test]
 fn what_was_taken_is_never_taken_again() {
     let mut owner = root();
-    assert_eq!(take(&mut owner, 1, 3).0, Some(Tickets(0b111)));
-    assert_eq!(take(&mut owner, 2, 2).0, Some(Tickets(0b1_1000)));
-    assert_eq!(owner.borrowed(), &Tickets(0b1110_0000));
+    assert_eq!(take(&mut owner, 1, 3).0, Some(Bits(0b111)));
+    assert_eq!(take(&mut owner, 2, 2).0, Some(Bits(0b1_1000)));
+    assert_eq!(owner.borrowed(), &Bits(0b1110_0000));
 }
 
 #[test]
@@ -226,10 +167,10 @@ fn what_is_given_to_a_debtor_is_no_loan_and_does_not_come_back_when_it_is_lost()
     let [Message::Grant(grant)] = &sent(&fx)[..] else {
         panic!("a grant: {fx:?}");
     };
-    assert_eq!(grant.delta, Tickets(0b111));
-    assert_eq!(owner.lent(), &Tickets(0));
+    assert_eq!(grant.delta, Bits(0b111));
+    assert_eq!(owner.lent(), &Bits(0));
     owner.on_debtor_down(NOW, PEER, &mut fx);
-    assert_eq!(owner.cached(), &Tickets(0b1111_1000));
+    assert_eq!(owner.cached(), &Bits(0b1111_1000));
 }
 
 #[test]
@@ -259,14 +200,14 @@ fn a_debtor_asks_for_what_it_misses_and_keeps_what_it_has_when_its_session_ends(
         .expect("a grant");
     assert_eq!(
         owner.hold(token(1)).map(|hold| hold.credit),
-        Some(Tickets(0b111))
+        Some(Bits(0b111))
     );
     owner.release(NOW, token(1), &mut fx);
     owner.on_creditor_down(NOW, LostReason::LeaseExpired, &mut fx);
-    assert_eq!(owner.cached(), &Tickets(0b1_1000));
+    assert_eq!(owner.cached(), &Bits(0b1_1000));
     assert_eq!(
         take(&mut owner, 2, 2).0,
-        Some(Tickets(0b1_1000)),
+        Some(Bits(0b1_1000)),
         "without a session"
     );
 }
@@ -299,7 +240,7 @@ fn a_hole_in_what_one_epoch_has_is_never_filled_and_the_next_one_has_its_own() {
     owner.on_epoch(NOW, 1, &mut fx);
     assert_eq!(
         owner.hold(token(2)).map(|hold| hold.credit),
-        Some(Tickets(1 << 8))
+        Some(Bits(1 << 8))
     );
     assert!(!owner.needs_epoch());
 }
@@ -317,7 +258,7 @@ fn what_an_older_want_just_got_is_not_recalled_for_a_younger_request() {
     let [Message::Grant(grant)] = &sent(&fx)[..] else {
         panic!("a grant and no recall: {fx:?}");
     };
-    assert_eq!(grant.delta, Tickets(1 << 8));
+    assert_eq!(grant.delta, Bits(1 << 8));
     assert!(grant.steps.is_empty());
     owner.check();
 }
@@ -347,7 +288,7 @@ fn two_wants_of_one_debtor_are_both_served_at_once() {
     let mut fx = Effects::new();
     owner.on_epoch(NOW, 1, &mut fx);
     assert_eq!(sent(&fx).len(), 2, "{fx:?}");
-    assert_eq!(owner.cached(), &Tickets(0b1111_1000 << 8));
+    assert_eq!(owner.cached(), &Bits(0b1111_1000 << 8));
 }
 
 #[test]
@@ -361,8 +302,8 @@ fn what_a_member_of_a_group_converts_away_is_used_up_too() {
     owner.acquire(NOW, member(2, 1), &mut fx);
     let conversion = Conversion::new(token(1), converting(3), Many(1));
     owner.convert(NOW, conversion, &mut fx);
-    assert_eq!(owner.borrowed(), &Tickets(0b1111_1001), "a hole");
-    assert_eq!(take(&mut owner, 4, 1).0, Some(Tickets(0b1000)));
+    assert_eq!(owner.borrowed(), &Bits(0b1111_1001), "a hole");
+    assert_eq!(take(&mut owner, 4, 1).0, Some(Bits(0b1000)));
 }
 
 #[test]
@@ -375,7 +316,7 @@ fn a_request_for_more_than_the_epoch_has_left_gets_the_next_one() {
     owner.on_epoch(NOW, 1, &mut fx);
     assert_eq!(
         owner.hold(token(2)).map(|hold| hold.credit),
-        Some(Tickets(0b111 << 8))
+        Some(Bits(0b111 << 8))
     );
 }
 
