@@ -19,6 +19,7 @@ mod load;
 mod loom;
 mod miri;
 mod mutants;
+mod names;
 mod packages;
 mod peers;
 mod proto;

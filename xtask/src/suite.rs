@@ -13,8 +13,8 @@ use crate::report::Report;
 use crate::stages::Stages;
 use crate::workspace::Workspace;
 use crate::{
-    bench, chaos, dependencies, explore, fuzz, headers, layers, loom, mutants, packages, proto,
-    purity, test_programs,
+    bench, chaos, dependencies, explore, fuzz, headers, layers, loom, mutants, names, packages,
+    proto, purity, test_programs,
 };
 
 /// The packages that `test` builds: all but those that bring browsers, databases and telemetry along, and the models, which
@@ -178,6 +178,7 @@ impl Step {
             Self::Fmt => fmt(workspace, report),
             Self::Purity => headers::run(workspace)
                 .and(layers::run(workspace))
+                .and(names::run(workspace))
                 .and(purity::run(workspace)),
             Self::Deps => dependencies::run(workspace, report),
             Self::Proto => proto::run(true),
