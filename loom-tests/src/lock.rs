@@ -28,10 +28,10 @@ pub trait ModelLock: Clone + Send + Sync + 'static {
         mode: Self::Mode,
     ) -> impl Future<Output = Option<Self::Guard>> + Send + 'static;
 
-    /// Whether two holders exclude each other.
+    /// Returns whether two holders exclude each other.
     fn conflict(a: Self::Mode, b: Self::Mode) -> bool;
 
-    /// Whether there can be holders in all of these modes at once. Unless said otherwise, where no two conflict; a
+    /// Returns whether there can be holders in all of these modes at once. Unless said otherwise, where no two conflict; a
     /// semaphore says otherwise.
     fn fit(together: &[Self::Mode]) -> bool {
         let conflicts = |(index, &a): (usize, &Self::Mode)| {
@@ -54,7 +54,7 @@ pub trait Converts: ModelLock {
     /// the other: then the guard holds what it held, and so it does when the future is dropped.
     fn convert(guard: &mut Self::Guard, to: Self::Mode) -> impl Future<Output = bool> + Send;
 
-    /// Whether there is such a conversion. Unless said otherwise, there is one between any two modes.
+    /// Returns whether there is such a conversion. Unless said otherwise, there is one between any two modes.
     fn has_conversion(from: Self::Mode, to: Self::Mode) -> bool {
         from != to
     }
@@ -71,7 +71,7 @@ pub trait ShutsDown: ModelLock {
         mode: Self::Mode,
     ) -> impl Future<Output = Option<Self::Guard>> + Send + 'static;
 
-    /// Whether the guard may still be used.
+    /// Returns whether the guard may still be used.
     fn is_valid(guard: &Self::Guard) -> bool;
 
     /// Asserts that nobody holds it or waits for it.

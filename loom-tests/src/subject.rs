@@ -40,7 +40,7 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Whether a holder in the mode `from` may convert to `to`: to any other mode, unless said otherwise. Who shares its
+    /// Returns whether a holder in the mode `from` may convert to `to`: to any other mode, unless said otherwise. Who shares its
     /// hold with others at its node does not convert.
     fn has_conversion(from: Self::Mode, to: Self::Mode) -> bool {
         from != to && Self::fast_path(from) != Some(FastPath::Shared)

@@ -31,7 +31,7 @@ impl Manager {
         command.env("NOTIFY_SOCKET", self.dir.path().join("notify"));
     }
 
-    /// What it is told next.
+    /// Returns what it is told next.
     fn told(&self) -> String {
         let mut bytes = [0; 4_096];
         let length = self.socket.recv(&mut bytes).expect("it is told something");

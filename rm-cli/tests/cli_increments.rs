@@ -14,7 +14,7 @@ use self::support::{Daemon, RMCTL, Running, code, finish, stderr};
 
 const PROCESSES: u64 = 8;
 
-/// How many increments each process makes: `usual` ones, or 1,000 in the long form.
+/// Returns how many increments each process makes: `usual` ones, or 1,000 in the long form.
 fn increments(usual: u64) -> u64 {
     match std::env::var_os("RM_LONG") {
         Some(_) => 1_000,

@@ -80,7 +80,7 @@ impl Server {
         *self.lock.capital()
     }
 
-    /// What the processes have, in the order in which they came; and what the server has left. The book must balance.
+    /// Returns what the processes have, in the order in which they came; and what the server has left. The book must balance.
     fn books(&self) -> (Vec<RwCredit>, RwCredit) {
         self.lock.with_owner(|owner| {
             owner.check();
@@ -102,7 +102,7 @@ impl Server {
         until("the requests wait", || self.node.totals().waiting == count);
     }
 
-    /// Whom `rmctl show` calls a holder, and who waits by its word: their labels, sorted.
+    /// Returns whom `rmctl show` calls a holder, and who waits by its word: their labels, sorted.
     fn shown(&self) -> (Vec<String>, Vec<String>) {
         let output = finish(self.rmctl(&["--json", "show", NAME]));
         assert_eq!(code(&output), Some(0), "{}", stderr(&output));
@@ -171,7 +171,7 @@ fn owned(labels: &[&str]) -> Vec<String> {
     labels.iter().copied().map(String::from).collect()
 }
 
-/// What a reader gets, or keeps, of so much where others read too: its share, and a sixteenth of the rest.
+/// Returns what a reader gets, or keeps, of so much where others read too: its share, and a sixteenth of the rest.
 fn share_and_slice(free: RwCredit) -> RwCredit {
     let slice = free.less(&READ).slice(16);
     READ.join(&slice).expect("part of what is free")

@@ -83,7 +83,7 @@ impl FenceClock {
         !self.asked && self.is_low()
     }
 
-    /// Whether a higher limit was asked for and has not come.
+    /// Returns whether a higher limit was asked for and has not come.
     pub(crate) const fn is_asked(&self) -> bool {
         self.asked
     }

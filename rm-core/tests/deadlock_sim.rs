@@ -239,7 +239,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// What a task waits for: lock, mode and place.
+    /// Returns what a task waits for: lock, mode and place.
     fn wait(&self, index: usize) -> Option<(usize, bool, Order)> {
         let task = &self.tasks[index];
         task.waiting.as_ref()?;
@@ -255,7 +255,7 @@ impl Simulation {
         order.map(|order| (lock, writes, order))
     }
 
-    /// Whether a task waits for itself; where `span` is given, over obstacles that have been there for longer, and stand at the nodes
+    /// Returns whether a task waits for itself; where `span` is given, over obstacles that have been there for longer, and stand at the nodes
     /// where they are looked for.
     fn is_in_circle(
         &self,

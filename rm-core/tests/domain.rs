@@ -363,7 +363,7 @@ fn a_crowded_debtor_sends_home_what_is_too_much_and_no_more() {
     assert_eq!(domain.totals().resources, 3);
 }
 
-/// Whether a wind-up is over, and if so how.
+/// Returns whether a wind-up is over, and if so how.
 fn report(end: &mut WindUp) -> Option<WindUpReport> {
     let mut cx = Context::from_waker(Waker::noop());
     match Pin::new(end).poll(&mut cx) {
@@ -534,7 +534,7 @@ fn a_wind_up_of_many_resources_returns_in_turns() {
     assert!(report(&mut end).expect("all is home").is_complete);
 }
 
-/// What a root that has these settings lends of a pool to a debtor that asks for one share.
+/// Returns what a root that has these settings lends of a pool to a debtor that asks for one share.
 fn lent_of(name: &str, change: impl FnOnce(&mut DomainSettings)) -> (RwCredit, u64) {
     let (domain, fake_host) = domain(ROOT, change);
     let want = Want {

@@ -43,7 +43,7 @@ fn asks_to_write(lock: &Lock) -> Acquire<RwLockType, Lock> {
     )
 }
 
-/// What the owner's book says is held, in how many holds.
+/// Returns what the owner's book says is held, in how many holds.
 fn held(lock: &Lock) -> (RwCredit, usize) {
     lock.with_owner(|owner| {
         owner.check();

@@ -90,7 +90,7 @@ fn grant(number: u64) -> Item {
     )
 }
 
-/// How many bytes each resource takes, each made by one message: just after it, and once all rest.
+/// Returns how many bytes each resource takes, each made by one message: just after it, and once all rest.
 fn bytes_each(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     let before = ALLOCATOR.allocated();
     let each = || {

@@ -21,7 +21,7 @@ fn lock() -> Language<RwLockType> {
         .word_with("shares", "3", shares)
 }
 
-/// What is said of a text that is no script, after the number of its last line.
+/// Returns what is said of a text that is no script, after the number of its last line.
 #[track_caller]
 fn mistake(text: &str) -> String {
     let mistake = lock().parse(text).expect_err("it is no script");

@@ -118,7 +118,7 @@ async fn writes(lock: &RwLock, which: usize, usages: &Usages, random: &mut fastr
     usages.borrow_mut()[which].writers -= 1;
 }
 
-/// What a caller at one node does. It keeps no lock's handle, so what it does not use may rest or vanish.
+/// Does what a caller at one node does. It keeps no lock's handle, so what it does not use may rest or vanish.
 async fn work(domain: Domain, usages: Usages, mut random: fastrand::Rng) {
     for _ in 0..ROUNDS {
         let which = random.usize(0..NAMES.len());

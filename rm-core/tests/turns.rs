@@ -41,7 +41,7 @@ struct Narrow {
 }
 
 impl Narrow {
-    /// What was said, which the other side has heard by now.
+    /// Returns what was said, which the other side has heard by now.
     fn hear(&self) -> Vec<Item> {
         self.queued.store(0, Ordering::Relaxed);
         self.fake_host

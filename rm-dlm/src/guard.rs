@@ -193,7 +193,7 @@ impl<R: Deref<Target = Resource<DlmType>>> Guard<R> {
         self.held.fence()
     }
 
-    /// Whether it may still be used, by this node's clock at this moment. Once it may not, it never may again.
+    /// Returns whether it may still be used, by this node's clock at this moment. Once it may not, it never may again.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.held.is_valid()
@@ -206,7 +206,7 @@ impl<R: Deref<Target = Resource<DlmType>>> Guard<R> {
         self.held.valid_for()
     }
 
-    /// Whether somebody waits because of this guard, as far as this node knows.
+    /// Returns whether somebody waits because of this guard, as far as this node knows.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.held.is_wanted()

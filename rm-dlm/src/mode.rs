@@ -51,7 +51,7 @@ impl Mode {
         }
     }
 
-    /// Whether holders of both may be there at once.
+    /// Returns whether holders of both may be there at once.
     ///
     /// ```
     /// use rm_dlm::Mode;
@@ -69,7 +69,7 @@ impl Mode {
         }
     }
 
-    /// Whether this mode has every right of `other`: a holder may go from it to `other` without asking anybody.
+    /// Returns whether this mode has every right of `other`: a holder may go from it to `other` without asking anybody.
     #[must_use]
     pub const fn includes(self, other: Self) -> bool {
         match (self, other) {
@@ -82,7 +82,7 @@ impl Mode {
         }
     }
 
-    /// Whether its holder keeps others from writing, and so can rely on the value block.
+    /// Returns whether its holder keeps others from writing, and so can rely on the value block.
     #[must_use]
     pub const fn reads_value(self) -> bool {
         !matches!(self, Self::Nl | Self::Cr)

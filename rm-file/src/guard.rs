@@ -50,7 +50,7 @@ impl FileGuard {
         Self(Arc::clone(&self.0))
     }
 
-    /// Whether the path still names the locked file. Where somebody deleted or replaced that, newcomers lock another one.
+    /// Returns whether the path still names the locked file. Where somebody deleted or replaced that, newcomers lock another one.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         system::is_at(&self.0.file, &self.0.path)

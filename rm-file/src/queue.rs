@@ -55,7 +55,7 @@ impl Drop for Head {
     }
 }
 
-/// Whether somebody waits for the file `of`, so that a newcomer is behind them.
+/// Returns whether somebody waits for the file `of`, so that a newcomer is behind them.
 pub(crate) fn is_waited_for(of: &Path) -> bool {
     let path = beside(of);
     let Ok(file) = File::open(&path) else {

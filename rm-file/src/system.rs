@@ -51,7 +51,7 @@ pub(crate) fn open(path: &Path) -> io::Result<(File, bool)> {
     }
 }
 
-/// Whether it is locked now: at once, or not.
+/// Returns whether it is locked now: at once, or not.
 pub(crate) fn try_lock(file: &File, mode: Mode) -> io::Result<bool> {
     let operation = match mode {
         Mode::Read => FlockOperation::NonBlockingLockShared,
@@ -101,7 +101,7 @@ pub(crate) fn lock_order(file: &File) -> io::Result<()> {
     again(|| Ok(rustix::fs::flock(file, FlockOperation::LockExclusive)?))
 }
 
-/// Whether that is had at once.
+/// Returns whether that is had at once.
 pub(crate) fn try_lock_order(file: &File) -> io::Result<bool> {
     let lock = || {
         Ok(rustix::fs::flock(
@@ -117,12 +117,12 @@ pub(crate) fn mark(file: &File) -> io::Result<()> {
     again(|| description::lock(file, Mode::Read))
 }
 
-/// Whether another open description of the file is marked or locked.
+/// Returns whether another open description of the file is marked or locked.
 pub(crate) fn is_marked_by_others(file: &File) -> io::Result<bool> {
     description::has_others(file)
 }
 
-/// Whether the path still names that file.
+/// Returns whether the path still names that file.
 pub(crate) fn is_at(file: &File, path: &Path) -> bool {
     let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
     let (Ok(open), Ok(there)) = (file.metadata(), path.metadata()) else {
@@ -131,7 +131,7 @@ pub(crate) fn is_at(file: &File, path: &Path) -> bool {
     identity(open) == identity(there)
 }
 
-/// Whether other hosts may use the file system, which then may lose a lock.
+/// Returns whether other hosts may use the file system, which then may lose a lock.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 pub(crate) fn is_remote(file: &File) -> io::Result<bool> {
     /// Those of NFS, SMB (three of them), FUSE, Ceph, 9P, AFS and Coda, from the kernel's `magic.h`.
@@ -198,7 +198,7 @@ fn again(mut f: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Whether a lock was had that was not waited for.
+/// Returns whether a lock was had that was not waited for.
 fn is_done(done: io::Result<()>) -> io::Result<bool> {
     match done {
         Ok(()) => Ok(true),

@@ -38,7 +38,7 @@ impl Lksb {
         self.sb_lkid
     }
 
-    /// Whether its call has ended so.
+    /// Returns whether its call has ended so.
     #[cfg(not(feature = "lt"))]
     pub(crate) fn result(&self, good: c_int) -> Result<(), Errno> {
         if self.sb_status == good {

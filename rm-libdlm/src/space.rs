@@ -58,7 +58,7 @@ struct ReadTurn {
 }
 
 impl ReadTurn {
-    /// Whether this thread may read.
+    /// Returns whether this thread may read.
     fn is_free(&self) -> bool {
         let own = thread::current().id();
         !self.is_taken && self.dispatcher.is_none_or(|dispatcher| dispatcher == own)

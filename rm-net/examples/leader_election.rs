@@ -55,7 +55,7 @@ async fn candidate(name: &str, address: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What only the leader does, for as long as it leads. Each command carries the term.
+/// Does what only the leader does, for as long as it leads. Each command carries the term.
 async fn lead(_term: u64) {
     std::future::pending().await
 }
@@ -109,7 +109,7 @@ fn play(address: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Who leads next, and its term.
+/// Returns who leads next, and its term.
 fn elected(candidates: &Children) -> Result<(String, u64), Failure> {
     let line = candidates.next(" leads, term ")?;
     let (name, term) = line.split_once(" leads, term ").ok_or("it says so")?;

@@ -24,7 +24,7 @@ impl AccessRules {
         Arc::clone(&rules.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether there are any.
+    /// Returns whether there are any.
     pub(crate) fn has_any(&self) -> bool {
         // Acquire pairs with the release in `set`.
         self.has_any.load(Ordering::Acquire)
@@ -45,7 +45,7 @@ impl AccessRules {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Whether whoever calls over the network has to prove who it is.
+    /// Returns whether whoever calls over the network has to prove who it is.
     pub(crate) fn knows_callers(&self) -> bool {
         // Relaxed: for people, and set before anybody can ask.
         self.knows_callers.load(Ordering::Relaxed)

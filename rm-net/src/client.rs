@@ -137,7 +137,7 @@ impl Client {
         &self.context.executor
     }
 
-    /// What became of a transaction, whichever home coordinated it: for whoever heard
+    /// Returns what became of a transaction, whichever home coordinated it: for whoever heard
     /// [`CommitError::Unknown`].
     ///
     /// # Errors

@@ -154,7 +154,7 @@ impl ClusterSessions {
         self.phase.send_replace(phase);
     }
 
-    /// Whether the view has several members.
+    /// Returns whether the view has several members.
     pub(crate) fn has_many(&self) -> bool {
         let view = self.newest.borrow();
         view.as_ref().is_some_and(|view| view.members().len() > 1)

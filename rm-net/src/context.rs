@@ -239,14 +239,14 @@ impl NodeContext {
         }
     }
 
-    /// Whether each creditor that it has a session with has heard what is claimed of it.
+    /// Returns whether each creditor that it has a session with has heard what is claimed of it.
     pub(crate) fn has_claimed(&self) -> bool {
         let is_claiming = self.domain().is_some_and(|domain| domain.is_claiming());
         let mut peers = self.peers.all().into_iter();
         !is_claiming && !peers.any(|peer| peer.has_claims_to_say())
     }
 
-    /// Whether there is a session, with a connection or without.
+    /// Returns whether there is a session, with a connection or without.
     pub(crate) fn has_session(&self) -> bool {
         self.peers.all().iter().any(|peer| peer.can_resume())
     }
@@ -290,7 +290,7 @@ thread_local! {
     static YIELDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread polls a task, and not what may block: only tasks have a budget. Asking uses it up, so the task yields soon.
+/// Returns whether this thread polls a task, and not what may block: only tasks have a budget. Asking uses it up, so the task yields soon.
 fn is_in_task() -> bool {
     let mut cx = Context::from_waker(Waker::noop());
     let mut step = || tokio::task::coop::poll_proceed(&mut cx).map(|step| step.made_progress());

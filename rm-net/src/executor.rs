@@ -135,7 +135,7 @@ impl Executor {
         }
     }
 
-    /// Whether sessions live in that runtime.
+    /// Returns whether sessions live in that runtime.
     pub(crate) fn is_on(&self, runtime: &Handle) -> bool {
         self.handle.id() == runtime.id()
     }

@@ -101,7 +101,7 @@ impl ClusterMember {
         registration.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Who accepts sessions at present, or why nobody does.
+    /// Returns who accepts sessions at present, or why nobody does.
     pub(crate) fn server(&self) -> Result<Arc<Server>, NoServer> {
         let no_server = || {
             let context = Arc::clone(self.cluster.context());
@@ -283,7 +283,7 @@ impl ClusterMember {
         let _ = tokio::time::timeout(within, self.coordinator.leave()).await;
     }
 
-    /// Whether it is the root of nothing any more, and others have taken over what it was.
+    /// Returns whether it is the root of nothing any more, and others have taken over what it was.
     fn is_relieved(&self) -> bool {
         let is_leaving = |view: &Arc<View>, me: RootId| {
             let member = view.member(me);

@@ -147,7 +147,7 @@ impl Node {
         self.domain.totals()
     }
 
-    /// How long debtors waited here for what they were granted.
+    /// Returns how long debtors waited here for what they were granted.
     #[cfg(feature = "http")]
     pub(crate) fn waits(&self) -> Waits {
         #[cfg(feature = "etcd")]
@@ -300,13 +300,13 @@ impl Node {
         }
     }
 
-    /// Where its sessions live.
+    /// Returns where its sessions live.
     #[cfg(feature = "cli")]
     pub(crate) fn executor(&self) -> &Executor {
         &self.context.executor
     }
 
-    /// Whether there are any rules.
+    /// Returns whether there are any rules.
     #[cfg(feature = "cli")]
     pub(crate) fn has_rules(&self) -> bool {
         self.context.rules.has_any()

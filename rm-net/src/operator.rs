@@ -112,7 +112,7 @@ impl Operator {
         timed.unwrap_or_else(|_| Err(unreachable(format!("no answer within {patience:?}"))))
     }
 
-    /// Whom the server's certificate names, and until when it is good; if it showed one.
+    /// Returns whom the server's certificate names, and until when it is good; if it showed one.
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "for doctor"))]
     pub(crate) fn certificate(&self) -> Option<(String, SystemTime)> {
         self.stream.certificate()

@@ -92,7 +92,7 @@ impl OperatorState {
         });
     }
 
-    /// Whether one wants that.
+    /// Returns whether one wants that.
     pub(crate) fn is_draining(&self) -> bool {
         self.drain.borrow().is_some()
     }

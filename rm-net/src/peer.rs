@@ -194,7 +194,7 @@ impl Peer {
         self.state().session.say_claims(epoch);
     }
 
-    /// Whether many more messages can be queued at once.
+    /// Returns whether many more messages can be queued at once.
     pub(crate) fn has_room(&self) -> bool {
         self.state().session.has_room()
     }
@@ -378,17 +378,17 @@ impl Peer {
         self.state().session.is_void()
     }
 
-    /// Whether anything is queued, or was sent and not acknowledged.
+    /// Returns whether anything is queued, or was sent and not acknowledged.
     pub(crate) fn has_unheard(&self) -> bool {
         self.state().session.has_unheard()
     }
 
-    /// Whether a creditor is still to hear from here that everything is claimed, or cannot be reached at the moment.
+    /// Returns whether a creditor is still to hear from here that everything is claimed, or cannot be reached at the moment.
     pub(crate) fn has_claims_to_say(&self) -> bool {
         self.state().session.has_claims_to_say()
     }
 
-    /// Whether there is a session, with a connection or without.
+    /// Returns whether there is a session, with a connection or without.
     pub(crate) fn can_resume(&self) -> bool {
         self.state().session.can_resume()
     }
@@ -401,7 +401,7 @@ impl Peer {
         self.state().session.is_open()
     }
 
-    /// Whether this node lends over it.
+    /// Returns whether this node lends over it.
     pub(crate) fn is_creditor(&self) -> bool {
         matches!(self.state().session, Session::Creditor(_))
     }
@@ -453,7 +453,7 @@ fn tell(handler: &mut dyn Handler) -> impl FnOnce(Time, &mut SessionEffects) {
     move |now, fx| drop(handler.on_effects(now, fx))
 }
 
-/// Whether a packet is for the node, and no input of its session.
+/// Returns whether a packet is for the node, and no input of its session.
 const fn is_aside(body: &Body) -> bool {
     matches!(
         body,
@@ -467,7 +467,7 @@ const fn is_aside(body: &Body) -> bool {
     )
 }
 
-/// Whether a packet is for whoever has not adopted its view yet: the view itself, or what comes before any. A debtor's
+/// Returns whether a packet is for whoever has not adopted its view yet: the view itself, or what comes before any. A debtor's
 /// goodbye is not: it says nothing of what the view has moved from here.
 const fn is_before_views(packet: &Packet, is_creditor: bool) -> bool {
     match packet.body {

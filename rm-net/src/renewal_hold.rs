@@ -69,7 +69,7 @@ pub(crate) struct DismissedDebtors {
 }
 
 impl DismissedDebtors {
-    /// Whether none of them trusts anything any more.
+    /// Returns whether none of them trusts anything any more.
     pub(crate) fn is_over(&self) -> bool {
         self.debtors.iter().all(|peer| peer.over.is_cancelled())
     }

@@ -40,7 +40,7 @@ impl SelfConnections {
         Some(MadeConnection { all, ends })
     }
 
-    /// Whether it was this node itself that made a connection which it accepted.
+    /// Returns whether it was this node itself that made a connection which it accepted.
     pub(crate) fn has(&self, accepted: &Stream) -> bool {
         let ends = accepted.ends();
         ends.is_some_and(|(here, there)| self.made().contains(&(there, here)))

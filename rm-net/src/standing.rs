@@ -64,7 +64,7 @@ impl NodeStanding {
         self.adopted.send_replace(Some(epoch));
     }
 
-    /// Whether a packet of that epoch has to wait.
+    /// Returns whether a packet of that epoch has to wait.
     pub(crate) fn has_to_adopt(&self, epoch: u32) -> bool {
         self.adopted.borrow().is_some_and(|adopted| adopted < epoch)
     }

@@ -120,7 +120,7 @@ impl Anchor {
         })
     }
 
-    /// Whether the process of that registration is surely dead.
+    /// Returns whether the process of that registration is surely dead.
     pub(crate) fn proves_death_of(&self, reg: u64) -> bool {
         self.former == Some(reg)
     }
@@ -218,7 +218,7 @@ impl Store {
         Ok((store, trusted))
     }
 
-    /// Whether there was a life before this one.
+    /// Returns whether there was a life before this one.
     pub(crate) const fn has_past(&self) -> bool {
         self.has_past
     }

@@ -75,7 +75,7 @@ pub(crate) enum ClientPhase {
 }
 
 impl ClientPhase {
-    /// Whether there is no use in waiting for another one.
+    /// Returns whether there is no use in waiting for another one.
     pub(crate) fn is_decided(&self) -> bool {
         match self {
             Self::Closed | Self::Connected { .. } => true,
@@ -273,13 +273,13 @@ impl Supervisor {
         Peer::new(&context.standing, id, Party::default(), known, session)
     }
 
-    /// Whether it is that of a member that is one no more: nothing rests on its sessions.
+    /// Returns whether it is that of a member that is one no more: nothing rests on its sessions.
     fn has_left(&self) -> bool {
         let left = self.member.as_ref().map(|member| &member.left);
         left.is_some_and(CancellationToken::is_cancelled)
     }
 
-    /// How it stands, for whoever asks.
+    /// Publishes how it stands, for whoever asks.
     fn set(&self, phase: ClientPhase) -> ClientPhase {
         set(&self.phase, &self.cluster, self.member.as_ref(), phase)
     }
@@ -390,7 +390,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether the session is of no more use, as soon as nothing is held.
+    /// Returns whether the session is of no more use, as soon as nothing is held.
     fn gives_up(&self, connectivity: Connectivity, is_member: bool) -> bool {
         // The other addresses are those of other members, unless all lead to one.
         let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
@@ -398,7 +398,7 @@ impl Supervisor {
             || (elsewhere && connectivity.broken_for() >= Some(FRUITLESS_MAX))
     }
 
-    /// Whether the connection is broken, so that a goodbye would leave behind what was written here.
+    /// Returns whether the connection is broken, so that a goodbye would leave behind what was written here.
     fn waits_to_be_heard(&self, peer: &Peer, connectivity: Connectivity) -> bool {
         connectivity.broken_for().is_some() && {
             self.return_values();
@@ -441,7 +441,7 @@ async fn look_again(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     tokio::time::sleep(LOOK).await;
 }
 
-/// How a session stands, for whoever asks.
+/// Publishes how a session stands, for whoever asks.
 fn set(
     own: &watch::Sender<ClientPhase>,
     cluster: &ClusterSessions,
@@ -454,7 +454,7 @@ fn set(
     own.send_replace(phase)
 }
 
-/// How the sessions with one member stand.
+/// Returns how the sessions with one member stand.
 fn own_phase() -> watch::Sender<ClientPhase> {
     let last = "no connection yet".into();
     let refused = None;

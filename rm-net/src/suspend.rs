@@ -49,7 +49,7 @@ impl ClockPair {
         }
     }
 
-    /// Whether the machine was suspended since `before`.
+    /// Returns whether the machine was suspended since `before`.
     fn have_parted_since(&self, before: &Self) -> bool {
         let (leases, timers) = (
             self.leases.since(before.leases),
@@ -79,7 +79,7 @@ impl SuspendWatch {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether there is a context left. If not, the next one starts another task.
+    /// Returns whether there is a context left. If not, the next one starts another task.
     fn is_needed(&self) -> bool {
         let mut contexts = self.contexts();
         contexts.is_watched = contexts

@@ -22,7 +22,7 @@ async fn write(client: &Client, count: usize) {
     process::write_values(client, count).await;
 }
 
-/// How many of these values the server has, and is sure of.
+/// Returns how many of these values the server has, and is sure of.
 async fn sure(server: &Node, count: usize) -> usize {
     let mut reads = JoinSet::new();
     for n in 0..count {

@@ -25,14 +25,14 @@ use tokio::io::AsyncWriteExt as _;
 /// A type that nobody has registered.
 const UNKNOWN: TypeId = TypeId(4_711);
 
-/// What the server says to a connection that begins with these bytes.
+/// Returns what the server says to a connection that begins with these bytes.
 async fn refused(cluster: &Cluster, bytes: &[u8]) -> (RefuseCode, String) {
     let mut raw = cluster.raw().await;
     raw.bytes(bytes).await;
     raw.refusal().await
 }
 
-/// What the server says to a session whose first message is this.
+/// Returns what the server says to a session whose first message is this.
 async fn refused_item(cluster: &Cluster, message: Message<Opaque>) -> String {
     let mut raw = cluster.session(b"raw").await;
     raw.items(1, vec![item(b"x", message)]).await;

@@ -319,7 +319,7 @@ async fn a_killed_server_comes_back_and_waits_for_what_it_may_have_lent() {
     assert!(theirs.fence() > guard.fence());
 }
 
-/// Whether the last change of a server's list of borrowers is that one went.
+/// Returns whether the last change of a server's list of borrowers is that one went.
 fn is_off_the_list(dir: &std::path::Path) -> bool {
     let list = std::fs::read_to_string(dir.join("borrowers"));
     list.is_ok_and(|list| {

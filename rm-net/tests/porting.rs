@@ -56,7 +56,7 @@ async fn a_service_is_ported_by_other_names() -> Result<(), AcquireError> {
     Ok(())
 }
 
-/// Whether a time-out around a task ends it, though it never waits.
+/// Returns whether a time-out around a task ends it, though it never waits.
 async fn ends(task: impl Future<Output = ()>) -> bool {
     timeout(SHORT, task).await.is_err()
 }

@@ -62,7 +62,7 @@ impl Secured {
         within("an answer", builder.tls(config).connect()).await
     }
 
-    /// What a client with these files is told.
+    /// Returns what a client with these files is told.
     async fn refusal(&self, files: TlsFiles) -> String {
         match self.connect(files).await {
             Err(ConnectError::Tls { why, .. }) => why,

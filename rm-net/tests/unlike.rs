@@ -16,7 +16,7 @@ use seats::{Seats, Train};
 
 const LEASE: Duration = Duration::from_secs(10);
 
-/// Why a client whose trains have two seats gets none of a server, while it holds a lock.
+/// Returns why a client whose trains have two seats gets none of a server, while it holds a lock.
 async fn refused_by(server: impl FnOnce(NodeBuilder) -> NodeBuilder) -> String {
     let cluster = Cluster::with(LEASE, server).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);
@@ -75,7 +75,7 @@ impl ResourceType for Pools {
     }
 }
 
-/// What a client gets of the small pool and of another one, if it takes the small one for `here` and the server for `there`.
+/// Returns what a client gets of the small pool and of another one, if it takes the small one for `here` and the server for `there`.
 async fn asked(here: u64, there: u64) -> [Result<(), String>; 2] {
     let cluster = Cluster::with(LEASE, |server| server.register(Pools { small: there })).await;
     let builder = Client::builder().endpoint(&cluster.endpoint);

@@ -23,7 +23,7 @@ async fn write(client: &Client, bytes: &[u8]) {
     written.expect("it is held");
 }
 
-/// What a reader reads: the bytes, and whether they are doubtful.
+/// Returns what a reader reads: the bytes, and whether they are doubtful.
 async fn read(client: &Client) -> Option<(Vec<u8>, bool)> {
     let lock = client.rw_lock("x");
     let guard = within("the reader has it", lock.read().into_future()).await;

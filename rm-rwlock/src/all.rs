@@ -372,7 +372,7 @@ impl AnyGuard {
         with_guard!(self, guard => guard.valid_for())
     }
 
-    /// Whether it is lost; if not, the task is woken when it is. The future is one of [`AllGuards::lost`].
+    /// Returns whether it is lost; if not, the task is woken when it is. The future is one of [`AllGuards::lost`].
     fn watch(&self) -> crate::guard::Loss<'_, Handle<RwLockType>> {
         with_guard!(self, guard => guard.loss())
     }

@@ -217,7 +217,7 @@ mod imp {
         }
     }
 
-    /// Whether somebody waits whom a reader is in the way of: here or, as the creditor says, elsewhere.
+    /// Returns whether somebody waits whom a reader is in the way of: here or, as the creditor says, elsewhere.
     fn has_waiting_writer(lock: &Resource<RwLockType>) -> bool {
         let capital = lock.capital();
         lock.with_owner(|owner| {

@@ -35,7 +35,7 @@ enum Care {
 }
 
 impl Store {
-    /// Whether a holder with that token is admitted, which then raises the mark.
+    /// Returns whether a holder with that token is admitted, which then raises the mark.
     fn admits(&self, token: u64) -> bool {
         let raised = self.mark.get().admit_write(token);
         raised.is_ok_and(|mark| {

@@ -70,7 +70,7 @@ impl<O: Copy + Ord> ObjectLock<O> {
         self.holders.is_empty() || (mode == ObjectMode::Shared && self.mode == ObjectMode::Shared)
     }
 
-    /// Whether somebody who asks now gets it at once.
+    /// Returns whether somebody who asks now gets it at once.
     fn is_free_for(&self, mode: ObjectMode) -> bool {
         self.queue.is_empty() && self.admits(mode)
     }

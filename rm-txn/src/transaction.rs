@@ -31,14 +31,14 @@ pub enum Operation {
     Fence(u64),
 }
 
-/// Whether a fencing token is that of a writer.
+/// Returns whether a fencing token is that of a writer.
 #[must_use]
 pub const fn is_writer(token: u64) -> bool {
     token % 2 == 1
 }
 
 impl Operation {
-    /// Whether it may change the object.
+    /// Returns whether it may change the object.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -48,7 +48,7 @@ impl Operation {
         }
     }
 
-    /// Whether it changes the object, which has `version` now.
+    /// Returns whether it changes the object, which has `version` now.
     const fn changes(&self, version: Version) -> bool {
         match self {
             Self::Read | Self::Expect(_) => false,
@@ -80,7 +80,7 @@ pub struct Part {
 }
 
 impl Part {
-    /// Whether anything is to be written for it.
+    /// Returns whether anything is to be written for it.
     #[must_use]
     pub fn is_write(&self) -> bool {
         self.steps.iter().any(|step| step.operation.is_write())

@@ -35,7 +35,7 @@ fn trees() -> [Tree; 4] {
     ]
 }
 
-/// Who asks now and then, and does with a request all that can be done with one of any type.
+/// Clients that ask now and then, and do with a request all that can be done with one of any type.
 fn restless<T: ResourceType>() -> Clients<T> {
     Clients::everywhere()
         .rounds(12)
@@ -80,7 +80,7 @@ fn run_everywhere<T: ResourceType>(
     assert!(acquires > 1_000);
 }
 
-/// What was granted, in the order of time.
+/// Returns what was granted, in the order of time.
 fn grants<C>(history: &[Record<C>]) -> impl Iterator<Item = (&C, u64)> {
     history.iter().filter_map(|record| match &record.what {
         What::Granted { credit, fence } => Some((credit, *fence)),

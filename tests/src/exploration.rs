@@ -71,7 +71,7 @@ pub fn some_orders() -> Orders {
     }
 }
 
-/// Which interleavings are visited: all of them with `RM_REDUCTION=none`, to compare.
+/// Returns which interleavings are visited: all of them with `RM_REDUCTION=none`, to compare.
 fn reduction() -> Reduction {
     match std::env::var("RM_REDUCTION") {
         Ok(what) if what == "none" => Reduction::None,

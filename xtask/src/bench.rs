@@ -144,7 +144,7 @@ fn beside_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo,
     Cargo::program(workspace, &selection, name, args)
 }
 
-/// Whether there is such a program.
+/// Returns whether there is such a program.
 fn answers(program: &str) -> bool {
     let asked = Command::new(program)
         .arg("--version")

@@ -257,7 +257,7 @@ impl Cargo {
             .map_err(|error| format!("`{}` printed no text: {error}", self.line))
     }
 
-    /// Whether the command succeeds; nothing is printed. For asking what is installed.
+    /// Returns whether the command succeeds; nothing is printed. For asking what is installed.
     pub(crate) fn succeeds(mut self) -> bool {
         let status = self
             .command

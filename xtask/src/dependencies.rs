@@ -99,7 +99,7 @@ impl Rules {
         Ok(rules)
     }
 
-    /// What speaks against one package of `cargo metadata`.
+    /// Returns what speaks against one package of `cargo metadata`.
     fn complaints(&self, package: &Value, root: &Path) -> Vec<String> {
         let name = package["name"].as_str().unwrap_or("?");
         let version = package["version"].as_str().unwrap_or("?");
@@ -153,7 +153,7 @@ impl Rules {
     }
 }
 
-/// Whether a version names a pre-release: a `-` before the build metadata, which may hold one of its own.
+/// Returns whether a version names a pre-release: a `-` before the build metadata, which may hold one of its own.
 fn is_prerelease(version: &str) -> bool {
     version
         .split('+')

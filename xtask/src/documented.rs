@@ -122,7 +122,7 @@ fn parsed_by(program: &str, args: &[String]) -> Result<(), String> {
     Err(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// Whether there are the packages, the targets and the features that the arguments name.
+/// Returns whether there are the packages, the targets and the features that the arguments name.
 fn known_to_cargo(args: &[String], packages: &[Package]) -> Result<(), String> {
     let named = |flags: &[&str]| -> Vec<&str> {
         let pairs = args.windows(2).filter(|pair| flags.contains(&&*pair[0]));

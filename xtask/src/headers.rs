@@ -1,4 +1,4 @@
-//! The check of first lines: each names its file or type, and none begins with a question.
+//! The check of first lines: each names its file, type or function, and none begins with a question.
 //!
 //! "Who vanishes, and who rests" says something only to readers who know the file. "Eviction by sampled LRU" says it to
 //! everybody, in a list of files too.
@@ -14,7 +14,7 @@ const QUESTIONS: [&str; 12] = [
     "Why",
 ];
 
-/// Fails, naming each place, when the first line of a file or a type is a question.
+/// Fails, naming each place, when the first line of a file, type or function is a question.
 pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     // Generated types have the comments of their schema.
     let sources = ["*.rs", ":!*/generated.rs"];
@@ -38,12 +38,12 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
         return Ok(());
     }
     complaints.push(
-        "name the file or type by a noun instead: `The state of ..`, `The reason why ..`, `Tests of ..`".into(),
+        "name the file or type by a noun instead: `The state of ..`, `The reason why ..`, `Tests of ..`; a function by a verb: `Returns ..`".into(),
     );
     Err(complaints.join("\n       "))
 }
 
-/// The first lines of files and types that begin with a question: their numbers, and the word.
+/// The first lines of files, types and functions that begin with a question: their numbers, and the word.
 fn questions(text: &str) -> Vec<(usize, &str)> {
     let lines: Vec<&str> = text.lines().collect();
     let question = |at: usize| {
@@ -52,26 +52,26 @@ fn questions(text: &str) -> Vec<(usize, &str)> {
             let text = lines[at].trim_start().strip_prefix(mark)?;
             is_first.then_some(text.trim_start())
         };
-        let of_type = || begins("///").filter(|_| is_of_type(&lines[at..]));
-        let first = begins("//!").or_else(of_type)?;
+        let of_item = || begins("///").filter(|_| is_of_item(&lines[at..]));
+        let first = begins("//!").or_else(of_item)?;
         let word = first.split(|it: char| !it.is_alphabetic()).next()?;
         QUESTIONS.contains(&word).then_some((at + 1, word))
     };
     (0..lines.len()).filter_map(question).collect()
 }
 
-/// Returns whether the comment with which these lines begin belongs to a type.
+/// Returns whether the comment with which these lines begin belongs to a type or a function.
 ///
 /// The code is formatted: an item is indented as its comment is, and what is inside its attributes is indented deeper.
-fn is_of_type(lines: &[&str]) -> bool {
+fn is_of_item(lines: &[&str]) -> bool {
     let depth = |line: &str| line.len() - line.trim_start().len();
     let mut beside = lines.iter().filter(|line| depth(line) == depth(lines[0]));
     let item = beside.find(|line| !line.trim_start().starts_with(['/', '#', ')', ']']));
-    // Before the keyword stands the visibility, in two words at most.
+    // Before the keyword stand the visibility and `const` or `async`, in three words at most.
     let mut words = item
         .into_iter()
-        .flat_map(|line| line.split_whitespace().take(3));
-    words.any(|word| ["enum", "struct", "trait", "type"].contains(&word))
+        .flat_map(|line| line.split_whitespace().take(4));
+    words.any(|word| ["enum", "fn", "struct", "trait", "type"].contains(&word))
 }
 
 #[cfg(test)]
@@ -107,9 +107,13 @@ mod tests {
         );
         let field = "struct Peer {\n    /// Whether it is active.\n    is_active: bool,\n}\n\nstruct Other;\n";
         assert_eq!(questions(field), []);
+    }
+
+    #[test]
+    fn a_function_is_not_introduced_by_a_question() {
         assert_eq!(
-            questions("/// How many there are.\nfn count() {}\n\nstruct Other;\n"),
-            []
+            questions("/// How many there are.\npub const fn count() {}\n"),
+            [(1, "How")]
         );
     }
 }

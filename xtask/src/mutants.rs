@@ -23,7 +23,7 @@ use crate::workspace::Workspace;
 use patch::{Patch, Test};
 use tree::Tree;
 
-/// Whether every mutant (or every one named) is well-formed and still applies.
+/// Returns whether every mutant (or every one named) is well-formed and still applies.
 pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), String> {
     let patches = patch::load(&folder(workspace), names)?;
     let mut stale = Vec::new();

@@ -60,7 +60,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     Ok(stages.run(report))
 }
 
-/// What differs from the last commit; if nothing does, from where this branch left the trunk.
+/// Returns what differs from the last commit; if nothing does, from where this branch left the trunk.
 fn changed_files(root: &Path) -> Result<Vec<String>, String> {
     let mut files = git(root, &["diff", "--name-only", "HEAD"])?;
     files.extend(git(root, &["ls-files", "--others", "--exclude-standard"])?);
@@ -103,7 +103,7 @@ fn changed_packages<'p>(
     changed
 }
 
-/// How cargo is told to run all tests of these packages. `--lib` can name no package: it stands for the unit tests of every
+/// Returns how cargo is told to run all tests of these packages. `--lib` can name no package: it stands for the unit tests of every
 /// library, those that depend on the change among them.
 fn tests_of<'p>(packages: &[&'p Package]) -> Vec<&'p str> {
     let targets = packages.iter().flat_map(|package| &package.targets);

@@ -357,7 +357,7 @@ pub(crate) fn run(
     Ok(stages.run(Report::default()))
 }
 
-/// What can be done for the later of these steps while earlier ones wait: what they build for themselves, then tests that work
+/// Returns what can be done for the later of these steps while earlier ones wait: what they build for themselves, then tests that work
 /// without a pause. By then the steps with real servers are mostly over, whose tests go by the clock.
 fn jobs(workspace: &Workspace, steps: &[Step]) -> Vec<Job> {
     let (mut builds, mut tests) = (Vec::new(), Vec::new());

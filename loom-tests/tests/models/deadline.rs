@@ -29,7 +29,7 @@ fn read_in_time(node: &RwNode) -> bool {
     }
 }
 
-/// What the node's timer does once the patience of a request made at time zero is over.
+/// Does what the node's timer does once the patience of a request made at time zero is over.
 fn pass_time(node: &RwNode) {
     let now = Time::ZERO.after(PATIENCE);
     node.set_clock(now);

@@ -16,7 +16,7 @@ pub(crate) fn schemas(command: &str) -> Vec<Value> {
         .collect()
 }
 
-/// What is wrong with a value, by as much of JSON Schema as is used here. Fields that the schema does not know are wrong.
+/// Collects what is wrong with a value, by as much of JSON Schema as is used here. Fields that the schema does not know are wrong.
 fn faults(root: &Value, schema: &Value, value: &Value, path: &str, found: &mut Vec<String>) {
     if let Some(of) = schema["$ref"].as_str() {
         let pointer = of.trim_start_matches('#');

@@ -76,12 +76,12 @@ impl Action {
         }
     }
 
-    /// Whether a rule that allows `self` allows `asked`.
+    /// Returns whether a rule that allows `self` allows `asked`.
     fn gives(self, asked: Self) -> bool {
         self == asked || (self == Self::Write && asked == Self::Read)
     }
 
-    /// Whether a rule that denies `self` denies `asked`: who may not read may not write.
+    /// Returns whether a rule that denies `self` denies `asked`: who may not read may not write.
     fn takes(self, asked: Self) -> bool {
         self == asked || (self == Self::Read && asked == Self::Write)
     }
@@ -141,7 +141,7 @@ impl Pattern {
         }
     }
 
-    /// Whether it matches whatever `other` matches.
+    /// Returns whether it matches whatever `other` matches.
     fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (_, Self::Exact(text)) => self.matches(text),
@@ -246,7 +246,7 @@ impl Rule {
         self.what.iter().any(|what| what.takes(asked)) && self.is_about(identity, target)
     }
 
-    /// Whether, as a deny rule, it leaves nothing of what `allow` allows.
+    /// Returns whether, as a deny rule, it leaves nothing of what `allow` allows.
     fn takes_all_of(&self, allow: &Self) -> bool {
         let who = allow
             .who

@@ -116,7 +116,7 @@ impl History {
         self.past.push(Past { view, activation });
     }
 
-    /// Whether the books of the present view have been opened.
+    /// Returns whether the books of the present view have been opened.
     pub(crate) fn is_active(&self) -> bool {
         let present = self.past.last();
         present.is_some_and(|past| past.activation.is_some())
@@ -224,7 +224,7 @@ impl History {
         (!present.has(only)).then_some(only)
     }
 
-    /// Whether the present view makes this member the root of a resource.
+    /// Returns whether the present view makes this member the root of a resource.
     pub(crate) fn is_mine(&self, type_id: TypeId, key: &ResourceKey) -> bool {
         let root = self.view().and_then(|view| view.root_id(type_id, key));
         root == Some(self.me)
@@ -295,7 +295,7 @@ impl Activation {
         }
     }
 
-    /// Whether values of resources without a book may be lost.
+    /// Returns whether values of resources without a book may be lost.
     fn has_doubts(&self) -> bool {
         let told = self.told.iter().flat_map(|told| &told.past);
         let mut told = told.filter_map(|(_, absent)| *absent);

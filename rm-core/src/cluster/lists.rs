@@ -165,7 +165,7 @@ impl Lists {
         self.is_listed(party)
     }
 
-    /// Whether it may be lent to: nobody has been told of a list without it.
+    /// Returns whether it may be lent to: nobody has been told of a list without it.
     pub(super) fn is_listed(&self, party: Party) -> bool {
         let told = self.told.as_ref();
         told.is_none_or(|told| !told.open.contains_key(&party))
@@ -195,7 +195,7 @@ impl Lists {
         }
     }
 
-    /// Whether nobody has answered for longer than `patience`, while runs waited for their entries.
+    /// Returns whether nobody has answered for longer than `patience`, while runs waited for their entries.
     pub(super) fn is_stuck(&self, now: Time, patience: Duration) -> bool {
         let unheard = self.told.as_ref().and_then(|told| told.unheard);
         unheard.is_some_and(|since| now.since(since) > patience)

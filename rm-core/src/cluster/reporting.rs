@@ -143,12 +143,12 @@ impl Reporting {
         }
     }
 
-    /// Whether every other member has told of the present view.
+    /// Returns whether every other member has told of the present view.
     pub(crate) fn is_complete(&self) -> bool {
         self.incoming.values().all(|incoming| incoming.is_complete)
     }
 
-    /// Whether every other member has acknowledged all that it was told, and has opened its books.
+    /// Returns whether every other member has acknowledged all that it was told, and has opened its books.
     pub(crate) fn is_heard(&self) -> bool {
         let mut outgoing = self.outgoing.values();
         outgoing.all(|outgoing| outgoing.next == outgoing.parts.len() && outgoing.is_active)
@@ -187,7 +187,7 @@ impl Reporting {
         self.again
     }
 
-    /// Whether a member has all parts.
+    /// Returns whether a member has all parts.
     pub(crate) fn has_all(&self, to: RootId) -> bool {
         let outgoing = self.outgoing.get(&to);
         outgoing.is_some_and(|outgoing| outgoing.next == outgoing.parts.len())

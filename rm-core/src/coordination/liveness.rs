@@ -93,7 +93,7 @@ impl Liveness {
         entry.or_else(|| self.gone.get(&reg).copied())
     }
 
-    /// Whether nothing was heard of it for `span`.
+    /// Returns whether nothing was heard of it for `span`.
     pub(super) fn is_silent(&self, reg: u64, now: Time, span: Duration) -> bool {
         self.silent_since(reg)
             .is_some_and(|since| now >= since.after(span))

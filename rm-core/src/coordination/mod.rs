@@ -504,7 +504,7 @@ impl Coordination {
         (self.record.lease.member_length() / 16).max(GUARD)
     }
 
-    /// Whether the record says that it left. An earlier heartbeat that was delayed may have unsaid it.
+    /// Returns whether the record says that it left. An earlier heartbeat that was delayed may have unsaid it.
     fn is_known_to_leave(&self, reg: u64) -> bool {
         let entry = self.liveness.entry(reg);
         entry.is_some_and(|entry| entry.record.state == RecordState::Left)

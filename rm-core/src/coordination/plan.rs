@@ -68,7 +68,7 @@ impl Coordination {
         LeaseTerms::wait(self.record.lease.member_length())
     }
 
-    /// Whether what it does not hear says something: it heard the coordinator lately, and is registered.
+    /// Returns whether what it does not hear says something: it heard the coordinator lately, and is registered.
     fn hears(&self, now: Time) -> bool {
         let lately = self.record.lease.member_length() / 2;
         match self.standing {
@@ -112,7 +112,7 @@ impl Coordination {
         is_due.then_some(ViewChange { members, evicted })
     }
 
-    /// Whether that member can no longer believe in its membership.
+    /// Returns whether that member can no longer believe in its membership.
     fn must_go(&self, reg: u64, now: Time) -> bool {
         let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)

@@ -71,7 +71,7 @@ impl Default for Learned {
 }
 
 impl Learned {
-    /// Whether the last release has something to decide.
+    /// Returns whether the last release has something to decide.
     pub(super) const fn returns_with_release(self) -> bool {
         matches!(self.habit, Habit::Return { .. })
     }
@@ -83,7 +83,7 @@ impl Learned {
         }
     }
 
-    /// Whether somebody found credit that lay idle here.
+    /// Notes whether somebody found credit that lay idle here.
     pub(super) const fn note_found(&mut self, is_found: bool) {
         self.was_used |= is_found;
     }
@@ -184,7 +184,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// What goes back beside the answer to a recall, or unasked.
+    /// Returns what goes back beside the answer to a recall, or unasked.
     pub(super) fn beside(
         &mut self,
         walk: &Walk<T::Credit, T::Level>,
@@ -215,12 +215,12 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Whether nothing is lent but that loan, and nobody here uses or waits for anything.
+    /// Returns whether nothing is lent but that loan, and nobody here uses or waits for anything.
     fn is_alone(&self, loan: &T::Credit) -> bool {
         self.holds.is_empty() && self.waiting.is_empty() && *loan == self.lent
     }
 
-    /// Whether all that is here lies idle: nothing is held, lent or waited for.
+    /// Returns whether all that is here lies idle: nothing is held, lent or waited for.
     pub(super) fn is_unused(&self) -> bool {
         self.holds.is_empty() && self.waiting.is_empty() && self.lent.is_empty()
     }

@@ -76,7 +76,7 @@ impl<T: ResourceType> Owner<T> {
         self.check_small();
     }
 
-    /// Whether there is nothing to decide about what is cached.
+    /// Returns whether there is nothing to decide about what is cached.
     pub(super) fn is_settled(&self) -> bool {
         self.waiting.is_empty()
             && self.recall.is_empty()
@@ -148,12 +148,12 @@ impl<T: ResourceType> Owner<T> {
         walk
     }
 
-    /// How much a step of the creditor's asks back that lets this owner keep so much.
+    /// Returns how much a step of the creditor's asks back that lets this owner keep so much.
     pub(crate) fn recalled_by(&self, keep: &T::Credit) -> T::Level {
         T::Level::of(&self.borrowed).beyond(&T::Level::of(keep))
     }
 
-    /// Whether a debtor that has `loan` has met a step that lets it keep so much.
+    /// Returns whether a debtor that has `loan` has met a step that lets it keep so much.
     pub(crate) fn has_met(loan: &T::Credit, keep: &T::Credit) -> bool {
         keep.covers(loan) || T::Level::of(keep).reaches(&T::Level::of(loan))
     }
@@ -353,7 +353,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Whether a `try` would have to wait for somebody: not enough even if all came that may still come.
+    /// Returns whether a `try` would have to wait for somebody: not enough even if all came that may still come.
     fn is_hopeless(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -382,7 +382,7 @@ impl<T: ResourceType> Owner<T> {
         pot.plus(&above, &self.capital)
     }
 
-    /// Whether an older conversion, or an older request of a group that holds, misses part of what this one or its group
+    /// Returns whether an older conversion, or an older request of a group that holds, misses part of what this one or its group
     /// holds: each would wait for the other.
     fn is_deadlocked(&self, walk: &Walk<T::Credit, T::Level>, item: &Waiting<T::Level>) -> bool {
         if walk.convert_missed.is_empty() || item.order.class != Class::Convert {
@@ -397,7 +397,7 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// What a request still needs, and what it takes for granted from older wants of the same debtor.
+    /// Returns what a request still needs, and what it takes for granted from older wants of the same debtor.
     pub(super) fn need(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -424,7 +424,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// What a local request may use once it has got `taken`.
+    /// Returns what a local request may use once it has got `taken`.
     fn held_then(
         &self,
         item: &Waiting<T::Level>,

@@ -81,7 +81,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// What a debtor has that no root of the present view has answered for.
+    /// Checks what a debtor has that no root of the present view has answered for.
     fn check_orphan(&self) {
         let Some(orphan) = &self.orphan else {
             return;
@@ -219,7 +219,7 @@ impl<T: ResourceType> Owner<T> {
         );
     }
 
-    /// What a walk over the whole queue would do now.
+    /// Returns what a walk over the whole queue would do now.
     fn decided_again(&self, now: Time) -> Effects<T> {
         let (mut twin, mut fx) = (self.clone(), Effects::new());
         twin.waiting.forget_index();

@@ -25,7 +25,7 @@ use crate::credit::{Colour, Credit, Level};
 use crate::error::PeerMisbehaved;
 use crate::resource::ResourceType;
 
-/// How much a credit is, in the colour that all coloured credit has.
+/// Returns how much a credit is, in the colour that all coloured credit has.
 pub(crate) fn level_in<T: ResourceType>(
     credit: &T::Credit,
     colour: Option<Colour>,
@@ -46,18 +46,18 @@ impl<T: ResourceType> Owner<T> {
         self.colour
     }
 
-    /// Whether some of that credit is coloured.
+    /// Returns whether some of that credit is coloured.
     fn is_coloured(&self, credit: &T::Credit) -> bool {
         let all = T::coloured(&self.capital);
         !all.is_empty() && !credit.restrict(&all).is_empty()
     }
 
-    /// Whether coloured credit is cached or held here: then its colour is known, if it has one.
+    /// Returns whether coloured credit is cached or held here: then its colour is known, if it has one.
     fn has_coloured(&self) -> bool {
         self.is_coloured(&self.borrowed.less(&self.lent))
     }
 
-    /// What a request reckons with that asks for another colour than there is: all coloured credit. `None`: with what
+    /// Returns what a request reckons with that asks for another colour than there is: all coloured credit. `None`: with what
     /// it asked for.
     pub(super) fn widened(&self, ask: &T::Level) -> Option<T::Level> {
         let asked = T::colour_of(ask)?;
@@ -68,7 +68,7 @@ impl<T: ResourceType> Owner<T> {
         is_other.then(|| ask.at_least(&T::Level::of(&T::coloured(&self.capital))))
     }
 
-    /// What a request in a walk reckons with. Where older steps take all coloured credit that is here, its colour will not
+    /// Returns what a request in a walk reckons with. Where older steps take all coloured credit that is here, its colour will not
     /// be known any more, whatever older requests bring: then with what it asked for, unless it holds some.
     pub(super) fn widened_then(
         &self,
@@ -83,7 +83,7 @@ impl<T: ResourceType> Owner<T> {
         (is_here_then || has()).then_some(wide)
     }
 
-    /// Whether a widened request, once it is covered, is served in its own colour here.
+    /// Returns whether a widened request, once it is covered, is served in its own colour here.
     ///
     /// Not that of a debtor that has coloured credit itself, or will have of an older want. Nor that of a group, whose
     /// members may ask for different colours: it holds all of it in the colour that it has.
@@ -125,7 +125,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// How much a hold here is, in its colour: the level by which people know its mode.
+    /// Returns how much a hold here is, in its colour: the level by which people know its mode.
     ///
     /// Who has all coloured credit excludes everybody, whatever colour that had before.
     pub(crate) fn level_held(&self, held: &T::Credit) -> T::Level {

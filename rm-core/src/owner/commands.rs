@@ -136,7 +136,7 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// How long a local `try` waits for answers. The creditor has the same limit, and knows better who is in the
+    /// Returns how long a local `try` waits for answers. The creditor has the same limit, and knows better who is in the
     /// way: it speaks first.
     fn try_limit(&self) -> Duration {
         let hops = if self.is_root() { 1 } else { 2 };
@@ -361,7 +361,7 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// What a hold gives up is here again, unless it is used up.
+    /// Puts what a hold gives up back into the cache, unless it is used up.
     pub(super) fn take_back(&mut self, credit: &T::Credit) {
         match T::LENDING {
             Lending::Loaned => self.cached = sum(&self.cached, credit),
@@ -420,7 +420,7 @@ impl<T: ResourceType> Owner<T> {
         self.is_shut
     }
 
-    /// Whether it takes no new requests.
+    /// Returns whether it takes no new requests.
     const fn is_closing(&self) -> bool {
         self.is_shut || self.is_winding_up()
     }
@@ -448,7 +448,7 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Whether the creditor may still say who was in the way of a request whose time is over. It was told until when the request
+    /// Returns whether the creditor may still say who was in the way of a request whose time is over. It was told until when the request
     /// waits, so its answer is on the way.
     fn may_learn_why(&self, now: Time, waiting: &mut Waiting<T::Level>) -> bool {
         let is_asked = || {

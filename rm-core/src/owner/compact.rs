@@ -109,12 +109,12 @@ impl<C: Credit> CompactOwner<C> {
         self.loans.as_deref().map_or(&[], |loans| loans)
     }
 
-    /// Whether that peer has a loan.
+    /// Returns whether that peer has a loan.
     pub(crate) fn lends_to(&self, peer: PeerId) -> bool {
         self.loans().any(|(debtor, _)| debtor == peer)
     }
 
-    /// Whether a loan is more than its debtor may have, as `exceeds` says.
+    /// Returns whether a loan is more than its debtor may have, as `exceeds` says.
     pub(crate) fn any_loan(&self, exceeds: &mut dyn FnMut(PeerId, &C) -> bool) -> bool {
         self.loans().any(|(peer, credit)| exceeds(peer, credit))
     }
@@ -134,7 +134,7 @@ impl<C: Credit> CompactOwner<C> {
         self.listed().len() + usize::from(matches!(self.source, CompactUpstream::Lent { .. }))
     }
 
-    /// Whether a debtor has anything that it has not lent.
+    /// Returns whether a debtor has anything that it has not lent.
     pub(crate) fn has_spare(&self) -> bool {
         match &self.source {
             CompactUpstream::Debtor { borrowed, .. } => !borrowed.less(&self.lent()).is_empty(),
@@ -178,7 +178,7 @@ impl<T: ResourceType> Owner<T> {
             && !self.is_in_transition()
     }
 
-    /// Whether a change of the root is under way here: it is not compacted, and does not vanish.
+    /// Returns whether a change of the root is under way here: it is not compacted, and does not vanish.
     const fn is_in_transition(&self) -> bool {
         self.orphan.is_some() || self.succession.is_some() || self.is_silent()
     }

@@ -69,7 +69,7 @@ impl<C: Credit> Debtors<C> {
         self.owed.is_some()
     }
 
-    /// Whether that debtor waits for a higher limit.
+    /// Returns whether that debtor waits for a higher limit.
     #[cfg(feature = "testing")]
     pub(super) fn is_owed_limit(&self, peer: PeerId) -> bool {
         self.owed.as_ref().is_some_and(|owed| owed.contains(&peer))

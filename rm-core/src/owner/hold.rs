@@ -192,7 +192,7 @@ impl<C> Holds<C> {
         }
     }
 
-    /// Whether a hold came or changed since the last call.
+    /// Returns whether a hold came or changed since the last call.
     pub(super) fn take_news(&mut self) -> bool {
         core::mem::replace(&mut self.has_news, false)
     }

@@ -290,7 +290,7 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Whether what came back from `from` only adds to what the oldest request here collects: it asks for all there
+    /// Returns whether what came back from `from` only adds to what the oldest request here collects: it asks for all there
     /// is, so it has asked everybody for everything and reserves whatever is free, and it still misses some.
     ///
     /// Then no request is decided, and a writer that waits for thousands of caching readers does not cost a walk

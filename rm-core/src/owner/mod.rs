@@ -203,7 +203,7 @@ enum LoanName {
 }
 
 impl<C: Credit> Debtor<C> {
-    /// Whether what is lent to it now would be of no use: it may not hear us, or it would send it back. A loan that is
+    /// Returns whether what is lent to it now would be of no use: it may not hear us, or it would send it back. A loan that is
     /// forgotten ends as soon as all of it is back.
     fn is_deaf(&self) -> bool {
         self.silent || self.name == LoanName::Forgotten
@@ -516,7 +516,7 @@ impl<T: ResourceType> Owner<T> {
         T::opening(&self.capital, self.last_loan.epoch)
     }
 
-    /// Whether a level can ever be reached: it is no more than the capital or, where credit is given for good and this
+    /// Returns whether a level can ever be reached: it is no more than the capital or, where credit is given for good and this
     /// is the root, than what one epoch has.
     fn is_possible(&self, level: &T::Level) -> bool {
         let most = match T::LENDING {
@@ -526,7 +526,7 @@ impl<T: ResourceType> Owner<T> {
         most.reaches(level)
     }
 
-    /// Whether a hold of that much moves the fencing clock. What is given for good is never held twice, so no two
+    /// Returns whether a hold of that much moves the fencing clock. What is given for good is never held twice, so no two
     /// holds of it conflict, and its tokens say nothing.
     fn ticks(&self, held: &T::Credit) -> bool {
         T::LENDING == Lending::Loaned && T::ticks(held, &self.capital)

@@ -143,7 +143,7 @@ impl<T: ResourceType> Owner<T> {
         self.holds.take_news();
     }
 
-    /// Whether each of many holders was told of just these. So the release of one does not cost a look at all others.
+    /// Returns whether each of many holders was told of just these. So the release of one does not cost a look at all others.
     fn have_heard(&mut self, missed: &[Missed<T::Level>]) -> bool {
         if self.holds.len_max() < HOLDS_FEW {
             self.heard = LastNotices::default();

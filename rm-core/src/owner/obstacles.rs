@@ -162,7 +162,7 @@ impl<T: ResourceType> Owner<T> {
         turned.copied().take(OLDER_MAX).collect()
     }
 
-    /// Where the older request of that order was made, if it waits here.
+    /// Returns where the older request of that order was made, if it waits here.
     pub(crate) fn asker_of(&self, request: Order) -> Option<Result<Token, PeerId>> {
         let at = self.waiting.find(request).ok()?;
         Some(match self.waiting[at].asker {
@@ -180,7 +180,7 @@ impl<T: ResourceType> Owner<T> {
         tokens.take(OLDER_MAX).collect()
     }
 
-    /// Whether two requests exclude each other.
+    /// Returns whether two requests exclude each other.
     pub(crate) fn are_rivals(&self, one: &T::Level, other: &T::Level) -> bool {
         self.exclude(&self.asked_for(one), &self.asked_for(other))
     }
@@ -198,7 +198,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Whether both can never be held at once.
+    /// Returns whether both can never be held at once.
     fn exclude(&self, one: &Tinted<T::Credit>, other: &Tinted<T::Credit>) -> bool {
         let are_unlike = match (one.colour, other.colour) {
             (Some(one), Some(other)) => one != other,
@@ -207,13 +207,13 @@ impl<T: ResourceType> Owner<T> {
         are_unlike || one.credit.conflicts(&other.credit, &self.capital)
     }
 
-    /// Whether a hold out of that loan may be in the way: by its amount, or by a colour that only its debtor may know.
+    /// Returns whether a hold out of that loan may be in the way: by its amount, or by a colour that only its debtor may know.
     fn may_exclude(&self, loan: &T::Credit, asked: &Tinted<T::Credit>) -> bool {
         let has_coloured = || !loan.restrict(&T::coloured(&self.capital)).is_empty();
         loan.conflicts(&asked.credit, &self.capital) || (asked.colour.is_some() && has_coloured())
     }
 
-    /// Whether all that excludes `other` excludes `level` as well.
+    /// Returns whether all that excludes `other` excludes `level` as well.
     fn covers(&self, level: &T::Level, other: &T::Level) -> bool {
         let colour = T::colour_of(other);
         level.reaches(other) && (colour.is_none() || colour == T::colour_of(level))

@@ -107,7 +107,7 @@ impl Index {
     }
 }
 
-/// Whether a request goes before new ones as soon as its group holds something.
+/// Returns whether a request goes before new ones as soon as its group holds something.
 fn is_grouped<L>(item: &Waiting<L>) -> bool {
     item.group.is_some() && item.order.class == Class::New
 }
@@ -291,7 +291,7 @@ impl<L> WaitQueue<L> {
         Some(core::mem::take(&mut index.done))
     }
 
-    /// Whether a request waits that goes before new ones as soon as its group holds something.
+    /// Returns whether a request waits that goes before new ones as soon as its group holds something.
     pub(super) fn has_grouped(&self) -> bool {
         match &self.index {
             Some(index) => index.grouped > 0,
@@ -304,7 +304,7 @@ impl<L> WaitQueue<L> {
         self.index.as_ref().map_or(0, |index| index.tries as usize)
     }
 
-    /// Whether a request for nothing waits in a long queue.
+    /// Returns whether a request for nothing waits in a long queue.
     pub(super) fn has_empty(&self) -> bool {
         self.index.as_ref().is_some_and(|index| index.empty > 0)
     }
@@ -314,12 +314,12 @@ impl<L> WaitQueue<L> {
         self.index = None;
     }
 
-    /// Whether it is long enough to have a tail.
+    /// Returns whether it is long enough to have a tail.
     pub(super) fn is_long(&self) -> bool {
         self.index.is_some()
     }
 
-    /// Whether a request with that order and asker stands in the tail.
+    /// Returns whether a request with that order and asker stands in the tail.
     pub(super) fn is_in_tail(&self, order: Order, asker: Asker) -> bool {
         let tail = self.index.as_ref().and_then(|index| index.tail.as_ref());
         tail.is_some_and(|tail| {
@@ -348,7 +348,7 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Whether the last walk came to the end of what it could decide. If not, the next deadline is now.
+    /// Notes whether the last walk came to the end of what it could decide. If not, the next deadline is now.
     pub(super) fn set_cut(&mut self, is_cut: bool) {
         if let Some(index) = &mut self.index {
             index.is_cut = is_cut;

@@ -91,7 +91,7 @@ impl<T: ResourceType> Owner<T> {
         peers.filter(|&peer| self.check_loan(peer, &allowance(peer)).is_err())
     }
 
-    /// Whether a debtor may have what it has.
+    /// Returns whether a debtor may have what it has.
     fn check_loan<'a>(&self, peer: PeerId, allowance: &'a Allowance) -> Result<(), &'a Forbidden> {
         let loan = self.level_held(&self.debtors[peer].loan);
         if loan.is_zero() {

@@ -63,7 +63,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// What is recalled and free goes back, with the policy's part of what is spare beside it.
+    /// Gives back what is recalled and free, with the policy's part of what is spare beside it.
     fn give_back(
         &mut self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -291,7 +291,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Whether a debtor waits for a limit that this owner cannot give, and nobody has asked for it.
+    /// Returns whether a debtor waits for a limit that this owner cannot give, and nobody has asked for it.
     fn owes_limit(&self) -> bool {
         !self.fence.is_asked() && self.debtors.owes_limits()
     }
@@ -306,7 +306,7 @@ impl<T: ResourceType> Owner<T> {
                 || self.is_used_up())
     }
 
-    /// Whether the root needs a new epoch to have anything to give: little is left, or less than somebody waits for.
+    /// Returns whether the root needs a new epoch to have anything to give: little is left, or less than somebody waits for.
     fn is_used_up(&self) -> bool {
         if T::LENDING == Lending::Loaned {
             return false;

@@ -44,7 +44,7 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Whether no debtor can be asked for more.
+    /// Returns whether no debtor can be asked for more.
     fn has_asked_debtors(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         if walk.keep_total.is_empty() {
             return true;
@@ -58,7 +58,7 @@ impl<T: ResourceType> Owner<T> {
             })
     }
 
-    /// Whether the creditor, if there is one, was asked for all there is, or for enough.
+    /// Returns whether the creditor, if there is one, was asked for all there is, or for enough.
     fn has_asked_creditor(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         let all = T::Level::of(&self.capital);
         if self.is_root() || walk.loan.reaches(&all) {
@@ -73,12 +73,12 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Whether holders here need not hear of a later request.
+    /// Returns whether holders here need not hear of a later request.
     fn has_told_holders(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         self.holds.is_empty() || walk.is_missed_enough(&self.capital)
     }
 
-    /// Whether what is reserved is reserved for debtors that want nothing else.
+    /// Returns whether what is reserved is reserved for debtors that want nothing else.
     fn reserves_for_nobody_later(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         walk.reserved_for.iter().all(|peer| {
             let seen = walk.plans.get(peer).map_or(0, |plan| plan.wants);
@@ -86,7 +86,7 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Whether a new request stands in the tail, and so can only wait.
+    /// Returns whether a new request stands in the tail, and so can only wait.
     pub(super) fn joins_tail(&self, item: &Waiting<T::Level>) -> bool {
         let hears = item
             .asker

@@ -369,12 +369,12 @@ impl<T: ResourceType> Owner<T> {
         self.succession.as_ref().map_or(&[], |left| &left.bars)
     }
 
-    /// Whether an older request that waited at the former root may still come.
+    /// Returns whether an older request that waited at the former root may still come.
     pub(super) fn is_barred(&self, order: Order) -> bool {
         self.bars().first().is_some_and(|bar| *bar < order)
     }
 
-    /// Whether older requests may still come that waited at the former root.
+    /// Returns whether older requests may still come that waited at the former root.
     pub(super) fn is_barring(&self) -> bool {
         !self.bars().is_empty()
     }

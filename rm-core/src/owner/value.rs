@@ -122,20 +122,20 @@ impl<T: ResourceType> Owner<T> {
             .filter(|_| is_in_doubt && !self.cached.is_empty())
     }
 
-    /// Whether a hold or a loan of that much lets its owner write.
+    /// Returns whether a hold or a loan of that much lets its owner write.
     ///
     /// Credit that is used up never comes together again, and has no value.
     pub(super) fn may_write(credit: &T::Credit, capital: &T::Credit) -> bool {
         T::LENDING == Lending::Loaned && credit.covers(&T::written_with(capital))
     }
 
-    /// Whether a hold or a loan of that much keeps others from writing, so that the value known with it is the last one.
+    /// Returns whether a hold or a loan of that much keeps others from writing, so that the value known with it is the last one.
     pub(super) fn may_read(credit: &T::Credit, capital: &T::Credit) -> bool {
         let pen = T::written_with(capital);
         T::LENDING == Lending::Loaned && !credit.restrict(&pen).is_empty()
     }
 
-    /// Whether nothing is lost with the value if the owner vanishes. What is doubtful is doubtful for its successor
+    /// Returns whether nothing is lost with the value if the owner vanishes. What is doubtful is doubtful for its successor
     /// too, which the caller sees to.
     pub(super) fn has_no_bytes(&self) -> bool {
         self.value().is_none_or(|value| value.bytes.is_empty())

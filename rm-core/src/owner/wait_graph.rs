@@ -110,7 +110,7 @@ impl<T: ResourceType> Owner<T> {
         steps.map(|step| step.order).collect()
     }
 
-    /// What waits here, and what the creditor asks for on behalf of others, in order.
+    /// Returns what waits here, and what the creditor asks for on behalf of others, in order.
     fn items(&self) -> Vec<WaitVertex<'_, T>> {
         let requests = self.waiting.iter().take(ITEMS_MAX).map(WaitVertex::Request);
         let steps = self.recall.iter().take(ITEMS_MAX);
@@ -122,7 +122,7 @@ impl<T: ResourceType> Owner<T> {
         items
     }
 
-    /// Which holds have what the items miss: each part of one counts for the oldest that misses it.
+    /// Returns which holds have what the items miss: each part of one counts for the oldest that misses it.
     fn holds_in_the_way(&self, items: &[WaitVertex<'_, T>]) -> Vec<(Token, Orders)> {
         let mut walk = Walk::new(self);
         let mut owed = T::Level::of(&T::Credit::empty());

@@ -151,7 +151,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Whether holders will hear that all they have is wanted, or of as many requests as they ever do.
+    /// Returns whether holders will hear that all they have is wanted, or of as many requests as they ever do.
     pub(super) fn is_missed_enough(&self, capital: &C) -> bool {
         self.missed.len() >= MISSED_MAX || self.missed_by_new.reaches(&L::of(capital))
     }
@@ -171,7 +171,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Where a debtor stands; so far as in the book, if nothing was said.
+    /// Returns where a debtor stands; so far as in the book, if nothing was said.
     pub(super) fn plan<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -200,7 +200,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// What a want takes along of what is reserved for older wants of its debtor, if that is all of `tail`.
+    /// Returns what a want takes along of what is reserved for older wants of its debtor, if that is all of `tail`.
     ///
     /// What older items of others could not get stays: it is theirs if the older want turns out to be over, of which
     /// word may be on its way. (Theirs are older than the want, and not older than what it takes along: they left
@@ -219,7 +219,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         tail.draw_all(&others.fold(laid, |laid, (_, miss)| laid.less(&miss.draw(&laid))))
     }
 
-    /// What debtors still have to give, without the one that asks and those that said no.
+    /// Returns what debtors still have to give, without the one that asks and those that said no.
     pub(super) fn reach<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,

@@ -47,7 +47,7 @@ pub(super) trait AnyTable:
     fn type_name(&self) -> &'static str;
     /// The capital of a resource, as this node goes by it.
     fn capital_of(&self, key: &ResourceKey) -> Opaque;
-    /// Whether it is another than that of the resource `any`, and a debtor that goes by the same says so.
+    /// Returns whether it is another than that of the resource `any`, and a debtor that goes by the same says so.
     fn has_own_capital(&self, key: &ResourceKey) -> bool;
     /// The capital of a resource for people.
     fn capital_in_words(&self, key: &ResourceKey) -> String;

@@ -101,7 +101,7 @@ impl<L> Ask<L> {
         options.map_or(Duration::ZERO, |options| options.priority)
     }
 
-    /// Whether the request has nothing that its hold must remember.
+    /// Returns whether the request has nothing that its hold must remember.
     pub(super) fn is_plain(&self) -> bool {
         let is_plain = |options: &Options| {
             options.label.is_none()

@@ -45,7 +45,7 @@ impl Domain {
         self.context().told_capitals.add(debtor, types);
     }
 
-    /// Whether a debtor asks for something of which it takes the capital for another one than it is here.
+    /// Returns whether a debtor asks for something of which it takes the capital for another one than it is here.
     pub(super) fn is_unlike(&self, from: PeerId, item: &Item, table: &dyn AnyTable) -> bool {
         if !matches!(item.message, Message::Want(_) | Message::Claim(_)) {
             return false;

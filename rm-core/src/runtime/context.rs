@@ -276,7 +276,7 @@ impl DomainContext {
         self.good_until.load(Ordering::Acquire) == u64::MAX
     }
 
-    /// Whether nothing may be lent at `now`: this root's membership is not known to be good.
+    /// Returns whether nothing may be lent at `now`: this root's membership is not known to be good.
     pub(super) fn is_suspended(&self, now: Time) -> bool {
         // Acquire pairs with the release in `set_good_until`.
         now.as_nanos() >= self.good_until.load(Ordering::Acquire)

@@ -106,7 +106,7 @@ impl Age {
         }
     }
 
-    /// Whether unused credit goes home, whose owner has so many debtors.
+    /// Returns whether unused credit goes home, whose owner has so many debtors.
     pub(super) fn verdict<T: ResourceType>(
         self,
         round: &Round,

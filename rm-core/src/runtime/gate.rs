@@ -106,7 +106,7 @@ pub(super) enum GateRefusal {
 pub(super) trait Lease {
     /// The lease's clock.
     fn now(&self) -> Time;
-    /// Whether that session has ended.
+    /// Returns whether that session has ended.
     fn has_ended(&self, session: u64) -> bool;
 }
 
@@ -164,14 +164,14 @@ impl Gate {
         }
     }
 
-    /// Whether whoever enters next is the one of its [`STRETCH`] that asks first. Of an open gate.
+    /// Returns whether whoever enters next is the one of its [`STRETCH`] that asks first. Of an open gate.
     #[inline(always)]
     pub(super) fn ends_stretch(&self) -> bool {
         // Relaxed, both: a hint. That of the shards stands still, so there all ask.
         self.word.load(Ordering::Relaxed) & (CLOSED | ((STRETCH - 1) * ENTRY)) == 0
     }
 
-    /// Whether the way is by the lock.
+    /// Returns whether the way is by the lock.
     pub(super) fn is_closed(&self) -> bool {
         // Relaxed: a hint.
         self.word.load(Ordering::Relaxed) & CLOSED != 0
@@ -232,7 +232,7 @@ impl Gate {
         Ok((Pass::Alone, clock + 1))
     }
 
-    /// Whether it rests on a lease that is over.
+    /// Returns whether it rests on a lease that is over.
     #[inline]
     fn is_over(&self, lease: &impl Lease) -> bool {
         // Relaxed: the entry has acquired them. What was written since bounds this one as well.
@@ -285,7 +285,7 @@ impl Gate {
         }
     }
 
-    /// Whether it is open, and its lease good: then nothing that came by it is lost.
+    /// Returns whether it is open, and its lease good: then nothing that came by it is lost.
     #[inline]
     pub(super) fn is_good(&self, lease: &impl Lease) -> bool {
         // Relaxed: whoever was told of a loss was told after the closing, and a later look at one word sees no earlier value.
@@ -328,7 +328,7 @@ impl Gate {
         count(&self.word) + shards.sum::<u32>()
     }
 
-    /// Whether all have left. Of a closed one.
+    /// Returns whether all have left. Of a closed one.
     pub(super) fn is_empty(&self) -> bool {
         // Acquire: what they did comes before whatever is decided now.
         let is_left = |word: &AtomicU64| word.load(Ordering::Acquire) & COUNT == 0;

@@ -80,7 +80,7 @@ impl Domain {
         table.is_none_or(|table| table.open(key, book, peers, unknown))
     }
 
-    /// Whether a resource vanished whose value is in doubt.
+    /// Returns whether a resource vanished whose value is in doubt.
     pub(crate) fn has_doubts(&self) -> bool {
         let mut has_doubts = false;
         self.each(|table| has_doubts |= table.has_doubts());
@@ -215,7 +215,7 @@ impl<T: ResourceType> Resource<T> {
         book
     }
 
-    /// Whether it waits to be opened. A hibernated one does not.
+    /// Returns whether it waits to be opened. A hibernated one does not.
     fn is_gathering(&self) -> bool {
         self.hibernated().is_none() && self.with_owner(|owner| owner.is_gathering())
     }

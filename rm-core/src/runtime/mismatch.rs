@@ -18,12 +18,12 @@ pub(super) struct ToldCapitals {
 }
 
 impl ToldCapitals {
-    /// Whether a debtor says its capitals.
+    /// Returns whether a debtor says its capitals.
     pub(super) fn has(&self, debtor: PeerId) -> bool {
         self.others.lock().contains_key(&debtor)
     }
 
-    /// Whether a debtor goes by another capital of that type.
+    /// Returns whether a debtor goes by another capital of that type.
     pub(super) fn has_other(&self, debtor: PeerId, type_id: TypeId) -> bool {
         // Relaxed: a debtor is compared before its first message is read.
         self.count.load(Ordering::Relaxed) > 0
@@ -63,12 +63,12 @@ pub(super) fn any_resource() -> ResourceKey {
 const CAPITAL: &str = "capital";
 const TYPE: &str = "type";
 
-/// Why nothing is lent of a type that is not registered here.
+/// Returns why nothing is lent of a type that is not registered here.
 pub(super) fn unknown_type() -> Blockers {
     blocker(TYPE, "")
 }
 
-/// Why nothing is lent to a debtor that takes the capital for another one than it is `here`.
+/// Returns why nothing is lent to a debtor that takes the capital for another one than it is `here`.
 pub(super) fn other_capital(here: &str) -> Blockers {
     blocker(CAPITAL, here)
 }

@@ -276,7 +276,7 @@ impl<T: ResourceType> Resource<T> {
         is_shared || is_back
     }
 
-    /// Whether a request has its outcome; if not, `waker` is woken when it has.
+    /// Returns whether a request has its outcome; if not, `waker` is woken when it has.
     pub(super) fn poll(&self, token: Token, waker: &Waker) -> Poll<Decided> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let poll = match transition.inner.outcome(token) {
@@ -331,7 +331,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Why a hold is no longer valid, if it is not. Asks the clock.
+    /// Returns why a hold is no longer valid, if it is not. Asks the clock.
     pub(super) fn lost(&self, claim: HoldKey) -> Option<LostReason> {
         if self.is_good_inside(claim) {
             return None;
@@ -376,7 +376,7 @@ impl<T: ResourceType> Resource<T> {
         self.input(|inner, _| inner.owner.shut_down(&mut inner.fx));
     }
 
-    /// How long a hold may be used if its lease is not extended: zero once it was lost; `None` at a root, for ever.
+    /// Returns how long a hold may be used if its lease is not extended: zero once it was lost; `None` at a root, for ever.
     pub(super) fn valid_for(&self, claim: HoldKey) -> Option<Duration> {
         let transition = self.enter(ClockPrecision::Exact);
         let token = transition.inner.token(claim);
@@ -528,7 +528,7 @@ impl<T: ResourceType> ResourceState<T> {
         })
     }
 
-    /// What an observer is told of a hold that is about to end.
+    /// Returns what an observer is told of a hold that is about to end.
     fn parting(&self, resource: &Resource<T>, token: Token) -> Option<Parting> {
         resource.context.observer.as_ref()?;
         if self.slots.is_shared(token) {

@@ -79,7 +79,7 @@ impl Drop for OpenClaim {
 pub(super) struct HeldResource(Mutex<Option<Weak<dyn Connect>>>);
 
 impl HeldResource {
-    /// Whether somebody still does.
+    /// Returns whether somebody still does.
     pub(super) fn is_still_so(&self, peer: PeerId) -> bool {
         let resource = self.0.lock().as_ref().and_then(Weak::upgrade);
         resource.is_some_and(|resource| resource.holds_over(peer) > 0)
@@ -150,7 +150,7 @@ impl Routes {
         self.links.clone()
     }
 
-    /// Whether something is still to be claimed of a root that there is no session with yet.
+    /// Returns whether something is still to be claimed of a root that there is no session with yet.
     pub(super) fn lacks_root(&self) -> bool {
         let mut orphans = self.orphans.iter();
         orphans.any(|(_, to, orphan)| {

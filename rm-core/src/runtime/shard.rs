@@ -59,7 +59,7 @@ impl<T: ResourceType> ShardEntry<T> {
         }
     }
 
-    /// Whether it concerns that debtor. Wakes nobody, and is no use.
+    /// Returns whether it concerns that debtor. Wakes nobody, and is no use.
     pub(super) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match (self, concern) {
             (Self::Live(resource), concern) => resource.concerns(debtor, concern),

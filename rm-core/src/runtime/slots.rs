@@ -54,7 +54,7 @@ impl Slot {
         self.audience.as_mut()?.member.as_mut()
     }
 
-    /// What it asked for is decided: it does not wait any more.
+    /// Notes that what it asked for is decided: it does not wait any more.
     fn on_decided(&mut self) {
         let holds = matches!(self.state, SlotState::Held(_) | SlotState::Unconverted(..));
         let is_lost = matches!(self.state, SlotState::Lost(_));
@@ -149,7 +149,7 @@ impl Slots {
         self.generation
     }
 
-    /// Whether anybody holds, waits, watches or counts here.
+    /// Returns whether anybody holds, waits, watches or counts here.
     pub(super) fn are_used(&self) -> bool {
         !self.slab.is_empty() || self.departures.is_some() || !self.spent.is_empty()
     }
@@ -244,7 +244,7 @@ impl Slots {
         self.slot(token).map_or(0, |slot| slot.sharers)
     }
 
-    /// Whether several guards share the hold.
+    /// Returns whether several guards share the hold.
     #[inline]
     pub(super) fn is_shared(&self, token: Token) -> bool {
         self.slot(token).is_some_and(|slot| slot.sharers > 0)
@@ -404,7 +404,7 @@ impl Slots {
         core::mem::take(&mut self.spent)
     }
 
-    /// Whether a token's slot is a holder's that nobody is to be woken for.
+    /// Returns whether a token's slot is a holder's that nobody is to be woken for.
     #[inline]
     pub(super) fn is_unwatched(&self, token: Token) -> bool {
         self.slot(token).is_some_and(|slot| {

@@ -421,7 +421,7 @@ impl<T: ResourceType> Table<T> {
         counts.sum()
     }
 
-    /// Whether this node lends it, as far as it knows: a member's lender only what the view gives it. What is said of the
+    /// Returns whether this node lends it, as far as it knows: a member's lender only what the view gives it. What is said of the
     /// others went astray between two views, and is said again to whom it concerns.
     fn is_mine(&self, key: &ResourceKey) -> bool {
         let tenure = self.context.tenure();

@@ -71,12 +71,12 @@ pub fn set_source(source: impl Source) -> Result<(), AlreadySet> {
     SOURCE.set(Box::new(source)).map_err(|_| AlreadySet)
 }
 
-/// Whether somebody wants to see what is served from the cache, too.
+/// Returns whether somebody wants to see what is served from the cache, too.
 pub(super) fn sees_cached() -> bool {
     tracing::enabled!(target: TARGET, Level::TRACE)
 }
 
-/// Whether anybody may listen at `level`. Runs no foreign code.
+/// Returns whether anybody may listen at `level`. Runs no foreign code.
 pub(super) fn may_listen(level: Level) -> bool {
     level <= STATIC_MAX_LEVEL && level <= LevelFilter::current()
 }

@@ -89,7 +89,7 @@ impl ListCursor {
         self.names.push(name);
     }
 
-    /// Whether there are more names than were known.
+    /// Returns whether there are more names than were known.
     pub(super) const fn is_cut(&self) -> bool {
         self.is_cut
     }

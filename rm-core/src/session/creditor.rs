@@ -416,7 +416,7 @@ impl CreditorSession {
     }
 }
 
-/// Whether a message claims credit that another root lent: it counts as a renewal, since the deadline of what is
+/// Returns whether a message claims credit that another root lent: it counts as a renewal, since the deadline of what is
 /// claimed may be later than that of the session.
 const fn is_claim(message: &Message<Opaque>) -> bool {
     matches!(message, Message::Claim(_))

@@ -581,7 +581,7 @@ impl DebtorSession {
         }
     }
 
-    /// Whether a renewal can be said.
+    /// Returns whether a renewal can be said.
     const fn renews(&self) -> bool {
         self.link.is_open() && self.resuming().is_none()
     }
@@ -594,7 +594,7 @@ impl DebtorSession {
     }
 }
 
-/// Whether `welcome` answers `hello`, and the terms it offers.
+/// Returns whether `welcome` answers `hello`, and the terms it offers.
 fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<LeaseTerms, Misbehaviour> {
     if welcome.version != WIRE_VERSION {
         let theirs = welcome.version;

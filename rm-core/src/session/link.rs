@@ -99,12 +99,12 @@ impl SessionLink {
         matches!(self.phase, LinkPhase::Open)
     }
 
-    /// Whether nothing can be said any more, over any connection.
+    /// Returns whether nothing can be said any more, over any connection.
     pub(super) const fn is_over(&self) -> bool {
         matches!(self.phase, LinkPhase::Over(_))
     }
 
-    /// Whether the connection is still needed.
+    /// Returns whether the connection is still needed.
     pub(super) const fn is_needed(&self) -> bool {
         matches!(self.phase, LinkPhase::Open | LinkPhase::Over(Some(_)))
     }
@@ -310,7 +310,7 @@ impl SessionLink {
     }
 }
 
-/// Whether credit comes with it.
+/// Returns whether credit comes with it.
 pub(super) fn has_grant(items: &[Item]) -> bool {
     items
         .iter()

@@ -122,7 +122,7 @@ impl CreditorSessions {
         Admission::New
     }
 
-    /// Whether `identity` may have one more.
+    /// Returns whether `identity` may have one more.
     fn check_room(&self, identity: &Identity) -> Result<(), Refusal> {
         let limit = |text| Refusal {
             code: RefuseCode::Limit,
@@ -228,7 +228,7 @@ pub fn check_version(hello: &Hello) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a hello makes sense at all.
+/// Returns whether a hello makes sense at all.
 fn check_hello(hello: &Hello) -> Result<(), Refusal> {
     let protocol = |text: &str| Refusal {
         code: RefuseCode::Protocol,

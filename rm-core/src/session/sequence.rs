@@ -122,7 +122,7 @@ impl Window {
         }
     }
 
-    /// Whether this much leaves no room within `limit`.
+    /// Returns whether this much leaves no room within `limit`.
     const fn fills(self, limit: Self) -> bool {
         self.items >= limit.items || self.bytes >= limit.bytes
     }

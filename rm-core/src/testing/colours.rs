@@ -12,12 +12,12 @@ pub(super) fn level<T: ResourceType>(ask: &T::Credit, colour: Option<Colour>) ->
     }
 }
 
-/// Whether two holds exclude each other by their colours.
+/// Returns whether two holds exclude each other by their colours.
 pub(super) fn differ(one: Option<Colour>, other: Option<Colour>) -> bool {
     one.is_some() && other.is_some() && one != other
 }
 
-/// What a request waits for where all coloured credit has the colour `present`: all of it, to give it another one.
+/// Returns what a request waits for where all coloured credit has the colour `present`: all of it, to give it another one.
 pub(super) fn reckoned<T: ResourceType>(
     ask: &T::Level,
     present: Option<Colour>,

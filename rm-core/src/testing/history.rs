@@ -84,7 +84,7 @@ pub trait Amount: Clone + Debug + PartialEq {
     /// The credit of the resource.
     type Credit: Credit;
 
-    /// How much it is.
+    /// Returns how much it is.
     fn credit(&self) -> &Self::Credit;
 
     /// The colour in which it is held.
@@ -115,7 +115,7 @@ impl<C: Credit> Amount for InColour<C> {
     }
 }
 
-/// Whether two amounts cannot be held at once.
+/// Returns whether two amounts cannot be held at once.
 fn conflict<A: Amount>(one: &A, other: &A, capital: &A::Credit) -> bool {
     one.credit().conflicts(other.credit(), capital) || differ(one.colour(), other.colour())
 }

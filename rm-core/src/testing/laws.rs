@@ -305,7 +305,7 @@ fn check<S: Strategy>(
     })
 }
 
-/// What there is to say of a law that holds for a sample, or does not.
+/// Returns what there is to say of a law that holds for a sample, or does not.
 fn as_told(holds: bool) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| "it does not hold".into())
 }
@@ -557,7 +557,7 @@ fn bytes_of<C: Credit>(credit: &C) -> Vec<u8> {
     bytes
 }
 
-/// Whether `decode` says anything at all; a panic breaks the law.
+/// Returns whether `decode` says anything at all; a panic breaks the law.
 fn is_answered<C: Credit>(bytes: &[u8]) -> bool {
     matches!(C::decode(bytes), Ok(_) | Err(Malformed))
 }

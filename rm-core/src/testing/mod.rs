@@ -67,7 +67,7 @@ pub(crate) fn how_to_replay(seed: u64, command: Option<&str>) -> String {
     format!("RM_SEED={seed} {command}")
 }
 
-/// What a panic said.
+/// Returns what a panic said.
 pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())

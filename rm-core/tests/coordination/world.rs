@@ -262,7 +262,7 @@ impl World {
         }
     }
 
-    /// Which node has something to do next, and when.
+    /// Returns which node has something to do next, and when.
     fn next_due(&self) -> (Time, usize) {
         let due = |node: &Node| {
             let tick = node.machine.as_ref().map(Coordination::next_tick);

@@ -228,7 +228,7 @@ impl World {
         Event::Message { from, message }
     }
 
-    /// What a correct caller does.
+    /// Does what a correct caller does.
     fn local(&mut self) -> Option<Event<RwLockType>> {
         let index = self.random.below(u64::from(CALLERS)) as u32;
         match self.callers.get(&index).copied() {
@@ -333,7 +333,7 @@ impl World {
         })
     }
 
-    /// What a correct driver does.
+    /// Does what a correct driver does.
     fn driver(&mut self) -> Event<RwLockType> {
         if self.random.one_in(3) {
             return moves::driver(&mut self.random, &self.owner, self.epoch);

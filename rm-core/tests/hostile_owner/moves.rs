@@ -52,7 +52,7 @@ pub(crate) fn message(random: &mut Random, loan: LoanId, epoch: u32) -> Message<
     }
 }
 
-/// What a correct driver does.
+/// Does what a correct driver does.
 pub(crate) fn driver(
     random: &mut Random,
     owner: &Owner<RwLockType>,

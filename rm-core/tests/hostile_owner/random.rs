@@ -47,12 +47,12 @@ impl Random {
         }
     }
 
-    /// What a correct caller may ask for.
+    /// Returns what a correct caller may ask for.
     pub(crate) fn ask(&mut self) -> RwCredit {
         self.pick(&[RwCredit::READ, RwCredit::UPGRADABLE, capital()])
     }
 
-    /// What a correct caller may convert to.
+    /// Returns what a correct caller may convert to.
     pub(crate) fn to(&mut self) -> RwCredit {
         self.pick(&[
             RwCredit::empty(),

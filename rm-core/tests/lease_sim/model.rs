@@ -93,7 +93,7 @@ impl Process {
         }
     }
 
-    /// What its clock shows at a true time, which is not before the last pause.
+    /// Returns what its clock shows at a true time, which is not before the last pause.
     pub(crate) fn local(&self, at: u64) -> Time {
         let run = at.saturating_sub(self.stopped).max(self.frozen);
         Time::from_nanos(self.offset + scale(run, self.rate, 1_000_000))
@@ -162,7 +162,7 @@ impl Pipe {
         }
     }
 
-    /// When its reader next notices something.
+    /// Returns when its reader next notices something.
     pub(crate) fn next_at(&self) -> Option<u64> {
         let packet = self.packets.front().map(|&(at, _)| at);
         packet.or(self.end_at)

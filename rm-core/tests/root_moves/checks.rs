@@ -20,7 +20,7 @@ impl World {
         Ok(())
     }
 
-    /// What is true at any time.
+    /// Checks what is true at any time.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut trusted = RwCredit::empty();
         for debtor in &self.debtors {
@@ -38,7 +38,7 @@ impl World {
         Ok(())
     }
 
-    /// What is true when nothing can happen any more.
+    /// Checks what is true when nothing can happen any more.
     pub(crate) fn check_end(&self) -> Result<(), String> {
         for (index, debtor) in self.debtors.iter().enumerate() {
             if debtor.current.is_some() || debtor.owner.has_claim() {

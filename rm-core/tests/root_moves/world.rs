@@ -207,7 +207,7 @@ impl World {
         !(self.plan.death && lender == self.plan.roots[0] && epoch > 1)
     }
 
-    /// Whether a debtor may still use what it has under that loan, or may come to.
+    /// Returns whether a debtor may still use what it has under that loan, or may come to.
     fn is_trusted(&self, debtor: usize, loan: LoanId, epoch: u32) -> bool {
         let Debtor {
             owner, epoch: own, ..

@@ -79,7 +79,7 @@ impl Presence {
         Ok((presence, life, keeper))
     }
 
-    /// Whether no other node is there. Where that cannot be found out, there are others.
+    /// Returns whether no other node is there. Where that cannot be found out, there are others.
     pub(super) async fn is_alone(&self) -> bool {
         let Some(guard) = lock(&self.census).take() else {
             return false;

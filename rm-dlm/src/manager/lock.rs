@@ -124,7 +124,7 @@ impl Lock {
         self.state().machine.held()
     }
 
-    /// Whether its owner has it, in whichever mode.
+    /// Returns whether its owner has it, in whichever mode.
     pub(super) fn is_held(&self) -> bool {
         self.state().machine.is_held()
     }
@@ -253,7 +253,7 @@ impl Lock {
         }
     }
 
-    /// Whether this node still is in the lockspace.
+    /// Returns whether this node still is in the lockspace.
     pub(super) fn is_in_space(&self) -> bool {
         self.space.is_valid()
     }

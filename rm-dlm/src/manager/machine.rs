@@ -109,7 +109,7 @@ impl LockMachine {
         }
     }
 
-    /// Whether its owner has it, in whichever mode.
+    /// Returns whether its owner has it, in whichever mode.
     pub(super) const fn is_held(&self) -> bool {
         matches!(self.phase, LockPhase::Held(_) | LockPhase::Converting(_))
     }
@@ -214,7 +214,7 @@ impl LockMachine {
         }
     }
 
-    /// Whether the driver is to withdraw what it asks for.
+    /// Returns whether the driver is to withdraw what it asks for.
     pub(super) const fn is_stopped(&self) -> bool {
         self.stop.is_some()
     }

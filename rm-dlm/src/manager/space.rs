@@ -234,7 +234,7 @@ impl Lockspace {
         self.space.presence.guard().valid_for()
     }
 
-    /// Whether no other node is in it. Cancel safe.
+    /// Returns whether no other node is in it. Cancel safe.
     ///
     /// It waits for nobody. Where that cannot be found out at the moment, there are others.
     pub async fn is_alone(&self) -> bool {
@@ -310,7 +310,7 @@ impl Space {
         Arc::strong_count(&self.count) - 1
     }
 
-    /// Whether this node is in it: else another life may have begun, and a lock of this one says nothing.
+    /// Returns whether this node is in it: else another life may have begun, and a lock of this one says nothing.
     pub(super) fn is_valid(&self) -> bool {
         self.presence.guard().is_valid()
     }

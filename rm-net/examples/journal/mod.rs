@@ -17,7 +17,7 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Who cuts it short is alone: it takes every unit there is, whatever their colour.
+    /// The request to cut it short is alone: it takes every unit there is, whatever their colour.
     pub(crate) const fn cut(&self) -> InColour<Units> {
         InColour::any(Units(self.users))
     }

@@ -93,7 +93,7 @@ pub(super) fn found() -> Option<String> {
     Some(format!("unix:{}", found.to_str()?))
 }
 
-/// Whether it is a socket of one of `owners`, in a directory into which only its owner writes.
+/// Returns whether it is a socket of one of `owners`, in a directory into which only its owner writes.
 fn is_trusted(socket: &Path, owners: &[u32]) -> bool {
     let dir = socket
         .parent()

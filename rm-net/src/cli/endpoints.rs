@@ -16,7 +16,7 @@ pub(super) fn set_transport(transport: Transport) {
     let _ = TRANSPORT.set(transport);
 }
 
-/// How connections are made: in plain text on this machine, unless said otherwise.
+/// Returns how connections are made: in plain text on this machine, unless said otherwise.
 pub(super) fn transport() -> &'static Transport {
     TRANSPORT.get_or_init(Transport::default)
 }
@@ -35,7 +35,7 @@ pub(super) fn addresses(endpoints: &[String]) -> Result<Vec<String>, Failure> {
     Ok(addresses)
 }
 
-/// What is no address is a typing error, and no reason to try for seconds.
+/// Refuses what is no address: that is a typing error, and no reason to try for seconds.
 fn is_address(endpoint: &str) -> Result<(), Failure> {
     endpoint.parse::<Address>().map(drop).map_err(|error| {
         Failure::new(Exit::USAGE, error).hint(format!(

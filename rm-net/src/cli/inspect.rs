@@ -199,7 +199,7 @@ fn rows<'a>(page: impl IntoIterator<Item = &'a Summary>) -> Vec<Vec<String>> {
     rows.collect()
 }
 
-/// Who holds, who caches, who waits, in sentences.
+/// Returns who holds, who caches, who waits, in sentences.
 fn in_words(view: &ResourceView) -> String {
     let name = readable(view.key.as_bytes());
     if view.entries.is_empty() {
@@ -216,7 +216,7 @@ fn in_words(view: &ResourceView) -> String {
     text
 }
 
-/// Whether the server only knows that a node has credit, and the node itself tells who uses it.
+/// Returns whether the server only knows that a node has credit, and the node itself tells who uses it.
 fn says_nothing_new(entry: &Entry, all: &[Entry]) -> bool {
     let is_below = |other: &Entry| other.via.split(" > ").next() == Some(&*entry.node);
     let is_better = |other: &Entry| {

@@ -58,7 +58,7 @@ impl Output {
         }
     }
 
-    /// Whether JSON is wanted.
+    /// Returns whether JSON is wanted.
     pub(crate) const fn is_json(self) -> bool {
         self.is_json
     }
@@ -143,7 +143,7 @@ pub(crate) fn readable(name: &[u8]) -> String {
     }
 }
 
-/// Whether a character is not seen, or changes how others are: control characters, those of format (Unicode's category Cf,
+/// Returns whether a character is not seen, or changes how others are: control characters, those of format (Unicode's category Cf,
 /// such as the direction of writing and joiners of no width), and separators of lines and paragraphs.
 pub(crate) const fn is_unseen(character: char) -> bool {
     matches!(

@@ -146,7 +146,7 @@ impl Servers {
         (servers, silent)
     }
 
-    /// What all of them list after that name, in order, and whether there is more.
+    /// Returns what all of them list after that name, in order, and whether there is more.
     #[cfg(feature = "http")]
     pub(crate) async fn list(&mut self, query: &Query, limit: usize) -> Result<Listed, Failure> {
         let (mut all, mut more) = (Vec::new(), false);
@@ -181,7 +181,7 @@ impl Servers {
         }
     }
 
-    /// Whether the servers are no longer those of the view by which these were found.
+    /// Returns whether the servers are no longer those of the view by which these were found.
     pub(crate) async fn is_stale(&mut self) -> Result<bool, Failure> {
         let now = match self.all[0].asked.ask(Query::Members).await {
             Ok(Answer::Members(members)) => members.view,
@@ -193,13 +193,13 @@ impl Servers {
         Ok(epoch(now.as_deref()) != epoch(self.view.as_deref()))
     }
 
-    /// Whether somebody did not answer when these were found.
+    /// Returns whether somebody did not answer when these were found.
     pub(crate) fn is_partial(&self) -> bool {
         let members = self.view.as_ref().map_or(0, |view| view.members().len());
         self.silent_above.is_some() || self.all.len() < members
     }
 
-    /// Why `name`, of one of those types, may be held without anybody here telling of it: its root does not answer, or has
+    /// Returns why `name`, of one of those types, may be held without anybody here telling of it: its root does not answer, or has
     /// started anew and does not know yet. In sentences; none where all is known.
     ///
     /// Whoever may not look at servers is not told how they are, and has no such doubts.
@@ -275,7 +275,7 @@ impl Servers {
         }
     }
 
-    /// What is called `name`, of every type.
+    /// Returns what is called `name`, of every type.
     pub(crate) async fn views(&mut self, name: &ResourceKey) -> Result<Vec<ResourceView>, Failure> {
         let mut views = Vec::new();
         for Summary { type_id, key, .. } in self.called(name).await? {
@@ -285,7 +285,7 @@ impl Servers {
         Ok(views)
     }
 
-    /// What goes on at each of them. One that does not know the question is left out.
+    /// Returns what goes on at each of them. One that does not know the question is left out.
     pub(crate) async fn top(&mut self, prefix: &[u8], limit: u32) -> Result<Vec<TopView>, Failure> {
         let mut views = Vec::new();
         for server in &mut self.all {
@@ -299,7 +299,7 @@ impl Servers {
         Ok(views)
     }
 
-    /// How each of them is.
+    /// Returns how each of them is.
     pub(crate) async fn statuses(&mut self) -> Result<Vec<StatusView>, Failure> {
         let mut statuses = Vec::new();
         for server in &mut self.all {
@@ -426,7 +426,7 @@ pub(super) async fn find_suspension(addresses: &[String]) -> Result<Option<Strin
     Ok(members.ok().as_ref().and_then(suspension))
 }
 
-/// Where among the servers with those registrations those are that lend `name`, of one of those types; of those that are
+/// Returns where among the servers with those registrations those are that lend `name`, of one of those types; of those that are
 /// not among them it says so.
 fn roots(
     view: Option<&View>,

@@ -86,7 +86,7 @@ async fn ask(address: &str) -> Result<StatusView, Failure> {
     }
 }
 
-/// What programs call a role.
+/// Returns what programs call a role.
 pub(crate) const fn role(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Standalone => "standalone",
@@ -98,7 +98,7 @@ pub(crate) const fn role(role: NodeRole) -> &'static str {
 /// What is said behind a coordinator that a server has no session with: it may be away, or full, or refuse the server.
 pub(crate) const OUT_OF_USE: &str = ", which cannot be used now";
 
-/// What programs call a standing.
+/// Returns what programs call a standing.
 pub(crate) const fn standing(standing: Standing) -> &'static str {
     match standing {
         Standing::Active => "active",

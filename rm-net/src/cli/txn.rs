@@ -196,7 +196,7 @@ async fn put(client: Arc<ObjectClient>, args: PutArgs, output: Output) -> Result
     Ok(Exit::OK)
 }
 
-/// What is in a file, or comes from standard input, if it can be a value.
+/// Returns what is in a file, or comes from standard input, if it can be a value.
 fn content(path: &Path) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     let limit = VALUE_BYTES_MAX as u64 + 1;
@@ -422,7 +422,7 @@ async fn show(
     })
 }
 
-/// What became of a transaction that is under way there. A server that has the name of its coordinator, and not its disk, does not
+/// Returns what became of a transaction that is under way there. A server that has the name of its coordinator, and not its disk, does not
 /// know that nothing was done.
 async fn fate_of(
     client: &Arc<ObjectClient>,
@@ -536,7 +536,7 @@ fn nothing_to_settle(pending: Answers, output: Output) -> Result<Exit, Failure> 
     Ok(Exit::OK)
 }
 
-/// Where that transaction is under way.
+/// Returns where that transaction is under way.
 fn entries_of(answers: &Answers, id: TransactionId) -> Vec<(String, PendingEntry)> {
     let lists = answers.iter().filter_map(|(node, answer)| match answer {
         Ok(Answer::Pending(list)) => Some((node, list)),

@@ -461,7 +461,7 @@ fn signed(revision: u64) -> i64 {
     i64::try_from(revision).unwrap_or(i64::MAX)
 }
 
-/// Whether a new token may help.
+/// Returns whether a new token may help.
 fn is_about_token(status: &Status) -> bool {
     let about = [
         "invalid auth token",

@@ -254,7 +254,7 @@ impl Core {
         self.publish();
     }
 
-    /// Whether it is the member that does what one of them has to do.
+    /// Returns whether it is the member that does what one of them has to do.
     fn is_first(&self) -> bool {
         let view = self.machine.view();
         let first = view.and_then(|view| view.members().first());

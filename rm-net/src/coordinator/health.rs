@@ -81,7 +81,7 @@ fn of_way(config: &EtcdConfig, endpoint: &str) -> Option<String> {
     is_open.then(|| "the connection is not encrypted: use --etcd-ca".into())
 }
 
-/// What an endpoint's own words tell against it.
+/// Returns what an endpoint's own words tell against it.
 fn of_status(status: &StatusResponse) -> Vec<String> {
     let mut warnings = of_version(&status.version);
     if status.leader == 0 {
@@ -103,7 +103,7 @@ fn of_status(status: &StatusResponse) -> Vec<String> {
     warnings
 }
 
-/// What is known against a version. None of it touches the safety of locks.
+/// Returns what is known against a version. None of it touches the safety of locks.
 fn of_version(text: &str) -> Vec<String> {
     let mut numbers = text.split(['.', '-']).map(str::parse::<u32>);
     let (Some(Ok(major)), Some(Ok(minor)), Some(Ok(patch))) =

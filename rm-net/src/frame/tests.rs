@@ -308,7 +308,7 @@ fn huge_answer() -> Packet {
     })
 }
 
-/// What comes out where `packet` goes in.
+/// Returns what comes out where `packet` goes in.
 fn through(packet: &Packet) -> Vec<Packet> {
     let mut codec = on_session();
     let mut buffer = BytesMut::new();

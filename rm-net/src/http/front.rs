@@ -47,7 +47,7 @@ pub(super) fn of(entries: &[Entry]) -> Vec<Front> {
     fronts.collect()
 }
 
-/// Whether it holds, or has credit of which nothing better is known. Of a node that says what it holds, that counts; and
+/// Returns whether it holds, or has credit of which nothing better is known. Of a node that says what it holds, that counts; and
 /// what is only cached by a node that waits itself is in nobody's way.
 fn may_hold(entry: &Entry, all: &[Entry]) -> bool {
     let says_more = |kind| {
@@ -63,7 +63,7 @@ fn may_hold(entry: &Entry, all: &[Entry]) -> bool {
     }
 }
 
-/// Whether what somebody holds is what he waits to change: that is not in his own way.
+/// Returns whether what somebody holds is what he waits to change: that is not in his own way.
 fn converts(waiting: &Entry, held: &Entry) -> bool {
     let is_conversion = |order: Order| order.class == Class::Convert;
     held.kind == EntryKind::Holds

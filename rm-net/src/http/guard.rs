@@ -47,7 +47,7 @@ pub(super) const HEADERS: [(HeaderName, HeaderValue); 6] = [
     ),
 ];
 
-/// Whether a request to `local` from `peer` may be answered.
+/// Returns whether a request to `local` from `peer` may be answered.
 pub(super) fn check(
     method: &Method,
     headers: &HeaderMap,
@@ -95,7 +95,7 @@ fn is_here(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// Whether a host, with or without a port, is loopback by number or by its usual name.
+/// Returns whether a host, with or without a port, is loopback by number or by its usual name.
 fn is_name_of_loopback(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') => {
@@ -122,7 +122,7 @@ fn is_name_of_loopback(host: &str) -> bool {
     }
 }
 
-/// Whether no page sent it, or one that came from here.
+/// Returns whether no page sent it, or one that came from here.
 fn is_own_origin(headers: &HeaderMap, host: &str) -> bool {
     let mut origins = headers.get_all(ORIGIN).iter();
     let is_own = |origin: &HeaderValue| {

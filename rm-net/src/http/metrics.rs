@@ -45,7 +45,7 @@ pub(crate) enum ServerMetricKind {
 }
 
 impl ServerMetricKind {
-    /// What Prometheus calls it.
+    /// Returns what Prometheus calls it.
     const fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",

@@ -352,7 +352,7 @@ impl NodeBuilder {
         })
     }
 
-    /// Whether it is one of several servers.
+    /// Returns whether it is one of several servers.
     const fn is_member(&self) -> bool {
         #[cfg(feature = "etcd")]
         return self.etcd.is_some();

@@ -199,7 +199,7 @@ impl ObjectClient {
         Err(CommitError::Unavailable { text })
     }
 
-    /// Whether some home has answered, and none knows this one.
+    /// Returns whether some home has answered, and none knows this one.
     pub(super) fn is_stranger(&self, node: &str) -> bool {
         let known = lock(&self.known);
         !known.addresses.is_empty() && !known.addresses.contains_key(node)

@@ -79,7 +79,7 @@ pub enum CommitError {
 }
 
 impl CommitError {
-    /// What a home says of a transaction of which it did nothing.
+    /// Returns what a home says of a transaction of which it did nothing.
     pub(crate) fn of(failure: pb::Failure) -> Self {
         use pb::failure::Code;
         let by = failure.by.as_ref().map(super::wire::id_in);

@@ -76,14 +76,14 @@ impl ObjectClient {
         })
     }
 
-    /// Whether the home of that name answers, and still is the one with that identity.
+    /// Returns whether the home of that name answers, and still is the one with that identity.
     #[cfg(feature = "cli")]
     pub(crate) async fn is_there(self: &Arc<Self>, node: &str, home: &[u8]) -> bool {
         let link = timeout(PATIENCE, self.link(node)).await;
         link.is_ok_and(|link| link.is_ok_and(|link| wire::home_out(link.home) == home))
     }
 
-    /// What became of a transaction: as its coordinator says, where that is named, else as all homes together.
+    /// Returns what became of a transaction: as its coordinator says, where that is named, else as all homes together.
     pub(crate) async fn fate(
         self: &Arc<Self>,
         id: TransactionId,
@@ -101,7 +101,7 @@ impl ObjectClient {
     }
 }
 
-/// What the answers of all homes come to.
+/// Returns what the answers of all homes come to.
 fn fate_of(answers: &Answers) -> Fate {
     use pb::failure::Code;
     let mut is_running = false;

@@ -339,7 +339,7 @@ fn now_ms() -> u64 {
 }
 
 impl JournalEntry {
-    /// What an object of a journal says; `None`: it is none.
+    /// Returns what an object of a journal says; `None`: it is none.
     #[must_use]
     pub fn read(value: &[u8]) -> Option<Self> {
         serde_json::from_slice(value).ok()

@@ -132,7 +132,7 @@ impl Outlet {
         self.queue.is_closed()
     }
 
-    /// Whether both lead to one connection.
+    /// Returns whether both lead to one connection.
     #[cfg(feature = "objects")]
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.queue.same_channel(&other.queue)

@@ -164,7 +164,7 @@ impl Transaction {
         self
     }
 
-    /// What people see of it while it is under way: at most 128 bytes.
+    /// Sets what people see of it while it is under way: at most 128 bytes.
     pub fn label(mut self, label: &str) -> Self {
         self.label = wire::cut(label, wire::LABEL_BYTES_MAX).into();
         self

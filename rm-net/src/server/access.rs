@@ -24,7 +24,7 @@ use crate::peer::Peer;
 const SETTLE_LEASES: u32 = 2;
 
 impl Server {
-    /// Whether there are any, and that is not this process.
+    /// Returns whether there are any, and that is not this process.
     fn has_rules_for(&self, identity: &Identity) -> bool {
         self.context.rules.has_any() && !identity.is_own_process()
     }
@@ -41,7 +41,7 @@ impl Server {
         self.context.rules.present().check(identity, action, target)
     }
 
-    /// Whether somebody may come in, and under that name: that of a member belongs to members.
+    /// Returns whether somebody may come in, and under that name: that of a member belongs to members.
     pub(super) fn check_access(&self, hello: &Hello, identity: &Identity) -> Result<(), Refusal> {
         if !self.has_rules_for(identity) {
             return Ok(());
@@ -68,7 +68,7 @@ impl Server {
         members.any(|member| member.id().node == node)
     }
 
-    /// Whether the other end of a session may be another member.
+    /// Returns whether the other end of a session may be another member.
     pub(super) fn check_member(&self, peer: &Peer) -> Result<(), Forbidden> {
         self.check_peer(peer, Action::Member, Target::Node)
     }
@@ -77,7 +77,7 @@ impl Server {
         self.check(&peer.identity, action, to)
     }
 
-    /// Whether a question may be asked. Of a list, each line is asked about.
+    /// Returns whether a question may be asked. Of a list, each line is asked about.
     pub(super) fn check_question(&self, peer: &Peer, query: &Query) -> Result<(), Forbidden> {
         match query {
             Query::Status | Query::Members | Query::Health => {
@@ -151,7 +151,7 @@ impl Server {
         (count, allowed.collect::<Vec<_>>().join(" "))
     }
 
-    /// Whether an order may be given.
+    /// Returns whether an order may be given.
     pub(super) fn check_order(
         &self,
         peer: &Peer,

@@ -130,7 +130,7 @@ impl Server {
         pending.turn_away(self.packet(answer)).await;
     }
 
-    /// What is said where there is no session.
+    /// Returns what is said where there is no session.
     fn packet(&self, body: Body) -> Packet {
         Packet {
             epoch: self.context.standing.epoch(),

@@ -199,7 +199,7 @@ impl Server {
     }
 }
 
-/// Whether the answer takes a look at all resources.
+/// Returns whether the answer takes a look at all resources.
 const fn is_long(query: &Query) -> bool {
     matches!(
         query,

@@ -167,7 +167,7 @@ impl Server {
         self.lender_changed.notify_one();
     }
 
-    /// Whether heirs of this member have to know of a run: not of one that uses nothing, and would be waited for in vain as it died
+    /// Returns whether heirs of this member have to know of a run: not of one that uses nothing, and would be waited for in vain as it died
     /// with the member.
     fn is_counted(&self, party: Party) -> bool {
         self.idle != Some(party)
@@ -222,7 +222,7 @@ impl Server {
         }
     }
 
-    /// Whether another view would help those who wait for a session.
+    /// Returns whether another view would help those who wait for a session.
     #[cfg(feature = "etcd")]
     pub(crate) fn needs_epoch(&self) -> bool {
         let now = self.context.now();
@@ -270,7 +270,7 @@ impl Server {
         self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether all that its lender gave away was taken over.
+    /// Returns whether all that its lender gave away was taken over.
     #[cfg(feature = "etcd")]
     pub(crate) fn is_relieved(&self) -> bool {
         self.lender().is_some_and(|lender| lender.is_relieved())

@@ -20,7 +20,7 @@ impl Server {
         }
     }
 
-    /// What a server does now and then: a new epoch where numbers run out, and a note on disk when nobody trusts
+    /// Does what a server does now and then: a new epoch where numbers run out, and a note on disk when nobody trusts
     /// anything any more.
     pub(crate) fn periodic_maintenance(self: &Arc<Self>) {
         let Some(only) = OnlyOne::begin(&self.is_maintained) else {

@@ -20,7 +20,7 @@ pub(super) const WANTS_MAX: u64 = 4_194_304;
 const SESSION_WANTS_MAX: u64 = 262_144;
 
 impl Server {
-    /// Whether a debtor may want one more thing at once.
+    /// Returns whether a debtor may want one more thing at once.
     pub(super) fn has_room_for(&self, peer: &Peer, domain: &Domain, item: &Item) -> bool {
         let borrows = !is_operator(peer.name.as_bytes());
         match item.message {

@@ -95,7 +95,7 @@ pub(crate) enum DialError {
 }
 
 impl DialError {
-    /// What a caller is told where trying again at once is of no use.
+    /// Returns what a caller is told where trying again at once is of no use.
     pub(crate) fn decided(&self, endpoint: &str) -> Option<ConnectError> {
         let endpoint = endpoint.to_owned();
         match self {
@@ -119,7 +119,7 @@ impl DialError {
     }
 }
 
-/// What is wrong with a TLS connection, if that is what the error says.
+/// Returns what is wrong with a TLS connection, if that is what the error says.
 pub(crate) fn problem(error: &io::Error) -> Option<String> {
     #[cfg(feature = "tls")]
     {
@@ -210,7 +210,7 @@ impl Transport {
             .into())
     }
 
-    /// Whether it speaks TLS with whoever calls over TCP.
+    /// Returns whether it speaks TLS with whoever calls over TCP.
     #[cfg(feature = "tls")]
     fn answers_by_tls(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.server().is_some())
@@ -241,7 +241,7 @@ impl Transport {
         let _ = (executor, ended);
     }
 
-    /// Whether whoever calls over TCP has to prove who it is.
+    /// Returns whether whoever calls over TCP has to prove who it is.
     pub(crate) fn knows_callers(&self) -> bool {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -250,13 +250,13 @@ impl Transport {
         false
     }
 
-    /// Whether it may be listened beyond this machine.
+    /// Returns whether it may be listened beyond this machine.
     #[cfg(feature = "cli")]
     pub(crate) fn is_open_to_strangers(&self) -> bool {
         self.knows_callers() || self.trusts_network()
     }
 
-    /// Whether plain text, or TLS with whoever calls, is allowed everywhere.
+    /// Returns whether plain text, or TLS with whoever calls, is allowed everywhere.
     fn trusts_network(&self) -> bool {
         self.plain == Plain::Anywhere
     }

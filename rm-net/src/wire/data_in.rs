@@ -235,7 +235,7 @@ fn colour(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Colour>> {
 }
 
 impl<'a> FieldReader<'a> {
-    /// Whether the next field is that one, of that kind. Takes its key.
+    /// Returns whether the next field is that one, of that kind. Takes its key.
     fn is_next(&mut self, field: u8, kind: u8) -> bool {
         match self.0 {
             [key, rest @ ..] if *key == field << 3 | kind => {

@@ -135,7 +135,7 @@ pub(super) fn check(packet: &[u8]) -> Result<Option<u32>, WireError> {
     Ok(None)
 }
 
-/// Whether a field of a `Packet` is a body, known here or not: all are but those that every packet carries.
+/// Returns whether a field of a `Packet` is a body, known here or not: all are but those that every packet carries.
 const fn is_body(number: u32) -> bool {
     !matches!(number, 1 | 2 | 16..=31)
 }

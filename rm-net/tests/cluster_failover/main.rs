@@ -46,7 +46,7 @@ async fn write(client: &Client, name: &str) -> OwnedWriteGuard {
     within("it is granted", request).await.expect("granted")
 }
 
-/// What a request that waits comes to.
+/// Returns what a request that waits comes to.
 async fn granted(waiting: JoinHandle<(OwnedWriteGuard, Time)>) -> (OwnedWriteGuard, Time) {
     within("it is granted", waiting).await.expect("no panic")
 }

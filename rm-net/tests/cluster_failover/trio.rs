@@ -139,7 +139,7 @@ impl Trio {
     }
 }
 
-/// Who is the root of a lock in that view.
+/// Returns who is the root of a lock in that view.
 pub(crate) fn root_in(view: &View, lock: &str) -> String {
     let key = ResourceKey::new(lock.as_bytes()).expect("a name");
     let root = view.root(RW, &key).expect("somebody is not leaving");

@@ -55,7 +55,7 @@ pub(crate) fn now() -> Time {
     BootClock::new().now()
 }
 
-/// What `future` comes to, or a failed test.
+/// Returns what `future` comes to, or a failed test.
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future)
         .await
@@ -241,7 +241,7 @@ impl Bystanders {
         }
     }
 
-    /// Who is connected, and what everybody's book says: for whoever must find out why they stand still.
+    /// Returns who is connected, and what everybody's book says: for whoever must find out why they stand still.
     fn state(&self) -> String {
         let book = |domain: &Domain| {
             let lock = RwLock::new(domain, "undisturbed");

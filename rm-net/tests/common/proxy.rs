@@ -74,7 +74,7 @@ impl Proxy {
         }
     }
 
-    /// What comes over the connections that there are is thrown away, as by a middlebox that forgot them: neither end
+    /// Throws away what comes over the connections that there are, as by a middlebox that forgot them: neither end
     /// is told. New ones are good.
     pub(crate) fn forget(&self) {
         self.forgotten.store(self.connections(), Ordering::SeqCst);
@@ -89,7 +89,7 @@ impl Proxy {
         self.cable.send_replace(cable);
     }
 
-    /// How many connections were made through it.
+    /// Returns how many connections were made through it.
     pub(crate) fn connections(&self) -> u64 {
         self.connections.load(Ordering::SeqCst)
     }

@@ -169,7 +169,7 @@ pub(crate) fn task() -> Waker {
     Waker::from(Arc::new(Named(0)))
 }
 
-/// What is to be polled by hand.
+/// Returns what is to be polled by hand.
 pub(crate) fn step<I: IntoFuture>(what: I) -> Step<I::IntoFuture> {
     step_of(what, Waker::from(Arc::new(Task)))
 }
@@ -193,7 +193,7 @@ impl<F: Future> Step<F> {
         self.poll().is_pending()
     }
 
-    /// What comes of it, which must be there.
+    /// Returns what comes of it, which must be there.
     pub(crate) fn ready(&mut self) -> F::Output {
         match self.poll() {
             Poll::Ready(output) => output,

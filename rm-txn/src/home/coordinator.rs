@@ -79,7 +79,7 @@ pub enum Standing {
 }
 
 impl Home {
-    /// Whether this home coordinates that transaction, and has yet to decide.
+    /// Returns whether this home coordinates that transaction, and has yet to decide.
     #[must_use]
     pub fn is_running(&self, transaction: TransactionId) -> bool {
         self.running.contains_key(&transaction)
@@ -107,7 +107,7 @@ impl Home {
         silent.filter(|home| *home != self.id).collect()
     }
 
-    /// Whether that attempt is committed, and not done everywhere.
+    /// Returns whether that attempt is committed, and not done everywhere.
     fn is_committed(&self, (transaction, attempt): (TransactionId, Attempt)) -> bool {
         let record = self.commits.get(&attempt);
         record.is_some_and(|record| record.transaction == transaction)

@@ -38,7 +38,7 @@ pub(super) enum GuestState {
 }
 
 impl GuestState {
-    /// Whether its outcome is known.
+    /// Returns whether its outcome is known.
     pub(super) const fn is_decided(&self) -> bool {
         match self {
             Self::Waiting(_) | Self::Prepared => false,

@@ -17,7 +17,7 @@ use self::world::{Budget, Does, Plan, Scenario, World};
 /// The search gives up after so many states.
 const STATES_MAX: usize = 40_000_000;
 
-/// Whether to add what takes minutes: `cargo xtask explore --long`.
+/// Returns whether to add what takes minutes: `cargo xtask explore --long`.
 fn is_long() -> bool {
     std::env::var_os("RM_EXPLORE").is_some()
 }

@@ -541,7 +541,7 @@ impl World {
         });
     }
 
-    /// What is wrong in this state.
+    /// Returns what is wrong in this state.
     pub(crate) fn wrong(&self) -> Option<String> {
         if self.attempts > ATTEMPTS_MAX {
             return Some("livelock: one attempt follows the other".into());
@@ -563,7 +563,7 @@ impl World {
         None
     }
 
-    /// What is wrong if nothing more happens.
+    /// Returns what is wrong if nothing more happens.
     pub(crate) fn wrong_at_end(&self, scenario: &Scenario) -> Option<String> {
         for (transaction, (_, does)) in scenario.transactions.iter().enumerate() {
             let told = self.told[transaction];
@@ -589,7 +589,7 @@ impl World {
         self.circle(scenario)
     }
 
-    /// Whether homes disagree about the order. The reader is one more transaction, which changes nothing; and who expects that
+    /// Returns whether homes disagree about the order. The reader is one more transaction, which changes nothing; and who expects that
     /// nobody has changed an object comes before all who have.
     fn circle(&self, scenario: &Scenario) -> Option<String> {
         let reader = scenario.transactions.len();

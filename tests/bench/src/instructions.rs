@@ -143,7 +143,7 @@ impl Scale {
         })
     }
 
-    /// What this program does when it is given `args`; only within functions of that name, if there is one.
+    /// Counts what this program does when it is given `args`; only within functions of that name, if there is one.
     pub(crate) fn count(&self, args: &[&str], within: Option<&str>) -> Result<Counts, String> {
         let program = env::current_exe().map_err(|error| format!("who am I? {error}"))?;
         let file = self.0.path().join("callgrind.out");

@@ -39,10 +39,10 @@ pub(crate) trait Subject: Sync {
 
 /// One of the locks, whichever it is.
 pub(crate) trait Lock {
-    /// Whether it can do that at all.
+    /// Returns whether it can do that at all.
     fn can(&self, workload: Workload) -> bool;
 
-    /// How long that many threads take that do it so often each.
+    /// Returns how long that many threads take that do it so often each.
     fn spent(&self, workload: Workload, threads: usize, count: u64) -> Duration;
 
     /// Does it so often, on this thread.

@@ -98,7 +98,7 @@ fn median(mut rounds: Vec<f64>) -> Option<f64> {
     rounds.get(rounds.len() / 2).copied()
 }
 
-/// What it runs on, as far as it can be told.
+/// Returns what it runs on, as far as it can be told.
 fn machine() -> String {
     let first = |file: &str, key: &str| {
         let text = std::fs::read_to_string(file).ok()?;

@@ -78,7 +78,7 @@ fn drain(
     }
 }
 
-/// What was understood is said again in the same words, but for what only says that it was not understood.
+/// Checks that what was understood is said again in the same words, but for what only says that it was not understood.
 fn check_round_trip(packet: &Packet) {
     if !can_be_said(&packet.body) {
         return;

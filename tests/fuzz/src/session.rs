@@ -105,7 +105,7 @@ fn items(bytes: &mut Unstructured<'_>, first: u64, downward: bool) -> Result<Vec
         .collect()
 }
 
-/// What either side may say, right or wrong.
+/// Returns what either side may say, right or wrong.
 fn body(bytes: &mut Unstructured<'_>, next: u64, downward: bool) -> Result<Body> {
     Ok(match bytes.int_in_range(0..=10)? {
         0 => Body::Bye {

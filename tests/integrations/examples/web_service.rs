@@ -96,7 +96,7 @@ const fn is_timeout<G>(outcome: &Result<G, AcquireError>) -> bool {
     matches!(outcome, Err(AcquireError::Timeout { .. }))
 }
 
-/// What the second try comes to; where that takes too long, the first.
+/// Returns what the second try comes to; where that takes too long, the first.
 async fn named<G>(
     late: Result<G, AcquireError>,
     again: impl IntoFuture<Output = Result<G, AcquireError>>,

@@ -76,7 +76,7 @@ impl Recipe {
         }
     }
 
-    /// Where its server keeps its files.
+    /// Returns where its server keeps its files.
     const fn data(self) -> Data {
         match self {
             Self::EtcdInMemory | Self::EtcdExclusive | Self::ZooKeeperInMemory => Data::Memory,

@@ -78,7 +78,7 @@ impl Results {
         all
     }
 
-    /// How many times as long as ours, above 1 ours is faster.
+    /// Returns how many times as long as ours, above 1 ours is faster.
     fn ratio(&self, series: &Series) -> Option<f64> {
         let ours = self.of(Recipe::Ours, series.workload)?;
         Some(series.median() / ours.median())
@@ -126,7 +126,7 @@ impl Results {
         row(title, cells)
     }
 
-    /// Who took part, a line each.
+    /// Returns who took part, a line each.
     pub(crate) fn entrants(&self) -> String {
         let line = |entry: &Entry| format!("{} {}: {}", entry.name, entry.version, entry.settings);
         self.entries.iter().map(line).collect::<Vec<_>>().join("\n")

@@ -99,7 +99,7 @@ async fn make(client: &Client, path: &str) -> Result<(), String> {
     }
 }
 
-/// Which of these requests `own` has to wait for, if any.
+/// Returns which of these requests `own` has to wait for, if any.
 fn in_the_way(mut requests: Vec<String>, own: &str, mode: Mode) -> Result<Option<String>, String> {
     // The number stands behind the kind, and has as many digits in all of them.
     requests.sort_by(|one, other| number(one).cmp(number(other)));

@@ -161,7 +161,7 @@ async fn be_clients(endpoint: &str, count: usize, lease: Duration) {
     std::process::exit(0);
 }
 
-/// What this process has used.
+/// Returns what this process has used.
 fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)

@@ -110,7 +110,7 @@ impl Word for Pace {
 }
 
 impl Pace {
-    /// How long to hold, and to pause after that.
+    /// Returns how long to hold, and to pause after that.
     fn draw(self, random: &mut Random) -> (Duration, Duration) {
         let mut about = |mean: Duration| {
             let most = mean.as_micros() as u64;
@@ -344,7 +344,7 @@ fn main() {
     runtime.block_on(server.stop());
 }
 
-/// Where the lock is: an empty file, made here, or a server.
+/// Returns where the lock is: an empty file, made here, or a server.
 fn place<'a>(kind: Kind, endpoint: &'a str, file: &'a Path) -> &'a str {
     if kind == Kind::Ours {
         return endpoint;

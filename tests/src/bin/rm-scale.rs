@@ -94,7 +94,7 @@ fn row(nodes: usize, arity: usize) -> String {
     )
 }
 
-/// How long it takes until every node has begun to read, if each waits for the one before.
+/// Returns how long it takes until every node has begun to read, if each waits for the one before.
 fn reading(tree: &Tree) -> Duration {
     PAUSE / 10 * tree.len() as u32
 }

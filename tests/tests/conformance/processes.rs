@@ -174,7 +174,7 @@ async fn fasteners_f8_ten_writers_never_meet() {
     visit_once(0, 10).await;
 }
 
-/// What is kept under the lock has two halves, which are never the same moment's unless the lock is held.
+/// Checks that what is kept under the lock has two halves, which are never the same moment's unless the lock is held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn j8_five_readers_see_whole_versions_of_what_five_writers_update_and_never_an_older_one() {
     let cluster = Cluster::start(4).await;

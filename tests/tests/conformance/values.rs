@@ -28,7 +28,7 @@ fn write(lock: &mut Lock, node: usize, bytes: &[u8]) {
     lock.settle();
 }
 
-/// What a shared hold reads, from its grant to its end.
+/// Returns what a shared hold reads, from its grant to its end.
 fn read(lock: &mut Lock, node: usize) -> Option<Value> {
     let asked = granted(lock, node, READ);
     let value = lock.value(node).cloned();

@@ -280,7 +280,7 @@ fn merged_registers() {
         .explore(&scenarios);
 }
 
-/// What the reduction leaves out is the way between quiet states, and no quiet state.
+/// Checks that what the reduction leaves out is the way between quiet states, and no quiet state.
 #[test]
 fn a_reduced_exploration_meets_every_quiet_state() {
     let (two, three, tree, deep) = (&Tree::star(2), &Tree::star(3), &tree(), &deep_tree());

@@ -67,7 +67,7 @@ fn locks() -> Simulation<RwLockType> {
     simulation.until(100 * MS).seed(1)
 }
 
-/// What the first of the sabotaged runs that fails says. A message that nobody missed may be lost unnoticed.
+/// Returns what the first of the sabotaged runs that fails says. A message that nobody missed may be lost unnoticed.
 fn failure_of(sabotage: impl Fn(u64) -> Sabotage) -> Failure {
     let mut runs = (1..200).map(|number| locks().sabotage(sabotage(number)).run());
     let failed = runs.find_map(Result::err);

@@ -152,7 +152,7 @@ fn what_is_reserved_for_an_older_want_goes_to_no_younger_one_past_a_request_in_b
     );
 }
 
-/// What is known to be weaker: T takes W for served, until A asks again.
+/// Shows what is known to be weaker: T takes W for served, until A asks again.
 #[test]
 fn a_grant_that_crosses_a_return_of_its_node_costs_a_request_its_place_for_a_round_trip() {
     let language = Language::of(LOCK).word("read", RwCredit::READ);

@@ -57,7 +57,7 @@ fn a_writer_under_a_flood_of_readers_waits_for_one_hold_and_two_round_trips() {
     }
 }
 
-/// Where a former writer keeps all but the share that a reader asked for, every reader asks for its own, and those
+/// Checks that where a former writer keeps all but the share that a reader asked for, every reader asks for its own, and those
 /// that are older than a writer may still be on their way to one when it asks: they are first.
 #[test]
 fn where_a_writer_keeps_what_it_can_it_does_so_once_the_readers_before_it_read() {

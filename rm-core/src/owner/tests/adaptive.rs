@@ -20,7 +20,7 @@ struct Leaf {
 }
 
 impl Leaf {
-    /// What was decided since the last time.
+    /// Returns what was decided since the last time.
     fn decided(&mut self) -> Vec<(Decision, u64)> {
         let counts = self.fx.take_counts().unwrap_or_default();
         counts.decisions().collect()
@@ -130,7 +130,7 @@ fn wants(number: u64, version: u64, level: u64) -> Message<Units> {
     })
 }
 
-/// What a creditor sends a debtor that asks for that level.
+/// Returns what a creditor sends a debtor that asks for that level.
 fn ask(top: &mut UnitsOwner, from: PeerId, number: u64, level: u64) -> Vec<Message<Units>> {
     let mut fx = Fx::new();
     top.on_message(NOW, from, wants(number, number, level), &mut fx)

@@ -182,7 +182,7 @@ fn granted(fx: &Fx) -> Vec<(u32, u64)> {
     fx.as_slice().iter().filter_map(granted).collect()
 }
 
-/// Who is granted.
+/// Returns who is granted.
 fn crosses(fx: &Fx) -> Vec<u32> {
     granted(fx).into_iter().map(|(number, _)| number).collect()
 }
@@ -200,7 +200,7 @@ fn moved(fx: &Fx) -> Vec<(PeerId, u64, Option<Colour>)> {
     fx.as_slice().iter().filter_map(moved).collect()
 }
 
-/// What is asked of the creditor.
+/// Returns what is asked of the creditor.
 fn wanted(fx: &Fx) -> Vec<Cars> {
     let wanted = |effect: &Effect<Bridge>| match effect {
         Effect::Send {
@@ -212,7 +212,7 @@ fn wanted(fx: &Fx) -> Vec<Cars> {
     fx.as_slice().iter().filter_map(wanted).collect()
 }
 
-/// What debtors are asked to keep.
+/// Returns what debtors are asked to keep.
 fn recalled(fx: &Fx) -> Vec<(PeerId, u64)> {
     let recalled = |effect: &Effect<Bridge>| match effect {
         Effect::Send {

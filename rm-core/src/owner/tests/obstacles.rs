@@ -11,7 +11,7 @@ use crate::policy::Policy;
 
 const DEBTORS: [PeerId; 3] = [PeerId(1), PeerId(2), PeerId(3)];
 
-/// What is in the way of the request of that number, which asks for so much.
+/// Returns what is in the way of the request of that number, which asks for so much.
 fn in_the_way(owner: &UnitsOwner, number: u64, units: u64, from: AskedFrom) -> OwnerObstacles {
     owner.in_the_way(Blocked {
         level: &Units(units),

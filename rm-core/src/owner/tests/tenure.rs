@@ -101,7 +101,7 @@ fn again(epoch: u32, units: u64) -> Message<Units> {
     Message::Claim(claim_of(epoch, OLD, units))
 }
 
-/// Who got which answer.
+/// Returns who got which answer.
 fn answers(fx: &Fx) -> Vec<(PeerId, Option<Unclaimed>)> {
     let answer = |effect: &Effect<UnitsType>| match effect {
         Effect::Send {

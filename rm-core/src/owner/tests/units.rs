@@ -23,7 +23,7 @@ thread_local! {
     static JOINS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// How often units are added up in `act`: what it costs where an owner looks at all that is held.
+/// Returns how often units are added up in `act`: what it costs where an owner looks at all that is held.
 pub(super) fn joins_during(act: impl FnOnce()) -> usize {
     let before = JOINS.get();
     act();
@@ -156,7 +156,7 @@ pub(super) fn grants(fx: &Fx) -> Vec<u32> {
     fx.as_slice().iter().filter_map(granted).collect()
 }
 
-/// Who was told that somebody waits, and who waits.
+/// Returns who was told that somebody waits, and who waits.
 pub(super) fn told(fx: &Fx) -> Vec<(u32, u64)> {
     let told = |effect: &Effect<UnitsType>| match effect {
         Effect::Wanted { token, by } => Some((token.index, by.order.stamp.0)),

@@ -96,7 +96,7 @@ fn returned_by_debtor(units: u64) -> Message<Units> {
     }
 }
 
-/// What was sent, and to whom.
+/// Returns what was sent, and to whom.
 fn mail(fx: &Fx) -> Vec<(PeerId, Message<Units>)> {
     let mail = |effect: &Effect<UnitsType>| match effect {
         Effect::Send { to, message } => Some((*to, message.clone())),

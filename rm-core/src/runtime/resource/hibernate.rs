@@ -179,7 +179,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Whether it concerns that debtor. Wakes nobody, and is no use.
+    /// Returns whether it concerns that debtor. Wakes nobody, and is no use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {

@@ -36,7 +36,7 @@ impl<T: ResourceType> Resource<T> {
         token
     }
 
-    /// Whether a hold is shared with others of its group.
+    /// Returns whether a hold is shared with others of its group.
     pub(in crate::runtime) fn is_of_group(&self, token: Token) -> bool {
         self.with_owner(|owner| owner.hold(token).is_some_and(|hold| hold.group().is_some()))
     }
@@ -88,7 +88,7 @@ impl<T: ResourceType> Resource<T> {
         poll
     }
 
-    /// Whether a conversion has its outcome; if not, `waker` is woken when it has.
+    /// Returns whether a conversion has its outcome; if not, `waker` is woken when it has.
     pub(in crate::runtime) fn poll_converted(
         &self,
         token: Token,

@@ -106,7 +106,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Whether there is a creditor, but no session with it.
+    /// Returns whether there is a creditor, but no session with it.
     pub(in crate::runtime) fn is_cut_off(&self) -> bool {
         let inner = self.lock();
         let is_cut_off = inner.is_cut_off();
@@ -126,7 +126,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// Whether a want of that order is granted or denied.
+/// Returns whether a want of that order is granted or denied.
 fn is_answered<T: ResourceType>(fx: &Effects<T>, asked: Order) -> bool {
     fx.as_slice().iter().any(|effect| match effect {
         Effect::Send { message, .. } => match message {

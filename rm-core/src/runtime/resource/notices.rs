@@ -55,7 +55,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Whether somebody waits for a hold.
+    /// Returns whether somebody waits for a hold.
     pub(in crate::runtime) fn is_wanted(&self, claim: HoldKey) -> bool {
         let inner = self.lock();
         let hold = inner.owner.hold(inner.token(claim));
@@ -64,7 +64,7 @@ impl<T: ResourceType> Resource<T> {
         is_wanted
     }
 
-    /// How often credit has left.
+    /// Returns how often credit has left.
     pub(in crate::runtime) fn departures(&self) -> u64 {
         self.wake().slots.departures()
     }

@@ -49,7 +49,7 @@ pub(super) struct Passing {
 }
 
 impl Passing {
-    /// Whether those inside have a hold in the book.
+    /// Returns whether those inside have a hold in the book.
     pub(super) const fn is_booked(&self) -> bool {
         self.booked.is_some()
     }
@@ -116,7 +116,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Whether what came by the gate is surely not lost, without the lock.
+    /// Returns whether what came by the gate is surely not lost, without the lock.
     #[inline]
     pub(in crate::runtime) fn is_good_inside(&self, claim: HoldKey) -> bool {
         matches!(claim, HoldKey::Gate(_)) && self.gate.is_good(&*self.context)
@@ -254,7 +254,7 @@ impl<T: ResourceType> ResourceState<T> {
         resource.gate.open(opening, entrant)
     }
 
-    /// Whether the gate may be opened, and then, whether to sole holders as well.
+    /// Returns whether the gate may be opened, and then, whether to sole holders as well.
     fn may_open(&self, resource: &Resource<T>) -> Option<bool> {
         let passes = |path| {
             let level = level_of::<T>(path, &resource.capital);

@@ -21,7 +21,7 @@ impl<T: ResourceType> Resource<T> {
         lent
     }
 
-    /// Whether all debtors that are to give something back can be told now.
+    /// Returns whether all debtors that are to give something back can be told now.
     pub(in crate::runtime) fn can_enforce(&self) -> bool {
         let host = &self.context.host;
         let allowance = |peer| host.allowance(peer, T::ID, &self.key);

@@ -127,12 +127,12 @@ impl<T: ResourceType> Connect for Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// Whether it has no session with its root.
+    /// Returns whether it has no session with its root.
     pub(super) fn is_cut_off(&self) -> bool {
         !self.owner.is_root() && self.owner.creditor().is_none()
     }
 
-    /// Whether anybody holds or waits here. The gate is closed.
+    /// Returns whether anybody holds or waits here. The gate is closed.
     fn is_used(&self) -> bool {
         self.owner.holds().next().is_some() || self.owner.waiting().next().is_some()
     }

@@ -261,7 +261,7 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-/// Whether a message can tell who let go of what it is about.
+/// Returns whether a message can tell who let go of what it is about.
 const fn moves_credit<C, L>(message: &Message<C, L>) -> bool {
     matches!(message, Message::Grant(_) | Message::Return { .. })
 }

@@ -458,7 +458,7 @@ fn a_full_window_refuses_further_items() {
     assert!(bench.session.push(want(0)).is_ok());
 }
 
-/// What a live session says of each packet that breaks the rules.
+/// Checks what a live session says of each packet that breaks the rules.
 #[test]
 fn a_packet_that_breaks_the_rules_ends_the_connection_but_not_trust() {
     let unexpected = |packet| Misbehaviour::Unexpected { packet };

@@ -59,7 +59,7 @@ impl<T: ResourceType> Part<T> {
         self.up.iter().chain(&self.down).all(VecDeque::is_empty)
     }
 
-    /// Whether a message is on its way from that node, or to it.
+    /// Returns whether a message is on its way from that node, or to it.
     pub(super) fn has_mail(&self, node: usize, is_up: bool) -> bool {
         let mail = if is_up { &self.up } else { &self.down };
         !mail[node].is_empty()
@@ -148,7 +148,7 @@ impl<T: ResourceType> Part<T> {
         self.owners[node].asker_of(request)
     }
 
-    /// Whether that request and the one at which a look is exclude each other.
+    /// Returns whether that request and the one at which a look is exclude each other.
     pub(super) fn are_rivals(&self, node: usize, token: Token, look: &Look) -> bool {
         let owner = &self.owners[node];
         let level = look.level.read_level::<T::Credit, T::Level>();

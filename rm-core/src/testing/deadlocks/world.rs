@@ -76,7 +76,7 @@ enum Stage {
 }
 
 impl Doer {
-    /// Where it waits: for which resource, and by which token.
+    /// Returns where it waits: for which resource, and by which token.
     pub(super) const fn waits_for(&self) -> Option<(bool, Token)> {
         match self.stage {
             Stage::Waits(is_first) => Some((is_first, token(self.asked - 1))),
@@ -133,7 +133,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         self.doers.iter().filter(|doer| doer.is_denied).count()
     }
 
-    /// Whether nothing is under way but looks.
+    /// Returns whether nothing is under way but looks.
     pub(super) fn is_quiet(&self) -> bool {
         self.first.is_quiet() && self.second.is_quiet()
     }
@@ -201,7 +201,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         all
     }
 
-    /// What follows from the rest of the state.
+    /// Works out what follows from the rest of the state.
     fn tidy(&mut self, scenario: &Scenario<A, B>) {
         self.looks
             .sort_by_key(|(to, from, look)| (*to, *from, look.number, look.path.len()));
@@ -315,7 +315,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         Ok(())
     }
 
-    /// Whether a task could not go on even if all transactions that are younger were over, all that name none gave back what they
+    /// Returns whether a task could not go on even if all transactions that are younger were over, all that name none gave back what they
     /// have, and all that run were done. Who names none still waits for what it asked for.
     fn is_stuck(&self, scenario: &Scenario<A, B>, node: usize) -> bool {
         if self.doers[node].waits_for().is_none() || !self.doers[node].is_transaction {
@@ -377,7 +377,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             .collect()
     }
 
-    /// Whether one more look of each, of which none is lost, ends a deadlock.
+    /// Returns whether one more look of each, of which none is lost, ends a deadlock.
     pub(super) fn finds_one(&self, scenario: &Scenario<A, B>) -> bool {
         let mut world = self.clone();
         world.looks.clear();

@@ -75,7 +75,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         }
     }
 
-    /// What a creditor thinks it lent is at the debtor or under way.
+    /// Checks that what a creditor thinks it lent is at the debtor or under way.
     fn check_books(&self) -> Result<(), Fault> {
         for debtor in 1..self.world.owners.len() {
             let creditor = self.plan.tree.creditor(debtor);

@@ -9,7 +9,7 @@ use crate::testing::colours::level;
 /// An amount that is held, and its colour.
 pub(super) type Mode = (CreditId, Option<Colour>);
 
-/// What people call the mode that asks for this.
+/// Returns what people call the mode that asks for this.
 pub(super) fn mode<T: ResourceType>(
     ask: &T::Credit,
     colour: Option<Colour>,

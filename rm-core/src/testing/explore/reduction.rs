@@ -53,7 +53,7 @@ struct Unrest {
 }
 
 impl<T: ResourceType> Plan<T> {
-    /// Which interleavings are visited: all, where leaving some out could hide something.
+    /// Returns which interleavings are visited: all, where leaving some out could hide something.
     pub(super) fn sound_reduction(&self) -> Reduction {
         if self.registers == Registers::AsTheyCome && self.is_lawful() {
             self.reduction
@@ -62,7 +62,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// Whether what the clients ask for conflicts only where it is more than the capital.
+    /// Returns whether what the clients ask for conflicts only where it is more than the capital.
     fn is_lawful(&self) -> bool {
         let asks = || self.clients.iter().flat_map(|client| client.asks());
         let fits = |a: &T::Credit, b: &T::Credit| {
@@ -110,7 +110,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// Whose step it is.
+    /// Returns whose step it is.
     fn node_of(&self, action: Action) -> usize {
         match action {
             Action::Client(client) => self.clients[usize::from(client)].place,
@@ -170,13 +170,13 @@ impl Unrest {
         on(Channel::up(debtor)) + on(Channel::down(debtor))
     }
 
-    /// Whether a first message may come up from a debtor whose creditor does nothing.
+    /// Returns whether a first message may come up from a debtor whose creditor does nothing.
     fn may_come_from_below(&self, debtor: usize) -> bool {
         let is_moved = self.below[debtor] > 0 || self.has_message[Channel::down(debtor)];
         !self.has_message[Channel::up(debtor)] && is_moved
     }
 
-    /// Whether a first message may come down to a debtor that does nothing.
+    /// Returns whether a first message may come down to a debtor that does nothing.
     fn may_come_from_above(&self, debtor: usize) -> bool {
         let beyond = self.below[0] - self.below[debtor] - self.on_link(debtor);
         let is_moved = beyond > 0 || self.has_message[Channel::up(debtor)];

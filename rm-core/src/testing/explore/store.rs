@@ -362,7 +362,7 @@ impl<T: ResourceType> Store<T> {
     }
 }
 
-/// Whether `new` says all that `unsent` would, so that `unsent` need not be sent.
+/// Returns whether `new` says all that `unsent` would, so that `unsent` need not be sent.
 fn replaces<C, L>(new: &Message<C, L>, unsent: &Message<C, L>) -> bool {
     match (new, unsent) {
         // A grant carries the register. Its credit is not in it: a grant is never dropped.

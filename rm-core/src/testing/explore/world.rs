@@ -50,7 +50,7 @@ impl<T: ResourceType> Plan<T> {
         self.orders[number]
     }
 
-    /// Whether an order is that of a wind-up.
+    /// Returns whether an order is that of a wind-up.
     pub(super) fn is_wind_up(&self, order: Order) -> bool {
         let place = self.requests.get(order.seq as usize);
         place.is_some_and(|place| {
@@ -65,7 +65,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// What a client asks for at `step`, and in which colour.
+    /// Returns what a client asks for at `step`, and in which colour.
     fn asked(&self, client: usize, step: usize) -> (&T::Credit, Option<Colour>) {
         match &self.clients[client].steps[step] {
             Step::Acquire { ask, colour, .. } => (ask, *colour),
@@ -294,7 +294,7 @@ impl World {
         }
     }
 
-    /// Whether no message is under way.
+    /// Returns whether no message is under way.
     pub(super) fn is_quiet(&self) -> bool {
         self.queues.iter().all(|&queue| queue == QueueId::EMPTY)
     }
@@ -546,7 +546,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether a node, or one between it and the root, winds up.
+    /// Returns whether a node, or one between it and the root, winds up.
     fn winds_up_above<T: ResourceType>(
         &self,
         plan: &Plan<T>,

@@ -51,7 +51,7 @@ impl<T: ResourceType> Oracle<T> {
         known.is_vague = true;
     }
 
-    /// Whether some who hold it may not know that it was taken away from them.
+    /// Returns whether some who hold it may not know that it was taken away from them.
     pub(super) fn is_excused(&self, resource: usize, now: Time) -> bool {
         now < self.resources[resource].excused
     }

@@ -65,7 +65,7 @@ impl<T: ResourceType> World<T> {
         self.check_home()
     }
 
-    /// Whether nobody asks or holds, and all members' lenders are active.
+    /// Returns whether nobody asks or holds, and all members' lenders are active.
     fn is_quiet(&self) -> bool {
         self.processes.iter().all(|process| {
             let Some(live) = &process.live else {
@@ -81,7 +81,7 @@ impl<T: ResourceType> World<T> {
         })
     }
 
-    /// Whether no lender has anything to wait for: no debtor that nobody knows, and nobody to tell of the view.
+    /// Returns whether no lender has anything to wait for: no debtor that nobody knows, and nobody to tell of the view.
     fn is_known(&self) -> bool {
         let lives = self.processes.iter().flat_map(|process| &process.live);
         let mut lendings = lives.filter_map(|live| live.lending.as_ref());

@@ -589,7 +589,7 @@ impl<T: ResourceType> Live<T> {
         matches!(&self.seat, Seat::Coordinated(machine) if machine.has_left())
     }
 
-    /// Whether it is to ask somebody for the view now.
+    /// Returns whether it is to ask somebody for the view now.
     pub(super) fn asks(&mut self, local: Time) -> bool {
         let is_due = !self.borrower.is_settled() && local >= self.ask_at;
         if is_due {

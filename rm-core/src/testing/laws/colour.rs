@@ -102,7 +102,7 @@ fn tinted<T: ResourceType>(capital: &T::Credit, colour: Colour) -> Option<T::Lev
     quietly(|| catch_unwind(AssertUnwindSafe(tint))).ok()
 }
 
-/// Whether a level arrives as it was sent, in its colour.
+/// Returns whether a level arrives as it was sent, in its colour.
 fn travels<T: ResourceType>(level: &T::Level) -> bool {
     let mut bytes = Vec::new();
     level.write(&mut bytes);

@@ -71,7 +71,7 @@ pub(super) fn check_lengths<V>(
     )
 }
 
-/// Whether memory grows with the length in some bytes, and goes on to grow.
+/// Returns whether memory grows with the length in some bytes, and goes on to grow.
 fn grows(claim: impl Fn(u32) -> Option<Vec<u8>>, decode: impl Fn(Vec<u8>)) -> bool {
     let Some(mut before) = peak() else {
         return false;

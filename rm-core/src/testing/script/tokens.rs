@@ -15,12 +15,12 @@ pub(super) const KEYWORDS: [&str; 29] = [
     "settle", "than", "then", "tokens", "told", "tree", "try", "within",
 ];
 
-/// Whether a token stands for itself and separates others.
+/// Returns whether a token stands for itself and separates others.
 fn is_mark(c: char) -> bool {
     matches!(c, ',' | ':' | '<' | '=' | '+' | '-')
 }
 
-/// Whether `text` is one token that may be a name.
+/// Returns whether `text` is one token that may be a name.
 pub(super) fn is_name(text: &str) -> bool {
     let is_plain = |c: char| !is_mark(c) && !c.is_whitespace() && c != ';' && c != '#';
     text.chars().all(is_plain)

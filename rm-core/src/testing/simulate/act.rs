@@ -92,12 +92,12 @@ impl<'a, T: ResourceType> Client<'a, T> {
         }
     }
 
-    /// What it holds, and in which colour.
+    /// Returns what it holds, and in which colour.
     pub(super) fn mode(&self) -> (T::Credit, Option<Colour>) {
         (self.holds.clone(), self.colour)
     }
 
-    /// Whether it waits, and that is the order of what it waits for.
+    /// Returns whether it waits, and that is the order of what it waits for.
     pub(super) fn waits_in(&self, order: Order) -> bool {
         let waits = matches!(self.phase, Phase::Converting | Phase::Waiting);
         waits && self.order == order
@@ -264,7 +264,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// What a client does whose request, made in `phase`, came to nothing.
+    /// Does what a client does whose request, made in `phase`, came to nothing.
     fn go_on_without(&mut self, client: usize, phase: Phase) {
         if phase == Phase::Converting {
             self.enter(client, Phase::Holding);
@@ -465,7 +465,7 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// How a hold will go on.
+    /// Decides how a hold will go on.
     fn hold(&mut self, client: usize) {
         let kind = self.clients[client].kind;
         let random = &mut self.choices;

@@ -19,7 +19,7 @@ const DEBTORS_CHECKED: u64 = 64;
 const WAITS_TOLD: usize = 64;
 
 impl<T: ResourceType> World<'_, T> {
-    /// What is looked at as a whole is looked at once in so many events.
+    /// Returns the size of the world: what is looked at as a whole is looked at once in so many events.
     fn world_size(&self) -> u64 {
         // The smallest are looked at as a whole after every few events.
         self.nodes.len().max(self.oracle.waits()) as u64 / 8
@@ -52,7 +52,7 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// What is lent over a link is borrowed or under way. What is given for good nobody keeps books of.
+    /// Checks that what is lent over a link is borrowed or under way. What is given for good nobody keeps books of.
     fn check_link(&self, debtor: usize) -> Result<(), Fault> {
         if debtor == 0 || T::LENDING == Lending::UsedUp {
             return Ok(());
@@ -172,7 +172,7 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// What clients saw, by the rules of those who know nothing of owners. Of a run that came to its end every request
+    /// Checks what clients saw, by the rules of those who know nothing of owners. Of a run that came to its end every request
     /// has an outcome, and every hold was released.
     pub(super) fn check_history(&self) -> Result<(), Fault> {
         match history::check(|_| self.plan.capital.clone(), &self.report.history) {

@@ -85,7 +85,7 @@ impl Fairness {
         self.over.push_back((node, order, now));
     }
 
-    /// When a request of a node that is older than `order` last ceased to wait.
+    /// Returns when a request of a node that is older than `order` last ceased to wait.
     fn older_over(&self, node: u32, order: Order) -> Option<u64> {
         let mut latest = self.over.iter().rev();
         let older = latest.find(|&&(at, other, _)| at == node && other < order);
@@ -156,7 +156,7 @@ impl<T: ResourceType> World<'_, T> {
         )))
     }
 
-    /// How long a request may be due, if that has a bound.
+    /// Returns how long a request may be due, if that has a bound.
     fn due_max(&self, client: usize) -> Option<u64> {
         let asked = &self.clients[client].asked;
         let its_kind = (asked.draw(&self.plan.capital), T::colour_of(asked));
@@ -168,7 +168,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// When word of a request that waits left its node, at the latest.
+    /// Returns when word of a request that waits left its node, at the latest.
     fn speaks_since(&self, client: usize) -> u64 {
         let state = &self.clients[client];
         let is_older_try = |(_, other): (Order, u32)| {
@@ -191,7 +191,7 @@ impl<T: ResourceType> World<'_, T> {
         since.max(asks_anew.unwrap_or_default()).min(self.now)
     }
 
-    /// Who is passed by what is granted now.
+    /// Notes who is passed by what is granted now.
     pub(super) fn note_bypasses(&mut self, client: usize) -> Result<(), Fault> {
         let state = &self.clients[client];
         let node = state.node as usize;
@@ -220,7 +220,7 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// Whether the owner of a node knows that a request needs some of that credit: it waits there for it, or the creditor
+    /// Returns whether the owner of a node knows that a request needs some of that credit: it waits there for it, or the creditor
     /// asks for some for it. A want names only the components of the loan that have to grow; that it needs others too, its node
     /// says when it gives those away.
     fn knows(&self, node: usize, order: Order, credit: &T::Credit) -> bool {

@@ -48,7 +48,7 @@ impl<T: ResourceType> Oracle<T> {
         }
     }
 
-    /// What is held in the whole world.
+    /// Returns what is held in the whole world.
     pub(super) const fn held_total(&self) -> &T::Credit {
         &self.held_total
     }
@@ -78,7 +78,7 @@ impl<T: ResourceType> Oracle<T> {
         self.on_reduce(mode)
     }
 
-    /// What is left of a hold that was reduced.
+    /// Notes what is left of a hold that was reduced.
     pub(super) fn on_reduce(&mut self, mode: Mode<T::Credit>) -> Result<(), Fault> {
         self.has_changed = true;
         let total = self.held_total.join(&mode.0);
@@ -137,7 +137,7 @@ impl<T: ResourceType> Oracle<T> {
         }
     }
 
-    /// Who waits, is older than `order`, and asks for what conflicts with `credit`. Of credit that is used up every
+    /// Returns who waits, is older than `order`, and asks for what conflicts with `credit`. Of credit that is used up every
     /// node has its own, and there is no order among them.
     pub(super) fn passed_by(&self, mode: &Mode<T::Credit>, order: Order) -> Vec<u32> {
         let conflicts = |ask| T::LENDING == Lending::Loaned && self.conflicts(ask, mode);
@@ -148,23 +148,23 @@ impl<T: ResourceType> Oracle<T> {
             .collect()
     }
 
-    /// Whether two of these amounts may not be held at one time.
+    /// Returns whether two of these amounts may not be held at one time.
     pub(super) fn conflicts(&self, ask: &T::Level, (credit, colour): &Mode<T::Credit>) -> bool {
         ask.draw(&self.capital).conflicts(credit, &self.capital)
             || differ(T::colour_of(ask), *colour)
     }
 
-    /// How many wait.
+    /// Returns how many wait.
     pub(super) fn waits(&self) -> usize {
         self.queue.len()
     }
 
-    /// Who waits, the oldest first.
+    /// Returns who waits, the oldest first.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (Order, u32)> {
         self.queue.iter().map(|(&order, &client)| (order, client))
     }
 
-    /// Whether a hold or a request came or went since this was asked last.
+    /// Returns whether a hold or a request came or went since this was asked last.
     pub(super) const fn take_changed(&mut self) -> bool {
         core::mem::replace(&mut self.has_changed, false)
     }

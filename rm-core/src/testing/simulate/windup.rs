@@ -21,7 +21,7 @@ impl<T: ResourceType> World<'_, T> {
         Ok(node)
     }
 
-    /// Whether a node winds up, or one between it and the root.
+    /// Returns whether a node winds up, or one between it and the root.
     pub(super) fn winds_up_above(&self, node: usize) -> bool {
         let mut path = self.plan.tree.path(node);
         path.any(|above| {

@@ -525,7 +525,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         }
     }
 
-    /// Whether no message is under way.
+    /// Returns whether no message is under way.
     pub(super) fn is_quiet(&self) -> bool {
         self.mail.is_empty()
     }

@@ -219,7 +219,7 @@ impl World {
         self.note(&line);
     }
 
-    /// Whether the node holds anything at this moment.
+    /// Returns whether the node holds anything at this moment.
     pub(super) fn holds(&self, node: usize) -> bool {
         self.nodes[node].domain.totals().holds > 0
     }

@@ -55,7 +55,7 @@ impl fmt::Display for Simulated {
     }
 }
 
-/// Where clients live.
+/// Returns where clients live.
 fn trees() -> [(&'static str, Tree); 4] {
     [
         ("a root and 6 leaves", Tree::star(6)),

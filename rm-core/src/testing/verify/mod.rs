@@ -101,7 +101,7 @@ impl Budget {
         }
     }
 
-    /// How many samples each law is tried on.
+    /// Returns how many samples each law is tried on.
     const fn law_cases(self) -> u32 {
         match self {
             Self::Quick => 512,
@@ -134,7 +134,7 @@ impl<C: Credit> Samples<C> {
         self
     }
 
-    /// What makes the samples useless, if anything.
+    /// Returns what makes the samples useless, if anything.
     fn fault(&self, capital: &C) -> Option<String> {
         let Self { asks, .. } = self;
         if asks.is_empty() {

@@ -41,7 +41,7 @@ impl<C: Credit> Ask<C> {
         self.credit.conflicts(&other.credit, capital) || differ(self.colour, other.colour)
     }
 
-    /// What a client has asked for last is to be of its colour.
+    /// Says that what a client has asked for last is to be of its colour.
     fn tint(&self, client: Client<C>) -> Client<C> {
         match self.colour {
             Some(colour) => client.in_colour(colour),

@@ -153,7 +153,7 @@ pub(crate) struct ModeArgs {
 }
 
 impl ModeArgs {
-    /// Whether it waits for nobody. Like flock: a wait of 0 is a try.
+    /// Returns whether it waits for nobody. Like flock: a wait of 0 is a try.
     pub(crate) fn is_try(&self) -> bool {
         self.nonblock || self.wait == Some(Duration::ZERO)
     }

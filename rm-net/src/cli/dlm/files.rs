@@ -79,7 +79,7 @@ impl Files {
     }
 }
 
-/// Whether it was so before.
+/// Returns whether it was so before.
 fn is_done(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -70,7 +70,7 @@ pub(super) fn of_open_key(subject: &str, file: &Path) -> Finding {
     )
 }
 
-/// What is to be said of one, now.
+/// Returns what is to be said of one, now.
 pub(super) fn of(subject: &str, certificate: &Certificate, now: SystemTime) -> Finding {
     let what = &certificate.what;
     match certificate.not_after.duration_since(now) {
@@ -92,7 +92,7 @@ pub(super) fn of(subject: &str, certificate: &Certificate, now: SystemTime) -> F
     }
 }
 
-/// How a server is spoken with.
+/// Returns how a server is spoken with.
 pub(super) fn link(address: &str, seen: &ServerFacts, here: &MachineFacts) -> Vec<Finding> {
     let is_secured = seen.health.as_ref().is_some_and(|health| health.is_secured);
     match &seen.certificate {

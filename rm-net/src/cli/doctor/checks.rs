@@ -238,7 +238,7 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
     findings
 }
 
-/// What is known against the coordinator: all servers say the same of it, and it is said once.
+/// Returns what is known against the coordinator: all servers say the same of it, and it is said once.
 fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let warnings = seen
         .iter()
@@ -258,7 +258,7 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     warnings.into_iter().map(finding).collect()
 }
 
-/// How often a member confirms that it is one: every quarter of the member lease.
+/// Returns how often a member confirms that it is one: every quarter of the member lease.
 fn beats(members: &MembersView) -> Duration {
     let lease = members.view.as_ref().map(|view| view.lease());
     lease.map_or(Duration::MAX, |lease| lease.member_length() / 4)
@@ -475,7 +475,7 @@ fn versions(here: &MachineFacts, seen: &[(&str, &ServerFacts)]) -> Vec<Finding> 
     vec![software, wire]
 }
 
-/// Whether all members go by one view, and it by one lease.
+/// Returns whether all members go by one view, and it by one lease.
 fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
     let views: Vec<&View> = seen
         .iter()
@@ -512,7 +512,7 @@ fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
     Some(Finding::bad(level, "view", ALL, text, advice))
 }
 
-/// Whether at each member's address that member answers. That nobody answers has been said.
+/// Returns whether at each member's address that member answers. That nobody answers has been said.
 fn advertised(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let views = seen
         .iter()

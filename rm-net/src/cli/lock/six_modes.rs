@@ -49,7 +49,7 @@ impl SixModeGuards {
         held.map(|(name, guard)| (&name[..], guard.fence()))
     }
 
-    /// How long all of them may still be used; `None` where no lease bounds them.
+    /// Returns how long all of them may still be used; `None` where no lease bounds them.
     pub(super) fn valid_for(&self) -> Option<Duration> {
         let held = self.held.iter();
         held.filter_map(|(_, guard)| guard.valid_for()).min()

@@ -219,12 +219,12 @@ impl Taken {
         }
     }
 
-    /// Whether they have fencing tokens. A file has none: a living process does not lose its lock.
+    /// Returns whether they have fencing tokens. A file has none: a living process does not lose its lock.
     pub(crate) const fn is_fenced(&self) -> bool {
         !matches!(self.guards, Guards::Files(_))
     }
 
-    /// How long all of them may still be used; `None` where no lease bounds them.
+    /// Returns how long all of them may still be used; `None` where no lease bounds them.
     pub(crate) fn valid_for(&self) -> Option<Duration> {
         match &self.guards {
             Guards::ReadWrite(guards, _) => guards.valid_for(),
@@ -252,7 +252,7 @@ impl Taken {
         }
     }
 
-    /// Why one of them was lost, if one was.
+    /// Returns why one of them was lost, if one was.
     pub(crate) fn why_lost(&self) -> Option<String> {
         if let Guards::Operation(working) = &self.guards {
             let is_over = !working.operation.is_valid();

@@ -60,12 +60,12 @@ impl LeaseWatch {
         }
     }
 
-    /// Whether the locks were lost, or were about to be and the command was told to end.
+    /// Returns whether the locks were lost, or were about to be and the command was told to end.
     pub(in crate::cli) fn is_lost(&self) -> bool {
         self.stage != LeaseHealth::Good
     }
 
-    /// Whether the locks were lost for good: nothing can change any more.
+    /// Returns whether the locks were lost for good: nothing can change any more.
     pub(in crate::cli) fn is_over(&self) -> bool {
         self.stage == LeaseHealth::Lost
     }

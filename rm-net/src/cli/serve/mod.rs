@@ -52,7 +52,7 @@ mod stop;
 /// Beyond the wait for holders, a stop takes no longer.
 const STOP_BEYOND: Duration = Duration::from_secs(5);
 
-/// What this process was told, and how it prints; or the code to end with after help, a version or a complaint.
+/// Returns what this process was told, and how it prints; or the code to end with after help, a version or a complaint.
 pub(crate) fn settings() -> Result<(Invocation, Output), Exit> {
     let argv: Vec<_> = env::args_os().collect();
     match DaemonSettings::load(&argv) {

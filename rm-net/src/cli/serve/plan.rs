@@ -40,7 +40,7 @@ pub(super) struct ServePlan {
 }
 
 impl ServePlan {
-    /// What the settings come to.
+    /// Returns what the settings come to.
     ///
     /// # Errors
     /// Where they make no sense together, or the file with a password or that with the rules cannot be used.
@@ -211,7 +211,7 @@ fn transport(args: &Rmd) -> Result<Transport, Failure> {
     args.tls.transport()
 }
 
-/// Where callers need not prove who they are, a server serves its own machine only. It would refuse to start otherwise:
+/// Refuses strangers: where callers need not prove who they are, a server serves its own machine only. It would refuse to start otherwise:
 /// here that is found out without listening.
 fn refuse_strangers(listen: &[String]) -> Result<(), Failure> {
     for text in listen {
@@ -286,7 +286,7 @@ fn is_same(one: &str, other: &str) -> bool {
             .all(|one| others.iter().all(|it| clash(one, it)))
 }
 
-/// Whether all that an address may mean is on this machine.
+/// Returns whether all that an address may mean is on this machine.
 fn is_here(address: &str, key: &str) -> Result<bool, Failure> {
     let resolved = address.to_socket_addrs().map_err(|error| {
         if error.kind() != io::ErrorKind::InvalidInput {
@@ -307,7 +307,7 @@ fn is_here(address: &str, key: &str) -> Result<bool, Failure> {
     Ok(resolved.into_iter().all(|address| is_local(address.ip())))
 }
 
-/// Where the epoch is kept: as told, else where the system's service manager or the user keeps state.
+/// Returns where the epoch is kept: as told, else where the system's service manager or the user keeps state.
 fn data_dir(
     given: Option<PathBuf>,
     variable: impl Fn(&str) -> Option<OsString>,

@@ -40,12 +40,12 @@ pub(crate) struct WaitingHolder {
 }
 
 impl WaitingHolder {
-    /// Whether nothing says that hold and wait belong to different tasks.
+    /// Returns whether nothing says that hold and wait belong to different tasks.
     pub(crate) fn is_one_task(&self) -> bool {
         self.node == self.wait.node && self.label == self.wait.label
     }
 
-    /// Whether hold and wait belong to the same task, as far as a label can say so.
+    /// Returns whether hold and wait belong to the same task, as far as a label can say so.
     fn is_surely_one_task(&self) -> bool {
         is_surely_same(&self.node, &self.label, &self.wait)
     }
@@ -55,19 +55,19 @@ fn is_surely_same(node: &str, label: &str, wait: &LongWait) -> bool {
     node == wait.node && !label.is_empty() && label == wait.label
 }
 
-/// Whether a holder and a request may be the same party.
+/// Returns whether a holder and a request may be the same party.
 fn is_same(holder: &GraphHolder, wait: &LongWait) -> bool {
     let by_label = !holder.label.is_empty() && holder.label == wait.label;
     holder.node == wait.node || by_label
 }
 
-/// Whether a holder may be the party that made a request, so that a circle closes: two labels are two tasks.
+/// Returns whether a holder may be the party that made a request, so that a circle closes: two labels are two tasks.
 fn is_closing(holder: &GraphHolder, wait: &LongWait) -> bool {
     let differs = !holder.label.is_empty() && !wait.label.is_empty() && holder.label != wait.label;
     is_same(holder, wait) && !differs
 }
 
-/// Whether somebody uses it, or may. Cached credit is given back, whatever its node waits for.
+/// Returns whether somebody uses it, or may. Cached credit is given back, whatever its node waits for.
 const fn may_wait(holder: &GraphHolder) -> bool {
     matches!(holder.has, Has::Held | Has::Unknown)
 }
@@ -81,7 +81,7 @@ pub(crate) struct Path {
 }
 
 impl Path {
-    /// Whether the last waits for the first, or for somebody who may be that one.
+    /// Returns whether the last waits for the first, or for somebody who may be that one.
     pub(crate) const fn is_circle(&self) -> bool {
         self.closing.is_some()
     }
@@ -95,7 +95,7 @@ impl Path {
         born.iter().position(|one| one == latest)
     }
 
-    /// Whether it is a circle, and each step is one task by node and label.
+    /// Returns whether it is a circle, and each step is one task by node and label.
     pub(crate) fn is_deadlock(&self) -> bool {
         let Some(((node, label), first)) = self.closing.as_ref().zip(self.links.first()) else {
             return false;

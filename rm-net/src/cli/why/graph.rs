@@ -74,7 +74,7 @@ pub(crate) struct GraphWait {
 }
 
 impl GraphWait {
-    /// Whether a holder asks to hold something else.
+    /// Returns whether a holder asks to hold something else.
     pub(crate) fn converts(&self) -> bool {
         self.order.class == Class::Convert
     }
@@ -179,22 +179,22 @@ impl Graph {
         Self { doubts, ..nothing }
     }
 
-    /// Whether all that there is to know was told.
+    /// Returns whether all that there is to know was told.
     pub(crate) const fn is_complete(&self) -> bool {
         self.omitted == 0 && self.doubts.is_empty()
     }
 
-    /// Whether somebody has it, or may have it.
+    /// Returns whether somebody has it, or may have it.
     pub(crate) const fn is_held(&self) -> bool {
         !self.holders.is_empty()
     }
 
-    /// Whether nobody has it, and nobody is about to. Where something is not known, it is not free.
+    /// Returns whether nobody has it, and nobody is about to. Where something is not known, it is not free.
     pub(crate) const fn is_free(&self) -> bool {
         self.holders.is_empty() && self.waits.is_empty() && self.is_complete()
     }
 
-    /// Whether a request waits of which nothing says why.
+    /// Returns whether a request waits of which nothing says why.
     pub(crate) fn is_puzzled(&self) -> bool {
         let is_bare = |wait: &GraphWait| wait.behind.is_empty() && wait.holders.is_empty();
         self.waits.iter().any(is_bare)
@@ -234,13 +234,13 @@ fn of_kind(view: &ResourceView, kind: EntryKind) -> impl Iterator<Item = &Entry>
     view.entries.iter().filter(move |entry| entry.kind == kind)
 }
 
-/// Whether the node of an entry is that debtor, or below it.
+/// Returns whether the node of an entry is that debtor, or below it.
 fn is_below(entry: &Entry, debtor: &str) -> bool {
     let first = entry.via.split(" > ").next().unwrap_or_default();
     entry.node == debtor || first == debtor
 }
 
-/// Whether others tell what a debtor's credit is used for. Where it was asked for credit, and of those below it that only
+/// Returns whether others tell what a debtor's credit is used for. Where it was asked for credit, and of those below it that only
 /// cache it none has been, it is itself in the way.
 fn is_told_of(view: &ResourceView, cache: &Entry) -> bool {
     let tells = |kind| of_kind(view, kind).any(|entry| is_below(entry, &cache.node));

@@ -233,7 +233,7 @@ impl HomeDriver {
         }
     }
 
-    /// What can be done while the disk cannot be written.
+    /// Does what can be done while the disk cannot be written.
     fn take_less(&mut self, event: HomeEvent, why: String, is_readable: bool) {
         use Question::{Outcome, Pending, Read, Run};
         match event {
@@ -289,7 +289,7 @@ impl HomeDriver {
         self.answers.push((reply, answer));
     }
 
-    /// What became of a transaction. Where this home has never heard of it, nothing becomes of it from now on: whoever asked may
+    /// Returns what became of a transaction. Where this home has never heard of it, nothing becomes of it from now on: whoever asked may
     /// rely on that.
     fn outcome(&mut self, id: TransactionId) -> pb::response::Answer {
         use pb::response::Answer;
@@ -441,7 +441,7 @@ impl HomeDriver {
         }
     }
 
-    /// What was said in vain while a home was away is said again now, however long the pause has become.
+    /// Says again what was said in vain while a home was away, however long the pause has become.
     fn hurry(&mut self) {
         let now = Instant::now();
         let alarms = std::mem::take(&mut self.alarms).into_iter();
@@ -567,7 +567,7 @@ impl Drop for Spoken {
     }
 }
 
-/// What was read, if that fits into one answer.
+/// Returns what was read, if that fits into one answer.
 fn values_out(seen: &[rm_txn::Seen], names: &BTreeMap<HomeId, String>) -> pb::response::Answer {
     use pb::response::Answer;
     match wire::check_size(seen) {

@@ -213,7 +213,7 @@ impl Log {
         statement.execute(params![name, value]).map(drop)
     }
 
-    /// What a home needs to know when it starts.
+    /// Returns what a home needs to know when it starts.
     pub(crate) fn records(&self) -> rusqlite::Result<Records> {
         let mut parts = self
             .database
@@ -263,12 +263,12 @@ impl Log {
         self.failed.take();
     }
 
-    /// What participants are to do now that the last write is on disk.
+    /// Returns what participants are to do now that the last write is on disk.
     pub(super) fn take_jobs(&mut self) -> Vec<Job> {
         std::mem::take(&mut self.jobs)
     }
 
-    /// What they had yet to do when the home stopped.
+    /// Returns what they had yet to do when the home stopped.
     pub(super) fn unfinished_jobs(&self) -> rusqlite::Result<Vec<Job>> {
         let sql = "SELECT coordinator, stamp, client, version, part FROM parts WHERE state = ?";
         let mut jobs = self.database.prepare(sql)?;
@@ -408,7 +408,7 @@ impl Log {
         self.note(found)
     }
 
-    /// What is known of a transaction that this home coordinated, also between writes.
+    /// Returns what is known of a transaction that this home coordinated, also between writes.
     pub(crate) fn known(&self, id: TransactionId) -> rusqlite::Result<Known> {
         let known = self.outcome(id);
         self.failed.take().map_or(Ok(known), Err)
@@ -432,7 +432,7 @@ impl Log {
         found.filter(|version| *version > 0)
     }
 
-    /// Where other homes were seen last.
+    /// Returns where other homes were seen last.
     pub(crate) fn places(&self) -> rusqlite::Result<Vec<(HomeId, HomeAddress)>> {
         let mut places = self
             .database

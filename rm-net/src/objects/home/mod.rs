@@ -189,7 +189,7 @@ impl ObjectHome {
         self.pending.store(count, Ordering::Relaxed);
     }
 
-    /// How many transactions are under way here.
+    /// Returns how many transactions are under way here.
     #[cfg(feature = "metrics")]
     pub(crate) fn pending(&self) -> usize {
         // Relaxed: a number for people.
@@ -342,7 +342,7 @@ impl ObjectHome {
         self.rules.present().check(who, action, target)
     }
 
-    /// Whether somebody may do all that a part says, at the home of that name.
+    /// Returns whether somebody may do all that a part says, at the home of that name.
     fn check_part(&self, who: &Identity, node: &str, part: &Part) -> Result<(), String> {
         for step in &part.steps {
             let action = match step.operation.is_write() {

@@ -84,7 +84,7 @@ impl Participants {
         all.position(|(prefix, _)| key.starts_with(prefix))
     }
 
-    /// Whether one of them has to do with that part.
+    /// Returns whether one of them has to do with that part.
     pub(super) fn are_in(&self, part: &Part) -> bool {
         let mut steps = part.steps.iter();
         !self.0.is_empty()

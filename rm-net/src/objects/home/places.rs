@@ -154,7 +154,7 @@ impl Places {
     }
 }
 
-/// What is wrong where two homes have one identity.
+/// Returns what is wrong where two homes have one identity.
 pub(super) fn same_identity(one: &str, other: &str) -> String {
     format!(
         "the homes '{one}' and '{other}' run on copies of one data directory, so nobody can tell them apart: stop one of them, and start it on an empty directory"
@@ -354,7 +354,7 @@ impl ObjectHome {
         told
     }
 
-    /// What this home says of itself, and of others.
+    /// Returns what this home says of itself, and of others.
     pub(super) fn introduction(&self) -> pb::Introduction {
         let places = self.places.all().into_iter();
         pb::Introduction {

@@ -260,7 +260,7 @@ impl TlsConfig {
         self.loaded().server.clone()
     }
 
-    /// Whether whoever calls needs a certificate.
+    /// Returns whether whoever calls needs a certificate.
     pub(super) fn knows_callers(&self) -> bool {
         self.shared.files.client_ca.is_some()
     }

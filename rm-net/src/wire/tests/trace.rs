@@ -26,7 +26,7 @@ fn traced() -> Item {
     }
 }
 
-/// What is read where a peer changes what is written.
+/// Returns what is read where a peer changes what is written.
 fn read_after(change: impl FnOnce(&mut pb::Item)) -> Item {
     let mut bytes = BytesMut::new();
     encode(&data(vec![traced()]), &mut bytes).expect("within limits");

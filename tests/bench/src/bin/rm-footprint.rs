@@ -100,7 +100,7 @@ fn allocations() {
     println!("| a cached write, {MANY} times | {} |", asked(write));
 }
 
-/// What the locks of a node take: in use lately, and once nobody used them for some seconds. Names of 19 bytes, which are
+/// Measures what the locks of a node take: in use lately, and once nobody used them for some seconds. Names of 19 bytes, which are
 /// kept inline, and the hash table included.
 fn nodes() {
     println!("| bytes for each of {LOCKS} locks | lately used | unused | target |");
@@ -204,7 +204,7 @@ fn grant(number: usize) -> Message<Opaque> {
     })
 }
 
-/// How many bytes were asked for while `operation` ran many times, after a first time.
+/// Returns how many bytes were asked for while `operation` ran many times, after a first time.
 fn asked(operation: impl AsyncFn()) -> usize {
     pollster::block_on(async {
         operation().await;

@@ -87,7 +87,7 @@ impl Row {
         }
     }
 
-    /// What it costs with `count` of them.
+    /// Returns what it costs with `count` of them.
     pub(super) fn cost(self, count: usize) -> Duration {
         match self {
             Self::Tasks => tasks(count),

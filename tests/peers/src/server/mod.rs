@@ -62,7 +62,7 @@ impl Data {
 }
 
 impl Product {
-    /// How to get it, where it is not there.
+    /// Returns how to get it, where it is not there.
     pub(crate) const fn install(self) -> &'static str {
         match self {
             Self::Rmd => "cargo build --release --package rm-cli --bin rmd",
@@ -75,7 +75,7 @@ impl Product {
         }
     }
 
-    /// Whether it is there.
+    /// Returns whether it is there.
     pub(crate) fn is_installed(self) -> bool {
         match self {
             Self::Zookeeper => on_path("java").is_some() && class_path().is_some(),
@@ -133,7 +133,7 @@ impl Product {
         }
     }
 
-    /// What is made before it starts.
+    /// Makes what is needed before it starts.
     fn prepare(self, dir: &Path, port: u16) -> Result<(), String> {
         match self {
             Self::Zookeeper => {
@@ -258,7 +258,7 @@ impl Server {
         self.process.memory()
     }
 
-    /// What it says about its version, shortened to a line.
+    /// Returns what it says about its version, shortened to a line.
     pub(crate) fn version(&self) -> Result<String, String> {
         let text = match self.product {
             Product::Zookeeper => self.four_letters("srvr")?,
@@ -280,7 +280,7 @@ impl Server {
         Ok(word.split('-').next().unwrap_or(word).to_owned())
     }
 
-    /// What matters of its settings.
+    /// Returns what matters of its settings.
     pub(crate) fn settings(&self) -> String {
         let place = match self.data {
             Data::Disk => "files on disk",
@@ -301,7 +301,7 @@ impl Server {
         }
     }
 
-    /// What ZooKeeper answers to a word of four letters.
+    /// Returns what ZooKeeper answers to a word of four letters.
     fn four_letters(&self, word: &str) -> Result<String, String> {
         let mut stream = TcpStream::connect(self.address()).map_err(failed("zookeeper"))?;
         stream
@@ -373,7 +373,7 @@ fn newest_postgres() -> Option<PathBuf> {
     programs.max().map(|(_, program)| program)
 }
 
-/// What ZooKeeper needs; its jar names the others.
+/// Returns what ZooKeeper needs; its jar names the others.
 fn class_path() -> Option<OsString> {
     let packaged = Path::new("/usr/share/java/zookeeper.jar");
     let packaged = || packaged.is_file().then(|| packaged.into());

@@ -33,7 +33,7 @@ pub(super) enum User {
 }
 
 impl User {
-    /// Whether another user than this program's has to be.
+    /// Returns whether another user than this program's has to be.
     pub(super) fn changes(self) -> bool {
         self == Self::NotRoot && rustix::process::geteuid().is_root()
     }
@@ -103,7 +103,7 @@ impl Process {
         })
     }
 
-    /// Whether it still runs.
+    /// Returns whether it still runs.
     pub(super) fn runs(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }

@@ -92,7 +92,7 @@ impl Workload {
         }
     }
 
-    /// Whether a lock that knows no readers can do it.
+    /// Returns whether a lock that knows no readers can do it.
     pub(crate) fn suits(self, modes: Modes) -> bool {
         modes == Modes::ReadAndWrite
             || !matches!(
@@ -252,7 +252,7 @@ async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, 
     Ok(Sample { nanos, ..sample })
 }
 
-/// What an operation took a client on average.
+/// Returns what an operation took a client on average.
 async fn average(mut tasks: JoinSet<Result<Lap, String>>) -> Result<Sample, String> {
     let mut all = Lap::default();
     while let Some(ended) = tasks.join_next().await {

@@ -236,7 +236,7 @@ impl Worker {
         }
     }
 
-    /// What the next turn is to be.
+    /// Returns what the next turn is to be.
     fn draw(&mut self) -> Turn {
         let lease = Duration::from_millis(self.shared.args.lease_ms);
         let writes = match self.habit {
@@ -349,7 +349,7 @@ impl Worker {
         self.give_back(turn, guard).await;
     }
 
-    /// Whether the guard is still good, and records that it is.
+    /// Returns whether the guard is still good, and records that it is.
     fn look<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> bool
     where
         M: GuardMode,
@@ -486,12 +486,12 @@ impl Worker {
     }
 }
 
-/// What a process is called in records and registers.
+/// Returns what a process is called in records and registers.
 fn process_name(name: &str, run: u32) -> String {
     format!("{name}.{run}")
 }
 
-/// Who a writer is, in a register.
+/// Returns who a writer is, in a register.
 pub(crate) fn writer_of(process: &str, op: u64) -> String {
     format!("{process}/{op}")
 }

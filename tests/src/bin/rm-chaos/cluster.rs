@@ -257,7 +257,7 @@ impl Cluster {
         words
     }
 
-    /// Where the process listens, by the line that said it is ready.
+    /// Returns where the process listens, by the line that said it is ready.
     fn listens(&self, place: Place, line: &str) -> Option<String> {
         match place.group() {
             Group::Etcd => self.network.listen_address(place).ok(),

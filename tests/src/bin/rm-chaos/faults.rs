@@ -146,7 +146,7 @@ fn deck(layout: &Layout, abilities: Abilities) -> Vec<Kind> {
     deck
 }
 
-/// How many places a fault strikes at once, at most. Of clients it is a third, as if they were on one machine: a lock that one of
+/// Returns how many places a fault strikes at once, at most. Of clients it is a third, as if they were on one machine: a lock that one of
 /// them holds is then likely to be wanted by another.
 const fn struck_together(layout: &Layout, kind: Kind) -> usize {
     match kind {
@@ -187,7 +187,7 @@ impl Fault {
         }
     }
 
-    /// Whether `later` cannot begin while this one lasts: both act on one process, or are the same.
+    /// Returns whether `later` cannot begin while this one lasts: both act on one process, or are the same.
     fn excludes(&self, later: &Self) -> bool {
         let both_act = self.acts_on_process() && later.acts_on_process();
         let is_same = self.kind == later.kind && self.at == later.at;

@@ -88,7 +88,7 @@ pub(crate) enum End {
 }
 
 impl Turn {
-    /// How long it waited, or waited in vain.
+    /// Returns how long it waited, or waited in vain.
     pub(crate) fn waited(&self, ended: Nanos) -> Nanos {
         let until = match &self.outcome {
             Outcome::Open => ended,
@@ -98,7 +98,7 @@ impl Turn {
         until.saturating_sub(self.asked)
     }
 
-    /// What is held, if it is.
+    /// Returns what is held, if it is.
     pub(crate) const fn hold(&self) -> Option<&Hold> {
         match &self.outcome {
             Outcome::Granted(hold) => Some(hold),
@@ -125,7 +125,7 @@ impl Turn {
 }
 
 impl Hold {
-    /// What it read from the register while it was valid for certain, in order.
+    /// Returns what it read from the register while it was valid for certain, in order.
     pub(crate) fn counts_read(&self) -> Vec<u64> {
         let Some(until) = self.valid_until() else {
             return Vec::new();
@@ -137,7 +137,7 @@ impl Hold {
         self.register.iter().filter_map(read).collect()
     }
 
-    /// Until when it was valid for certain, by its holder's own word.
+    /// Returns until when it was valid for certain, by its holder's own word.
     pub(crate) fn valid_until(&self) -> Option<Nanos> {
         match (&self.end, self.seen_valid) {
             (End::Released(at), _) => Some(*at),
@@ -226,7 +226,7 @@ pub(crate) fn judge(turns: &[Turn]) -> Vec<String> {
     violations
 }
 
-/// Who was not served, or late, once everything was healed.
+/// Judges who was not served, or late, once everything was healed.
 pub(crate) fn judge_healing(
     turns: &[Turn],
     clients: &[String],
@@ -308,7 +308,7 @@ fn judge_tokens(turns: &[Turn], violations: &mut Vec<String>) {
     }
 }
 
-/// What the register told a holder, against what the holder says of itself.
+/// Judges what the register told a holder, against what the holder says of itself.
 fn judge_word(turn: &Turn, violations: &mut Vec<String>) {
     let Some(hold) = turn.hold() else {
         return;

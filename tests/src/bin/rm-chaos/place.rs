@@ -14,7 +14,7 @@ pub(crate) enum Place {
 }
 
 impl Place {
-    /// What kind of process it is.
+    /// Returns what kind of process it is.
     pub(crate) const fn group(self) -> Group {
         match self {
             Self::Server(_) => Group::Server,

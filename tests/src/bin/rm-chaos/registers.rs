@@ -34,7 +34,7 @@ pub(crate) fn judge(lock: &str, entries: &[Entry], turns: &[Turn]) -> Vec<String
     violations
 }
 
-/// What is wrong with a step after the one before it.
+/// Returns what is wrong with a step after the one before it.
 fn wrong_step(before: &Entry, entry: &Entry) -> Option<String> {
     let Entry {
         token,

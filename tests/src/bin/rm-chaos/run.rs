@@ -93,7 +93,7 @@ impl RunArgs {
         Duration::from_millis(self.lease_ms)
     }
 
-    /// How long faults begin.
+    /// Returns how long faults begin.
     fn faulty(&self) -> Result<Duration, String> {
         let all = Duration::try_from_secs_f64(self.minutes * 60.0);
         let all = all.map_err(|error| format!("--minutes {}: {error}", self.minutes))?;

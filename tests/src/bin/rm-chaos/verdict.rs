@@ -67,7 +67,7 @@ impl Verdict {
         }
     }
 
-    /// Whether nothing was violated.
+    /// Returns whether nothing was violated.
     pub(crate) const fn is_good(&self) -> bool {
         self.violations.is_empty()
     }

@@ -64,7 +64,7 @@ impl CachedUse {
         Self { shared, thread }
     }
 
-    /// What was measured so far; what follows is counted anew.
+    /// Returns what was measured so far; what follows is counted anew.
     pub(crate) fn mark(&self) -> Spread {
         let mut spread = self.shared.spread();
         std::mem::replace(&mut *spread, Spread::new())
@@ -142,7 +142,7 @@ impl Turns {
     }
 }
 
-/// How long it took until the client knew a view without that member.
+/// Returns how long it took until the client knew a view without that member.
 pub(crate) async fn view_without(client: &Client, member: &str, since: Instant) -> Duration {
     loop {
         let view = client.domain().view();
@@ -154,7 +154,7 @@ pub(crate) async fn view_without(client: &Client, member: &str, since: Instant) 
     }
 }
 
-/// How long it took until each of these could be read beside who holds it.
+/// Returns how long it took until each of these could be read beside who holds it.
 ///
 /// # Errors
 /// Where one could not.
@@ -174,7 +174,7 @@ pub(crate) async fn reads(
     spread(tasks).await
 }
 
-/// How long it took until each of these could be written.
+/// Returns how long it took until each of these could be written.
 ///
 /// # Errors
 /// Where one could not.

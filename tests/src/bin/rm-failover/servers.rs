@@ -71,7 +71,7 @@ impl Servers {
         member.expect("it is one of them").kill();
     }
 
-    /// How many requests etcd answers in a second while that lasts.
+    /// Returns how many requests etcd answers in a second while that lasts.
     pub(crate) async fn load_while(&self, work: impl Future<Output = ()>) -> f64 {
         let answered = || self.etcd.metric("grpc_server_handled_total");
         let (before, began) = (answered(), Instant::now());

@@ -83,7 +83,7 @@ fn grants() -> Result<(), String> {
     Ok(())
 }
 
-/// How a target is told of.
+/// Returns how a target is told of.
 fn verdict(is_reached: bool) -> &'static str {
     if is_reached { "reached" } else { "not reached" }
 }

@@ -58,7 +58,7 @@ enum Handles {
     Kept,
 }
 
-/// What a client has that has read each lock once, and the server.
+/// Returns what a client has that has read each lock once, and the server.
 async fn measure(handles: Handles) -> Result<(u64, u64), String> {
     let mut server = Server::start(&[])?;
     let client = Client::connect(&server.address).await;

@@ -144,7 +144,7 @@ enum Tool {
 }
 
 impl Tool {
-    /// What it counts for one operation, by name.
+    /// Returns what it counts for one operation, by name.
     fn count(self, folder: &TempDir, work: Work) -> Result<BTreeMap<String, f64>, String> {
         let file = folder.path().join("counts");
         let (short, done_short) = self.run(&file, work, SHORT)?;
@@ -195,7 +195,7 @@ impl Tool {
 
 type Counts = BTreeMap<String, u64>;
 
-/// What each function costs by itself, from a file of callgrind's without compression.
+/// Returns what each function costs by itself, from a file of callgrind's without compression.
 fn functions(file: &str) -> Counts {
     let mut counts = Counts::new();
     let mut function = "";
@@ -221,7 +221,7 @@ fn functions(file: &str) -> Counts {
     counts
 }
 
-/// How often each system call was made, from a summary of strace's.
+/// Returns how often each system call was made, from a summary of strace's.
 fn calls(file: &str) -> Counts {
     let row = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();

@@ -97,7 +97,7 @@ impl Server {
         let _ = self.process.wait();
     }
 
-    /// What it has used so far.
+    /// Returns what it has used so far.
     ///
     /// # Errors
     /// Where it has died.

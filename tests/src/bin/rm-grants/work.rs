@@ -35,7 +35,7 @@ pub(crate) struct Round {
     pub(crate) wall: Duration,
 }
 
-/// What the clients run on.
+/// Returns what the clients run on.
 pub(crate) fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

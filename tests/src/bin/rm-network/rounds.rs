@@ -20,7 +20,7 @@ impl Rounds {
     }
 }
 
-/// How long `f` takes.
+/// Returns how long `f` takes.
 pub(crate) async fn timed<F: Future>(f: F) -> Duration {
     let start = Instant::now();
     f.await;

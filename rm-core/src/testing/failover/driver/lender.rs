@@ -106,7 +106,7 @@ impl Lending {
         self.uses_nothing = true;
     }
 
-    /// Whether that is this very process: its holds end with it.
+    /// Returns whether that is this very process: its holds end with it.
     fn is_own(&self, party: Party) -> bool {
         party.boot == self.config.boot
     }
@@ -241,7 +241,7 @@ impl Lending {
         self.admit(now, line, hello, out)
     }
 
-    /// Whether the list of borrowers has no need of that run: it uses nothing, and is gone with this process.
+    /// Returns whether the list of borrowers has no need of that run: it uses nothing, and is gone with this process.
     fn is_listed_always(&self, party: Party) -> bool {
         self.uses_nothing && self.is_own(party)
     }

@@ -7,7 +7,7 @@ use crate::transport::is_loopback;
 
 const CHECK: &str = "rules";
 
-/// What of a server's rules is worth a word.
+/// Returns what of a server's rules is worth a word.
 pub(super) fn all(address: &str, health: &HealthView, members: &MembersView) -> Finding {
     let is_reachable = !is_loopback(address);
     let warn = |text: String, advice| Finding::bad(Severity::Warn, CHECK, address, text, advice);

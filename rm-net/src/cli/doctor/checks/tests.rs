@@ -93,7 +93,7 @@ fn probe(address: &str, seen: ServerFacts) -> Probe {
     }
 }
 
-/// What is found wrong with one server on this machine: the check, and how bad it is.
+/// Returns what is found wrong with one server on this machine: the check, and how bad it is.
 fn wrong(change: impl FnOnce(&mut ServerFacts)) -> Vec<(&'static str, Severity)> {
     let mut seen = well("solo");
     change(&mut seen);

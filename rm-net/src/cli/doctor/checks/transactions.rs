@@ -12,7 +12,7 @@ const CHECK: &str = "objects";
 /// Whatever takes longer waits for somebody who is away.
 const LONG: Duration = Duration::from_secs(60);
 
-/// What of the transactions at one server is worth a word.
+/// Returns what of the transactions at one server is worth a word.
 pub(super) fn all(address: &str, pending: &PendingList) -> Finding {
     let age = |entry: &PendingEntry| Duration::from_nanos(entry.age_nanos);
     let long: Vec<_> = (pending.entries.iter())

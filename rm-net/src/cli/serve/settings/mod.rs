@@ -126,7 +126,7 @@ impl DaemonSettings {
 }
 
 impl Setting {
-    /// Whether it takes effect without a restart.
+    /// Returns whether it takes effect without a restart.
     pub(crate) fn is_live(&self) -> bool {
         LIVE.contains(&&*self.key)
     }
@@ -159,7 +159,7 @@ fn keys(command: &Command) -> impl Iterator<Item = &Arg> {
     args.filter(|arg| arg.get_long().is_some_and(|long| !ONCE.contains(&long)))
 }
 
-/// Whether an error is about how arguments go together: each by itself may be right.
+/// Returns whether an error is about how arguments go together: each by itself may be right.
 fn is_about_several(error: &clap::Error) -> bool {
     matches!(
         error.kind(),
@@ -238,7 +238,7 @@ fn flags(arg: &Arg, entry: &FileEntry, file: &File) -> Result<Vec<OsString>, Fai
     }
 }
 
-/// Whether each value is acceptable by itself, so that the complaint can name the line.
+/// Returns whether each value is acceptable by itself, so that the complaint can name the line.
 fn check(
     command: &Command,
     flags: &[OsString],

@@ -79,7 +79,7 @@ impl Network {
         })
     }
 
-    /// What it is, for the report.
+    /// Returns what it is, for the report.
     pub(crate) const fn name(&self) -> &'static str {
         match self.backend {
             Backend::Namespaces(_) => "netns",
@@ -87,7 +87,7 @@ impl Network {
         }
     }
 
-    /// What can be done to it.
+    /// Returns what can be done to it.
     pub(crate) const fn abilities(&self) -> Abilities {
         match &self.backend {
             Backend::Namespaces(_) => Abilities {
@@ -113,7 +113,7 @@ impl Network {
         Ok(command)
     }
 
-    /// Where the server or the store at `place` is to listen; port 0 where that is up to the system.
+    /// Returns where the server or the store at `place` is to listen; port 0 where that is up to the system.
     pub(crate) fn listen_address(&self, place: Place) -> Result<String, String> {
         match &self.backend {
             Backend::Namespaces(namespaces) => Ok(namespaces.address(place)),
@@ -121,7 +121,7 @@ impl Network {
         }
     }
 
-    /// Where `from` finds `to`.
+    /// Returns where `from` finds `to`.
     pub(crate) fn address(&self, from: Place, to: Place) -> String {
         match &self.backend {
             Backend::Namespaces(namespaces) => namespaces.address(to),
@@ -129,7 +129,7 @@ impl Network {
         }
     }
 
-    /// Where everybody else finds `server`, if that is not where it listens.
+    /// Returns where everybody else finds `server`, if that is not where it listens.
     pub(crate) fn advertised(&self, server: Place) -> Option<String> {
         match &self.backend {
             Backend::Namespaces(_) => None,

@@ -76,7 +76,7 @@ impl Proxies {
         })
     }
 
-    /// Whether each link can be cut by itself.
+    /// Returns whether each link can be cut by itself.
     pub(super) const fn any_link(&self) -> bool {
         matches!(self.layout.coordinator, Coordinator::Standalone)
     }
