@@ -2,13 +2,12 @@
 
 use core::fmt;
 use core::future::Future;
-use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::time::Instant;
 
-use rm_core::runtime::{self, AcquireError, Held, Patience, Resource, Transaction, block_on};
+use rm_core::runtime::{self, AcquireError, Held, Patience, ResourceRef, Transaction, block_on};
 
 use crate::credit::DlmType;
 use crate::mode::Mode;
@@ -18,13 +17,13 @@ use crate::mode::Mode;
 /// Cancel safe: dropping it leaves the guard in the mode that it had. Only from PR to CW, or back, it may have been granted by
 /// then, and others of the new mode may have come in: so it stays, and [`Guard::mode`](crate::Guard::mode) says so.
 #[must_use = "a conversion does nothing unless awaited"]
-pub struct Convert<'a, R: Deref<Target = Resource<DlmType>>> {
+pub struct Convert<'a, R: ResourceRef<DlmType>> {
     change: runtime::Convert<DlmType, R, &'a mut Held<DlmType, R>>,
     mode: &'a mut Mode,
     to: Mode,
 }
 
-impl<'a, R: Deref<Target = Resource<DlmType>>> Convert<'a, R> {
+impl<'a, R: ResourceRef<DlmType>> Convert<'a, R> {
     pub(crate) const fn new(
         change: runtime::Convert<DlmType, R, &'a mut Held<DlmType, R>>,
         mode: &'a mut Mode,
@@ -73,7 +72,7 @@ impl<'a, R: Deref<Target = Resource<DlmType>>> Convert<'a, R> {
     }
 }
 
-impl<R: Deref<Target = Resource<DlmType>>> Future for Convert<'_, R> {
+impl<R: ResourceRef<DlmType>> Future for Convert<'_, R> {
     type Output = Result<(), AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -85,7 +84,7 @@ impl<R: Deref<Target = Resource<DlmType>>> Future for Convert<'_, R> {
     }
 }
 
-impl<R: Deref<Target = Resource<DlmType>>> Drop for Convert<'_, R> {
+impl<R: ResourceRef<DlmType>> Drop for Convert<'_, R> {
     fn drop(&mut self) {
         if let Some(held) = self.change.withdrawn()
             && let Some(mode) = Mode::of(&held.level(), held.resource().capital())
@@ -97,9 +96,9 @@ impl<R: Deref<Target = Resource<DlmType>>> Drop for Convert<'_, R> {
 }
 
 // Nothing in it is pinned.
-impl<R: Deref<Target = Resource<DlmType>>> Unpin for Convert<'_, R> {}
+impl<R: ResourceRef<DlmType>> Unpin for Convert<'_, R> {}
 
-impl<R: Deref<Target = Resource<DlmType>>> fmt::Debug for Convert<'_, R> {
+impl<R: ResourceRef<DlmType>> fmt::Debug for Convert<'_, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Convert")
             .field("from", &self.mode)

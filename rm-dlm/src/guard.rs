@@ -1,14 +1,15 @@
 //! Guards: the right to use a lock in some mode, until dropped or lost.
 
 use core::future::Future;
-use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::error::LostReason;
-use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, Patience, Resource, Waiter};
+use rm_core::runtime::{
+    Acquire, AcquireError, Ask, Handle, Held, Patience, Resource, ResourceRef, Waiter,
+};
 use rm_core::value::{Value, WriteError};
 use rm_types::request::{Outcome, sealed::Sealed};
 use thiserror::Error;
@@ -45,7 +46,7 @@ pub enum ReduceError {
 /// Dropping it gives the right back: synchronously, without fail, without a runtime. The credit stays cached.
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]
-pub struct Guard<R: Deref<Target = Resource<DlmType>>> {
+pub struct Guard<R: ResourceRef<DlmType>> {
     held: Held<DlmType, R>,
     mode: Mode,
 }
@@ -55,7 +56,7 @@ pub type GuardRef<'a> = Guard<&'a Resource<DlmType>>;
 /// A guard with a handle of its own.
 pub type OwnedGuard = Guard<Handle<DlmType>>;
 
-impl<R: Deref<Target = Resource<DlmType>>> Guard<R> {
+impl<R: ResourceRef<DlmType>> Guard<R> {
     pub(crate) const fn new(held: Held<DlmType, R>, mode: Mode) -> Self {
         Self { held, mode }
     }
@@ -231,9 +232,9 @@ impl<R: Deref<Target = Resource<DlmType>>> Guard<R> {
     }
 }
 
-impl<R: Deref<Target = Resource<DlmType>>> Sealed for Guard<R> {}
+impl<R: ResourceRef<DlmType>> Sealed for Guard<R> {}
 
-impl<R: Deref<Target = Resource<DlmType>>> Outcome<DlmType, R> for Guard<R> {
+impl<R: ResourceRef<DlmType>> Outcome<DlmType, R> for Guard<R> {
     fn granted(held: Held<DlmType, R>, ask: Level) -> Result<Self, AcquireError> {
         let capital = held.resource().capital();
         let mode = Mode::of(&ask, capital);

@@ -3,13 +3,12 @@
 use core::fmt;
 use core::future::Future;
 use core::marker::PhantomData;
-use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use std::sync::Arc;
 
 use rm_core::error::LostReason;
-use rm_core::runtime::{Handle, Held, Lost, Resource};
+use rm_core::runtime::{Handle, Held, Lost, Resource, ResourceRef};
 use rm_core::value::{Value, WriteError};
 
 use crate::credit::RwLockType;
@@ -20,7 +19,7 @@ use crate::nesting::Reader;
 ///
 /// Dropping it gives the right back: synchronously, without fail, without a runtime. The credit stays cached.
 #[must_use = "dropping the guard releases the lock"]
-pub struct Guard<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
+pub struct Guard<M: Mode, R: ResourceRef<RwLockType>> {
     /// First: the lock is no longer read when it is free.
     reader: Reader,
     held: Held<RwLockType, R>,
@@ -43,7 +42,7 @@ pub type OwnedUpgradableGuard = Guard<Upgradable, Handle<RwLockType>>;
 /// The right to write, with a handle of its own.
 pub type OwnedWriteGuard = Guard<Write, Handle<RwLockType>>;
 
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Guard<M, R> {
+impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     #[inline]
     pub(crate) fn new(held: Held<RwLockType, R>) -> Self {
         Self::of_reader(held, Reader::NONE)
@@ -166,7 +165,7 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Guard<M, R> {
     }
 }
 
-impl<M: SharedMode, R: Deref<Target = Resource<RwLockType>> + Clone> Guard<M, R> {
+impl<M: SharedMode, R: ResourceRef<RwLockType> + Clone> Guard<M, R> {
     /// Another guard that reads, by sharing this one's hold: no credit moves and nothing is waited for, so a waiting
     /// writer is not in its way. For code that reads again further in, where a plain
     /// [`read`](crate::RwLock::read) would wait for the writer, and the writer for this guard.
@@ -205,7 +204,7 @@ impl<M: SharedMode, R: Deref<Target = Resource<RwLockType>> + Clone> Guard<M, R>
     }
 }
 
-impl<R: Deref<Target = Resource<RwLockType>>> Guard<Write, R> {
+impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
     /// Writes the lock's value: every guard that comes after this one reads it. At most 1,024 bytes, unless the nodes
     /// are set otherwise.
     ///
@@ -220,7 +219,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> Guard<Write, R> {
     }
 }
 
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> fmt::Debug for Guard<M, R> {
+impl<M: Mode, R: ResourceRef<RwLockType>> fmt::Debug for Guard<M, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Guard")
             .field("mode", &M::MODE)

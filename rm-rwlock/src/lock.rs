@@ -13,10 +13,8 @@
 //! **Cancellation.** A request is its future: dropping it withdraws the request. What was granted meanwhile stays
 //! cached here. Asking again means a new place in the order.
 
-use core::ops::Deref;
-
 use rm_core::id::ResourceKey;
-use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, WaitLimit};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, ResourceRef, WaitLimit};
 
 use crate::credit::RwLockType;
 use crate::guard::{
@@ -244,7 +242,7 @@ impl RwLock {
 }
 
 #[inline]
-fn cached<M: Mode, R: Deref<Target = Resource<RwLockType>>>(resource: R) -> Option<Guard<M, R>> {
+fn cached<M: Mode, R: ResourceRef<RwLockType>>(resource: R) -> Option<Guard<M, R>> {
     let ask = M::ask(resource.capital());
     Held::try_cached(resource, &ask, M::FAST_PATH, None).map(Guard::new)
 }

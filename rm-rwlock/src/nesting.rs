@@ -12,7 +12,7 @@
 
 use core::task::Context;
 
-use rm_core::runtime::{Held, Resource};
+use rm_core::runtime::{Held, Resource, ResourceRef};
 
 use crate::credit::RwLockType;
 use crate::guard::Guard;
@@ -29,7 +29,7 @@ impl Site {
         cx: &Context<'_>,
     ) -> Guard<M, R>
     where
-        R: core::ops::Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         let reader = self.reader(M::MODE, held.resource(), cx);
         Guard::of_reader(held, reader)

@@ -9,14 +9,14 @@
 use core::future::Future;
 use core::marker::PhantomData;
 use core::mem;
-use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::time::Instant;
 
 use rm_core::id::GroupId;
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, Handle, Held, Options, Resource, Transaction, WaitLimit, block_on,
+    Acquire, AcquireError, Ask, Handle, Held, Options, Resource, ResourceRef, Transaction,
+    WaitLimit, block_on,
 };
 
 use crate::credit::RwLockType;
@@ -67,7 +67,7 @@ use crate::nesting::Site;
 /// place in the order.
 #[derive(Debug)]
 #[must_use = "a request does nothing unless awaited"]
-pub struct Request<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
+pub struct Request<M: Mode, R: ResourceRef<RwLockType>> {
     state: LockRequestState<M, R>,
     site: Site,
 }
@@ -92,7 +92,7 @@ pub type Acquiring<M, R> = Request<M, R>;
 /// more.
 #[derive(Debug)]
 #[repr(u8)]
-enum LockRequestState<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
+enum LockRequestState<M: Mode, R: ResourceRef<RwLockType>> {
     /// Boxed, so that a request that is served at once is small.
     Asked(Box<Acquire<RwLockType, R>>),
     Done,
@@ -103,14 +103,14 @@ enum LockRequestState<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
 
 /// A request that was not made yet.
 #[derive(Debug)]
-struct NewLockRequest<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
+struct NewLockRequest<M: Mode, R: ResourceRef<RwLockType>> {
     resource: Result<R, Box<AcquireError>>,
     wait: WaitLimit<Instant>,
     options: Option<Box<Options>>,
     mode: PhantomData<M>,
 }
 
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
+impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     #[inline]
     #[track_caller]
     pub(crate) const fn new(
@@ -305,14 +305,14 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Request<M, R> {
 }
 
 /// A request that was not served at once.
-enum StartedRequest<R: Deref<Target = Resource<RwLockType>>> {
+enum StartedRequest<R: ResourceRef<RwLockType>> {
     Lock(Acquire<RwLockType, R>),
     /// The same, when others of the thread had their turn: the task is woken then.
     Later(Acquire<RwLockType, R>),
     Refused(Box<AcquireError>),
 }
 
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> NewLockRequest<M, R> {
+impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
     /// Takes at once what is cached and nobody waits for; else makes the request to the lock. It is made at the first poll, since
     /// then its time begins to run.
     #[inline(always)]
@@ -361,7 +361,7 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> NewLockRequest<M, R> {
     }
 }
 
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> LockRequestState<M, R> {
+impl<M: Mode, R: ResourceRef<RwLockType>> LockRequestState<M, R> {
     const fn new_mut(&mut self) -> Option<&mut NewLockRequest<M, R>> {
         match self {
             Self::New(new) => Some(new),
@@ -371,7 +371,7 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> LockRequestState<M, R> {
     }
 }
 
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Future for Request<M, R> {
+impl<M: Mode, R: ResourceRef<RwLockType>> Future for Request<M, R> {
     type Output = Result<Guard<M, R>, AcquireError>;
 
     #[inline]
@@ -390,4 +390,4 @@ impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Future for Request<M, R> 
 }
 
 // Nothing in it is pinned.
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> Unpin for Request<M, R> {}
+impl<M: Mode, R: ResourceRef<RwLockType>> Unpin for Request<M, R> {}

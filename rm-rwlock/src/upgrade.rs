@@ -11,19 +11,18 @@
 
 use core::future::Future;
 use core::mem;
-use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::time::Instant;
 
-use rm_core::runtime::{AcquireError, Convert, Held, Resource, WaitLimit, block_on};
+use rm_core::runtime::{AcquireError, Convert, Held, ResourceRef, WaitLimit, block_on};
 use thiserror::Error;
 
 use crate::credit::{RwCredit, RwLockType};
 use crate::guard::Guard;
 use crate::mode::{LockMode, Mode, Read, Upgradable, Write};
 
-impl<R: Deref<Target = Resource<RwLockType>>> Guard<Upgradable, R> {
+impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     /// Asks that it become a writer, as soon as the readers that are there now have let go. Nobody writes in between:
     /// what it has read stays true.
     ///
@@ -77,7 +76,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> Guard<Upgradable, R> {
     }
 }
 
-impl<R: Deref<Target = Resource<RwLockType>>> Guard<Write, R> {
+impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
     /// Becomes a reader at once. Nobody writes in between, and waiting readers come in.
     ///
     /// The reader's fencing token is larger than the writer's was.
@@ -108,7 +107,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> Guard<Write, R> {
 pub(crate) fn reduced<M, R>(mut held: Held<RwLockType, R>, keep: &RwCredit) -> Guard<M, R>
 where
     M: Mode,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
 {
     held.reduce(keep);
     Guard::new(held)
@@ -120,7 +119,7 @@ where
 /// Dropping it withdraws the upgrade and releases the guard.
 #[derive(Debug)]
 #[must_use = "an upgrade does nothing unless awaited, and has the guard: dropping it releases the lock"]
-pub struct Upgrade<R: Deref<Target = Resource<RwLockType>>> {
+pub struct Upgrade<R: ResourceRef<RwLockType>> {
     state: UpgradeState<R>,
 }
 
@@ -128,13 +127,13 @@ pub struct Upgrade<R: Deref<Target = Resource<RwLockType>>> {
 pub type Upgrading<R> = Upgrade<R>;
 
 #[derive(Debug)]
-enum UpgradeState<R: Deref<Target = Resource<RwLockType>>> {
+enum UpgradeState<R: ResourceRef<RwLockType>> {
     Asked(Convert<RwLockType, R, Held<RwLockType, R>>),
     Done,
     New(Guard<Upgradable, R>, WaitLimit<Instant>),
 }
 
-impl<R: Deref<Target = Resource<RwLockType>>> Upgrade<R> {
+impl<R: ResourceRef<RwLockType>> Upgrade<R> {
     const fn new(guard: Guard<Upgradable, R>, wait: WaitLimit<Instant>) -> Self {
         Self {
             state: UpgradeState::New(guard, wait),
@@ -171,7 +170,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> Upgrade<R> {
     }
 }
 
-impl<R: Deref<Target = Resource<RwLockType>>> Future for Upgrade<R> {
+impl<R: ResourceRef<RwLockType>> Future for Upgrade<R> {
     type Output = Result<Guard<Write, R>, UpgradeError<R>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -201,20 +200,20 @@ impl<R: Deref<Target = Resource<RwLockType>>> Future for Upgrade<R> {
 }
 
 // Nothing in it is pinned.
-impl<R: Deref<Target = Resource<RwLockType>>> Unpin for Upgrade<R> {}
+impl<R: ResourceRef<RwLockType>> Unpin for Upgrade<R> {}
 
 /// An upgrade that failed, with the guard that asked for it.
 #[derive(Debug, Error)]
 #[error("not upgraded: {why}")]
 #[expect(clippy::exhaustive_structs, reason = "to be taken apart")]
-pub struct UpgradeError<R: Deref<Target = Resource<RwLockType>>> {
+pub struct UpgradeError<R: ResourceRef<RwLockType>> {
     /// The guard. It reads as before, unless it was lost.
     pub guard: Guard<Upgradable, R>,
     /// The reason.
     pub why: AcquireError,
 }
 
-impl<R: Deref<Target = Resource<RwLockType>>> UpgradeError<R> {
+impl<R: ResourceRef<RwLockType>> UpgradeError<R> {
     /// The guard. It reads as before, unless it was lost.
     pub fn into_guard(self) -> Guard<Upgradable, R> {
         self.guard
@@ -222,7 +221,7 @@ impl<R: Deref<Target = Resource<RwLockType>>> UpgradeError<R> {
 }
 
 /// For callers that give up with `?`: drops the guard.
-impl<R: Deref<Target = Resource<RwLockType>>> From<UpgradeError<R>> for AcquireError {
+impl<R: ResourceRef<RwLockType>> From<UpgradeError<R>> for AcquireError {
     fn from(error: UpgradeError<R>) -> Self {
         error.why
     }

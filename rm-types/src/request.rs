@@ -7,15 +7,14 @@ use core::fmt;
 use core::future::Future;
 use core::marker::PhantomData;
 use core::mem;
-use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::time::Instant;
 
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, FastPath, Held, Options, Patience, Resource, Transaction,
-    WaitLimit, block_on,
+    Acquire, AcquireError, Ask, FastPath, Held, Options, Patience, Resource, ResourceRef,
+    Transaction, WaitLimit, block_on,
 };
 
 /// The common interface of the types of this crate and of `rm-dlm`.
@@ -39,7 +38,7 @@ pub trait Kind: ResourceType + sealed::Sealed {
 }
 
 /// The result of a granted request: a guard, or what it took.
-pub trait Outcome<T: Kind, R: Deref<Target = Resource<T>>>: Sized + sealed::Sealed {
+pub trait Outcome<T: Kind, R: ResourceRef<T>>: Sized + sealed::Sealed {
     /// From the hold, and what was asked.
     ///
     /// # Errors
@@ -60,7 +59,7 @@ pub mod sealed {
 ///
 /// Cancel safe: dropping it withdraws the request.
 #[must_use = "a request does nothing unless awaited"]
-pub struct Request<T: Kind, R: Deref<Target = Resource<T>>, O> {
+pub struct Request<T: Kind, R: ResourceRef<T>, O> {
     progress: RequestState<T, R>,
     outcome: PhantomData<fn() -> O>,
 }
@@ -68,7 +67,7 @@ pub struct Request<T: Kind, R: Deref<Target = Resource<T>>, O> {
 /// The future of a [`Request`], which is the request itself.
 pub type Acquiring<T, R, O> = Request<T, R, O>;
 
-enum RequestState<T: Kind, R: Deref<Target = Resource<T>>> {
+enum RequestState<T: Kind, R: ResourceRef<T>> {
     Asked(Acquire<T, R>, T::Level),
     Done,
     New(NewRequest<T, R>),
@@ -82,7 +81,7 @@ struct NewRequest<T: Kind, R> {
     transaction: Option<Transaction>,
 }
 
-impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O> {
+impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
     /// A request, or why there can be none.
     #[doc(hidden)]
     pub fn new(wanted: Result<(R, T::Level), AcquireError>, patience: Patience) -> Self {
@@ -188,7 +187,7 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Request<T, R, O>
     }
 }
 
-impl<T: Kind, R: Deref<Target = Resource<T>>> NewRequest<T, R> {
+impl<T: Kind, R: ResourceRef<T>> NewRequest<T, R> {
     /// The request to the resource. Its time begins to run now.
     fn ask(self) -> Result<(Acquire<T, R>, T::Level), AcquireError> {
         let (resource, level) = self.wanted?;
@@ -208,7 +207,7 @@ impl<T: Kind, R: Deref<Target = Resource<T>>> NewRequest<T, R> {
     }
 }
 
-impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Future for Request<T, R, O> {
+impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Future for Request<T, R, O> {
     type Output = Result<O, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -226,7 +225,7 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Future for Reque
 }
 
 // Nothing in it is pinned.
-impl<T: Kind, R: Deref<Target = Resource<T>>, O> Unpin for Request<T, R, O> {}
+impl<T: Kind, R: ResourceRef<T>, O> Unpin for Request<T, R, O> {}
 
 /// One request, or another where somebody is in the way of the first: [`Request::or`].
 ///
@@ -238,7 +237,7 @@ pub struct Either<Q> {
     other: Option<Q>,
 }
 
-impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Either<Request<T, R, O>> {
+impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Either<Request<T, R, O>> {
     /// Makes the request and parks this thread until it is decided. It needs no runtime.
     ///
     /// # Errors
@@ -253,9 +252,7 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Either<Request<T
     }
 }
 
-impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Future
-    for Either<Request<T, R, O>>
-{
+impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Future for Either<Request<T, R, O>> {
     type Output = Result<O, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -270,7 +267,7 @@ impl<T: Kind, R: Deref<Target = Resource<T>>, O: Outcome<T, R>> Future
     }
 }
 
-impl<T: Kind, R: Deref<Target = Resource<T>>, O> fmt::Debug for Request<T, R, O> {
+impl<T: Kind, R: ResourceRef<T>, O> fmt::Debug for Request<T, R, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.progress {
             RequestState::Asked(acquire, _) => acquire.fmt(f),

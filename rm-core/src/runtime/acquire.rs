@@ -13,7 +13,7 @@ use super::ask::Ask;
 use super::failure::AcquireError;
 use super::gate::FastPath;
 use super::request_span::Watched;
-use super::resource::{Decided, HoldKey, Resource, Started};
+use super::resource::{Decided, HoldKey, Resource, ResourceRef, Started};
 use super::transaction::Transaction;
 use crate::error::{Denied, LostReason};
 use crate::id::{Note, Token};
@@ -26,7 +26,7 @@ use crate::value::{Value, WriteError};
 /// **Cancel safety.** Dropping it withdraws the request; if the grant came meanwhile, it is released and stays
 /// cached. A caller that drops it and asks again has lost its place, nothing else.
 #[must_use = "futures do nothing unless polled"]
-pub struct Acquire<T: ResourceType, R: Deref<Target = Resource<T>>> {
+pub struct Acquire<T: ResourceType, R: ResourceRef<T>> {
     resource: Option<R>,
     ask: Ask<T::Level>,
     /// Apart, so that the future of a request that is served at once is small.
@@ -53,7 +53,7 @@ struct PendingAcquire {
     watched: Option<Watched>,
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     /// Asks `resource` for something. Nothing happens before the first poll.
     pub const fn new(resource: R, ask: Ask<T::Level>) -> Self {
         Self {
@@ -86,9 +86,9 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
 }
 
 // Nothing in it is pinned.
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Unpin for Acquire<T, R> {}
+impl<T: ResourceType, R: ResourceRef<T>> Unpin for Acquire<T, R> {}
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Future for Acquire<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Future for Acquire<T, R> {
     type Output = Outcome<T, R>;
 
     #[inline]
@@ -113,7 +113,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Future for Acquire<T, R> {
     }
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Acquire<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     /// The first poll, for a lock type that has tried [`Held::pass`] itself, or has no use for it.
     #[doc(hidden)]
     pub fn poll_past_gate(&mut self, cx: &mut Context<'_>) -> Poll<Outcome<T, R>> {
@@ -275,7 +275,7 @@ struct Resolution {
     watched: Option<Watched>,
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Acquire<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Drop for Acquire<T, R> {
     #[inline]
     fn drop(&mut self) {
         if self.waiting.is_some() {
@@ -284,7 +284,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Acquire<T, R> {
     }
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> fmt::Debug for Acquire<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Acquire<T, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Acquire")
             .field("ask", &self.ask)
@@ -307,7 +307,7 @@ pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
     pub(super) is_handed_on: bool,
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     #[inline]
     pub(super) const fn new(resource: R, claim: HoldKey, fence: u64) -> Self {
         Self {
@@ -450,14 +450,14 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
 }
 
 #[cfg(feature = "testing")]
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// The time until which it may be used, by this node's clock; `None` where its loss is known.
     pub(crate) fn valid_until(&self) -> Option<Time> {
         self.resource.valid_until(self.claim)
     }
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Held<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Drop for Held<T, R> {
     #[inline]
     fn drop(&mut self) {
         if self.is_handed_on {
@@ -470,7 +470,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Held<T, R> {
     }
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> fmt::Debug for Held<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Held<T, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Held")
             .field("resource", &*self.resource)

@@ -10,7 +10,6 @@ use core::borrow::{Borrow, BorrowMut};
 use core::fmt;
 use core::future::Future;
 use core::marker::PhantomData;
-use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
@@ -19,7 +18,7 @@ use super::acquire::Held;
 use super::ask::Patience;
 use super::failure::AcquireError;
 use super::request_span::Watched;
-use super::resource::{HoldKey, Resource};
+use super::resource::{HoldKey, ResourceRef};
 use super::transaction::Transaction;
 use crate::credit::Credit;
 use crate::error::LostReason;
@@ -30,7 +29,7 @@ use crate::time::Time;
 /// Why a hold that others share does not convert.
 const SHARED: &str = "other guards share the hold: drop them first";
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// The credit that it holds. Nothing, once it was lost.
     #[must_use]
     pub fn credit(&self) -> T::Credit {
@@ -167,7 +166,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
 pub struct Convert<T, R, H>
 where
     T: ResourceType,
-    R: Deref<Target = Resource<T>>,
+    R: ResourceRef<T>,
     H: BorrowMut<Held<T, R>>,
 {
     /// There until it is taken back.
@@ -183,7 +182,7 @@ where
 impl<T, R, H> Convert<T, R, H>
 where
     T: ResourceType,
-    R: Deref<Target = Resource<T>>,
+    R: ResourceRef<T>,
     H: BorrowMut<Held<T, R>>,
 {
     const fn new(held: H, to: T::Level) -> Self {
@@ -266,7 +265,7 @@ enum ConvertState<C> {
 impl<T, R, H> Unpin for Convert<T, R, H>
 where
     T: ResourceType,
-    R: Deref<Target = Resource<T>>,
+    R: ResourceRef<T>,
     H: BorrowMut<Held<T, R>>,
 {
 }
@@ -274,7 +273,7 @@ where
 impl<T, R, H> Future for Convert<T, R, H>
 where
     T: ResourceType,
-    R: Deref<Target = Resource<T>>,
+    R: ResourceRef<T>,
     H: BorrowMut<Held<T, R>>,
 {
     type Output = Result<(), AcquireError>;
@@ -337,7 +336,7 @@ where
 impl<T, R, H> Drop for Convert<T, R, H>
 where
     T: ResourceType,
-    R: Deref<Target = Resource<T>>,
+    R: ResourceRef<T>,
     H: BorrowMut<Held<T, R>>,
 {
     fn drop(&mut self) {
@@ -348,7 +347,7 @@ where
 impl<T, R, H> fmt::Debug for Convert<T, R, H>
 where
     T: ResourceType,
-    R: Deref<Target = Resource<T>>,
+    R: ResourceRef<T>,
     H: BorrowMut<Held<T, R>>,
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

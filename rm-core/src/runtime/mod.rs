@@ -111,7 +111,7 @@ pub use self::quota::Quota;
 pub use self::reasons::REASONS_MAX;
 #[doc(hidden)]
 pub use self::request_methods::WaitLimit;
-pub use self::resource::Resource;
+pub use self::resource::{Resource, ResourceRef};
 pub use self::settings::{DomainSettings, Role, UNKNOWN};
 pub use self::totals::{Losses, Totals};
 pub use self::transaction::Transaction;

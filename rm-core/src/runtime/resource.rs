@@ -17,6 +17,7 @@ mod visit;
 mod waits;
 
 use core::fmt;
+use core::ops::Deref;
 use core::task::{Poll, Waker};
 use core::time::Duration;
 use std::sync::{Arc, Weak};
@@ -93,6 +94,13 @@ pub(super) struct ResourceState<T: ResourceType> {
     /// Local requests that it did not.
     asked_acquires: u64,
 }
+
+/// A reference to a resource, borrowed or owned: `&Resource<T>`, or a [`Handle`](super::Handle).
+///
+/// Requests and guards are generic over it. Everything that dereferences to a resource is one.
+pub trait ResourceRef<T: ResourceType>: Deref<Target = Resource<T>> {}
+
+impl<T: ResourceType, R: Deref<Target = Resource<T>>> ResourceRef<T> for R {}
 
 impl<T: ResourceType> Resource<T> {
     pub(super) fn new(

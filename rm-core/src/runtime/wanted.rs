@@ -11,13 +11,13 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 
 use super::acquire::Held;
-use super::resource::Resource;
+use super::resource::{Resource, ResourceRef};
 use super::slots::WatcherId;
 use super::waiter::Waiter;
 use crate::error::LostReason;
 use crate::resource::ResourceType;
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Held<T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Waits until somebody waits for what is held, and says who. Each begins to wait once, and is told once: the next
     /// call waits for the next. Where several began since the last call, it tells of the last; where none of them waits
     /// any more, of none. Fails when the hold is lost.
@@ -45,16 +45,16 @@ pub struct Wanted<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     watch: Option<WatcherId>,
 }
 
-impl<'a, T: ResourceType, R: Deref<Target = Resource<T>>> Wanted<'a, T, R> {
+impl<'a, T: ResourceType, R: ResourceRef<T>> Wanted<'a, T, R> {
     pub(super) const fn new(held: &'a Held<T, R>) -> Self {
         Self { held, watch: None }
     }
 }
 
 // Nothing in it is pinned.
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Unpin for Wanted<'_, T, R> {}
+impl<T: ResourceType, R: ResourceRef<T>> Unpin for Wanted<'_, T, R> {}
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Wanted<'_, T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Drop for Wanted<'_, T, R> {
     fn drop(&mut self) {
         if let Some(watch) = self.watch {
             self.held.resource().unwatch(self.held.claim, watch);
@@ -62,7 +62,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Wanted<'_, T, R> 
     }
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Future for Wanted<'_, T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Future for Wanted<'_, T, R> {
     type Output = Result<Waiter, LostReason>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -72,7 +72,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Future for Wanted<'_, T, R
     }
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> fmt::Debug for Wanted<'_, T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Wanted<'_, T, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Wanted").field(self.held).finish()
     }
@@ -85,16 +85,16 @@ pub struct Lost<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     watch: Option<WatcherId>,
 }
 
-impl<'a, T: ResourceType, R: Deref<Target = Resource<T>>> Lost<'a, T, R> {
+impl<'a, T: ResourceType, R: ResourceRef<T>> Lost<'a, T, R> {
     pub(super) const fn new(held: &'a Held<T, R>) -> Self {
         Self { held, watch: None }
     }
 }
 
 // Nothing in it is pinned.
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Unpin for Lost<'_, T, R> {}
+impl<T: ResourceType, R: ResourceRef<T>> Unpin for Lost<'_, T, R> {}
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Lost<'_, T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Drop for Lost<'_, T, R> {
     fn drop(&mut self) {
         if let Some(watch) = self.watch {
             self.held.resource().unwatch(self.held.claim, watch);
@@ -102,7 +102,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Drop for Lost<'_, T, R> {
     }
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> Future for Lost<'_, T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> Future for Lost<'_, T, R> {
     type Output = LostReason;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<LostReason> {
@@ -111,7 +111,7 @@ impl<T: ResourceType, R: Deref<Target = Resource<T>>> Future for Lost<'_, T, R> 
     }
 }
 
-impl<T: ResourceType, R: Deref<Target = Resource<T>>> fmt::Debug for Lost<'_, T, R> {
+impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Lost<'_, T, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Lost").field(self.held).finish()
     }

@@ -1,11 +1,9 @@
 //! The errors of data that was not opened, though its lock was had.
 
-use core::ops::Deref;
-
 use rm_core::error::LostReason;
 use rm_core::id::{Note, Party};
 use rm_core::message::{Blocker, BlockerKind};
-use rm_core::runtime::{AcquireError, Resource};
+use rm_core::runtime::{AcquireError, ResourceRef};
 use thiserror::Error;
 
 use crate::credit::RwLockType;
@@ -16,7 +14,7 @@ use crate::mode::Mode;
 #[derive(Debug, Error)]
 #[error("not opened: {why}")]
 #[expect(clippy::exhaustive_structs, reason = "to be taken apart")]
-pub struct OpenError<M: Mode, R: Deref<Target = Resource<RwLockType>>> {
+pub struct OpenError<M: Mode, R: ResourceRef<RwLockType>> {
     /// The guard.
     pub guard: Guard<M, R>,
     /// The reason.
@@ -64,7 +62,7 @@ impl From<OpenRefused> for AcquireError {
 }
 
 /// Drops the guard.
-impl<M: Mode, R: Deref<Target = Resource<RwLockType>>> From<OpenError<M, R>> for AcquireError {
+impl<M: Mode, R: ResourceRef<RwLockType>> From<OpenError<M, R>> for AcquireError {
     fn from(error: OpenError<M, R>) -> Self {
         error.why.into()
     }

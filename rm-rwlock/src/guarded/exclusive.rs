@@ -1,10 +1,9 @@
 //! Data that only one uses at a time, such as a connection: it need not bear to be looked at by several threads.
 
 use core::fmt;
-use core::ops::Deref;
 use std::sync::Arc;
 
-use rm_core::runtime::{Handle, Resource};
+use rm_core::runtime::{Handle, Resource, ResourceRef};
 use tokio::sync::Mutex;
 
 use super::error::OpenError;
@@ -108,7 +107,7 @@ impl<T: ?Sized> Exclusive<T> {
     /// [`OpenError`], with the guard.
     pub fn open<R>(&self, guard: Guard<Write, R>) -> Result<OpenedAlone<T, R>, OpenError<Write, R>>
     where
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         Opened::open_by(&self.lock, &self.place, guard)
     }

@@ -17,10 +17,9 @@ mod opening;
 mod place;
 
 use core::fmt;
-use core::ops::Deref;
 use std::sync::Arc;
 
-use rm_core::runtime::Resource;
+use rm_core::runtime::ResourceRef;
 
 pub(crate) use self::borrow::Opens;
 pub use self::error::{OpenError, OpenRefused};
@@ -153,7 +152,7 @@ impl<T: ?Sized> Guarded<T> {
     pub fn open<M, R>(&self, guard: Guard<M, R>) -> Result<Opened<T, M, R>, OpenError<M, R>>
     where
         M: Mode,
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         Opened::open_by(&self.lock, &self.place, guard)
     }

@@ -5,7 +5,7 @@ use core::marker::PhantomData;
 use core::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use rm_core::runtime::{Handle, Resource};
+use rm_core::runtime::{Handle, Resource, ResourceRef};
 use rm_core::sync::{AtomicU64, Ordering};
 use tokio::sync::OwnedMutexGuard;
 
@@ -29,7 +29,7 @@ pub struct Opened<T, M, R, B = Whole<T, M>>
 where
     T: ?Sized,
     M: Mode,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
 {
     /// First: the data is free when the lock is.
     pub(super) borrow: B,
@@ -66,7 +66,7 @@ impl<T, M, R, B> Opened<T, M, R, B>
 where
     T: ?Sized,
     M: Mode,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
 {
     /// Opens data, unless the guard was lost or another has it open.
     pub(super) fn with(
@@ -152,7 +152,7 @@ impl<T, M, R, B> Opened<T, M, R, B>
 where
     T: ?Sized,
     M: Mode,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
     B: Looks<Target = T>,
 {
     /// A part of what a reader looks at. The lock is held as before.
@@ -197,7 +197,7 @@ where
 impl<T, R, B> Opened<T, Write, R, B>
 where
     T: ?Sized,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
     B: Changes<Target = T>,
 {
     /// A part of what a writer changes. The lock is held as before.
@@ -235,7 +235,7 @@ where
     }
 }
 
-impl<T: ?Sized, M: Mode, R: Deref<Target = Resource<RwLockType>>> Opened<T, M, R> {
+impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Opened<T, M, R> {
     /// Becomes a reader at once, as [`Guard::downgrade`]: waiting readers come in, and nobody writes in between.
     ///
     /// ```
@@ -258,7 +258,7 @@ impl<T: ?Sized, M: Mode, R: Deref<Target = Resource<RwLockType>>> Opened<T, M, R
     }
 }
 
-impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> Opened<T, Upgradable, R> {
+impl<T: ?Sized, R: ResourceRef<RwLockType>> Opened<T, Upgradable, R> {
     /// Asks that its user may change the data, as soon as the readers that are there now have let go. Nobody writes in
     /// between: what was read stays true. As [`Guard::upgrade`].
     ///
@@ -299,7 +299,7 @@ impl<T, M, R, B> Deref for Opened<T, M, R, B>
 where
     T: ?Sized,
     M: Mode,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
     B: Deref<Target = T>,
 {
     type Target = T;
@@ -312,7 +312,7 @@ where
 impl<T, R, B> DerefMut for Opened<T, Write, R, B>
 where
     T: ?Sized,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
     B: DerefMut<Target = T>,
 {
     fn deref_mut(&mut self) -> &mut T {
@@ -324,7 +324,7 @@ impl<T, M, R, B> fmt::Debug for Opened<T, M, R, B>
 where
     T: ?Sized,
     M: Mode,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Opened")
@@ -337,7 +337,7 @@ impl<T, M, R, B> fmt::Display for Opened<T, M, R, B>
 where
     T: ?Sized + fmt::Display,
     M: Mode,
-    R: Deref<Target = Resource<RwLockType>>,
+    R: ResourceRef<RwLockType>,
     B: Deref<Target = T>,
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

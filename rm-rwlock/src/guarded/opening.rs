@@ -4,14 +4,13 @@
 
 use core::fmt;
 use core::future::Future;
-use core::ops::Deref;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use std::sync::Arc;
 use std::time::Instant;
 
 use rm_core::id::GroupId;
-use rm_core::runtime::{AcquireError, Options, Resource, WaitLimit, block_on};
+use rm_core::runtime::{AcquireError, Options, ResourceRef, WaitLimit, block_on};
 use rm_core::sync::AtomicU64;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
@@ -99,14 +98,14 @@ impl<O: Open> fmt::Debug for Opening<O> {
 ///
 /// Dropping it withdraws the upgrade and releases the lock.
 #[must_use = "an upgrade does nothing unless awaited, and has the guard: dropping it releases the lock"]
-pub struct OpenUpgrade<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> {
+pub struct OpenUpgrade<T: ?Sized, R: ResourceRef<RwLockType>> {
     /// There until the end.
     borrow: Option<OwnedRwLockReadGuard<T>>,
     upgrade: Upgrade<R>,
     place: Place<RwLock<T>>,
 }
 
-impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> OpenUpgrade<T, R> {
+impl<T: ?Sized, R: ResourceRef<RwLockType>> OpenUpgrade<T, R> {
     pub(super) fn new(
         upgrade: Upgrade<R>,
         borrow: OwnedRwLockReadGuard<T>,
@@ -140,7 +139,7 @@ impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> OpenUpgrade<T, R> {
     }
 }
 
-impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> Future for OpenUpgrade<T, R> {
+impl<T: ?Sized, R: ResourceRef<RwLockType>> Future for OpenUpgrade<T, R> {
     type Output = Result<Opened<T, Write, R>, UpgradeError<R>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -160,9 +159,9 @@ impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> Future for OpenUpgrade<
 }
 
 // Nothing in it is pinned.
-impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> Unpin for OpenUpgrade<T, R> {}
+impl<T: ?Sized, R: ResourceRef<RwLockType>> Unpin for OpenUpgrade<T, R> {}
 
-impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> fmt::Debug for OpenUpgrade<T, R> {
+impl<T: ?Sized, R: ResourceRef<RwLockType>> fmt::Debug for OpenUpgrade<T, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OpenUpgrade").finish_non_exhaustive()
     }

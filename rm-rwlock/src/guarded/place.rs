@@ -1,10 +1,9 @@
 //! The place where the data of a process lies, and a note of when it was last known to be current.
 
 use core::fmt;
-use core::ops::Deref;
 use std::sync::Arc;
 
-use rm_core::runtime::Resource;
+use rm_core::runtime::ResourceRef;
 use rm_core::sync::AtomicU64;
 
 use super::error::{OpenError, OpenRefused};
@@ -57,7 +56,7 @@ impl<C: ?Sized> fmt::Debug for Place<C> {
 /// The open data that a guard of the right lock makes of a place.
 pub trait Open: Sized {
     type Mode: Mode;
-    type Refers: Deref<Target = Resource<RwLockType>>;
+    type Refers: ResourceRef<RwLockType>;
     type Cell: ?Sized;
 
     /// Opens the data, unless the guard was lost or another has it open.
@@ -81,7 +80,7 @@ pub trait Open: Sized {
     }
 }
 
-impl<T: ?Sized, M: Mode, R: Deref<Target = Resource<RwLockType>>> Open for Opened<T, M, R> {
+impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Open for Opened<T, M, R> {
     type Mode = M;
     type Refers = R;
     type Cell = tokio::sync::RwLock<T>;
@@ -91,7 +90,7 @@ impl<T: ?Sized, M: Mode, R: Deref<Target = Resource<RwLockType>>> Open for Opene
     }
 }
 
-impl<T: ?Sized, R: Deref<Target = Resource<RwLockType>>> Open for Opened<T, Write, R, Alone<T>> {
+impl<T: ?Sized, R: ResourceRef<RwLockType>> Open for Opened<T, Write, R, Alone<T>> {
     type Mode = Write;
     type Refers = R;
     type Cell = tokio::sync::Mutex<T>;

@@ -2,10 +2,10 @@
 //!
 //! **Invariant.** A guard's bytes are one range without gaps, and it has each of them to read or to write.
 
-use core::ops::{Deref, RangeBounds, RangeInclusive};
+use core::ops::{RangeBounds, RangeInclusive};
 
 use rm_core::credit::Credit;
-use rm_core::runtime::{AcquireError, Handle, Held, Patience, Resource};
+use rm_core::runtime::{AcquireError, Handle, Held, Patience, Resource, ResourceRef};
 use thiserror::Error;
 
 use super::credit::{ByteRangeType, ByteSpan, RangeCredit, span};
@@ -49,7 +49,7 @@ pub struct BadRange {
 /// Dropping it gives the right back: synchronously, without fail, without a runtime. The credit stays cached.
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the range"]
-pub struct Guard<R: Deref<Target = Resource<ByteRangeType>>> {
+pub struct Guard<R: ResourceRef<ByteRangeType>> {
     held: Held<ByteRangeType, R>,
     credit: RangeCredit,
 }
@@ -59,7 +59,7 @@ pub type GuardRef<'a> = Guard<&'a Resource<ByteRangeType>>;
 /// A guard with a handle of its own.
 pub type OwnedGuard = Guard<Handle<ByteRangeType>>;
 
-impl<R: Deref<Target = Resource<ByteRangeType>>> Guard<R> {
+impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     pub(super) const fn new(held: Held<ByteRangeType, R>, credit: RangeCredit) -> Self {
         Self { held, credit }
     }
@@ -222,9 +222,9 @@ impl<R: Deref<Target = Resource<ByteRangeType>>> Guard<R> {
     }
 }
 
-impl<R: Deref<Target = Resource<ByteRangeType>>> sealed::Sealed for Guard<R> {}
+impl<R: ResourceRef<ByteRangeType>> sealed::Sealed for Guard<R> {}
 
-impl<R: Deref<Target = Resource<ByteRangeType>>> Outcome<ByteRangeType, R> for Guard<R> {
+impl<R: ResourceRef<ByteRangeType>> Outcome<ByteRangeType, R> for Guard<R> {
     fn granted(held: Held<ByteRangeType, R>, ask: RangeCredit) -> Result<Self, AcquireError> {
         Ok(Self::new(held, ask))
     }

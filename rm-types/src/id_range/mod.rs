@@ -18,10 +18,8 @@
 
 mod credit;
 
-use core::ops::Deref;
-
 use rm_core::id::ResourceKey;
-use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource, ResourceRef};
 
 pub use self::credit::{Count, IdRangeType, Ids, RANGES_MAX};
 use crate::request::{Outcome, Request, sealed};
@@ -129,7 +127,7 @@ impl IdRange {
 
 impl sealed::Sealed for Ids {}
 
-impl<R: Deref<Target = Resource<IdRangeType>>> Outcome<IdRangeType, R> for Ids {
+impl<R: ResourceRef<IdRangeType>> Outcome<IdRangeType, R> for Ids {
     /// The hold ends here: what it has is used up.
     fn granted(held: Held<IdRangeType, R>, _: Count) -> Result<Self, AcquireError> {
         let ids = held.credit();

@@ -1,9 +1,7 @@
 //! Permits: the right to so many units, until dropped or lost.
 
-use core::ops::Deref;
-
 use rm_core::error::LostReason;
-use rm_core::runtime::{AcquireError, Handle, Held, Resource};
+use rm_core::runtime::{AcquireError, Handle, Held, Resource, ResourceRef};
 
 use super::{SemaphoreType, TooFewUnits, Units};
 use crate::request::{Outcome, sealed};
@@ -13,7 +11,7 @@ use crate::request::{Outcome, sealed};
 /// Dropping it gives them back: synchronously, without fail, without a runtime. They stay cached here.
 #[derive(Debug)]
 #[must_use = "dropping the permit gives its units back"]
-pub struct Permit<R: Deref<Target = Resource<SemaphoreType>>> {
+pub struct Permit<R: ResourceRef<SemaphoreType>> {
     held: Held<SemaphoreType, R>,
     units: u64,
 }
@@ -23,7 +21,7 @@ pub type PermitRef<'a> = Permit<&'a Resource<SemaphoreType>>;
 /// A permit with a handle of its own.
 pub type OwnedPermit = Permit<Handle<SemaphoreType>>;
 
-impl<R: Deref<Target = Resource<SemaphoreType>>> Permit<R> {
+impl<R: ResourceRef<SemaphoreType>> Permit<R> {
     pub(super) const fn new(held: Held<SemaphoreType, R>, units: u64) -> Self {
         Self { held, units }
     }
@@ -122,9 +120,9 @@ impl<R: Deref<Target = Resource<SemaphoreType>>> Permit<R> {
     }
 }
 
-impl<R: Deref<Target = Resource<SemaphoreType>>> sealed::Sealed for Permit<R> {}
+impl<R: ResourceRef<SemaphoreType>> sealed::Sealed for Permit<R> {}
 
-impl<R: Deref<Target = Resource<SemaphoreType>>> Outcome<SemaphoreType, R> for Permit<R> {
+impl<R: ResourceRef<SemaphoreType>> Outcome<SemaphoreType, R> for Permit<R> {
     fn granted(held: Held<SemaphoreType, R>, ask: Units) -> Result<Self, AcquireError> {
         Ok(Self::new(held, ask.0))
     }

@@ -11,13 +11,12 @@
 //! paused and killed at any time.
 
 use std::io::{self, Read as _};
-use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rm_core::runtime::Resource;
+use rm_core::runtime::ResourceRef;
 use rm_net::Client;
 use rm_rwlock::{AcquireError, Guard, LockMode, Mode as GuardMode, RwLockType};
 use tokio::sync::watch;
@@ -322,7 +321,7 @@ impl Worker {
     async fn use_guard<M, R>(&self, turn: Turn, answer: Result<Guard<M, R>, AcquireError>)
     where
         M: GuardMode,
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         let guard = match answer {
             Ok(guard) => guard,
@@ -353,7 +352,7 @@ impl Worker {
     fn look<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> bool
     where
         M: GuardMode,
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         // Before the look: a guard that is valid then was valid at that time.
         let at = now();
@@ -369,7 +368,7 @@ impl Worker {
     async fn lost<M, R>(&self, turn: Turn, guard: &Guard<M, R>)
     where
         M: GuardMode,
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         let cause = variant(&guard.lost().await);
         self.record(now(), turn, Event::Lost { cause });
@@ -379,7 +378,7 @@ impl Worker {
     async fn enter<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> Option<u64>
     where
         M: GuardMode,
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         let token = guard.fence();
         match turn.mode {
@@ -396,7 +395,7 @@ impl Worker {
     async fn leave<M, R>(&self, turn: Turn, guard: &Guard<M, R>, count: u64)
     where
         M: GuardMode,
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         let token = guard.fence();
         match M::MODE {
@@ -450,7 +449,7 @@ impl Worker {
     async fn dwell<M, R>(&self, turn: Turn, guard: &Guard<M, R>) -> bool
     where
         M: GuardMode,
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         if turn.care == Care::Careless {
             sleep(turn.hold).await;
@@ -469,7 +468,7 @@ impl Worker {
     async fn give_back<M, R>(&self, turn: Turn, guard: Guard<M, R>)
     where
         M: GuardMode,
-        R: Deref<Target = Resource<RwLockType>>,
+        R: ResourceRef<RwLockType>,
     {
         let at = now();
         match guard.release().await {
