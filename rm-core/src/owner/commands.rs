@@ -6,14 +6,12 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
 use super::{Asker, Conversion, Owner, Request, Spare, Upstream, Waiting, sum};
 use crate::credit::{Credit, Level};
 use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};
 use crate::id::{Class, Note, Order, Token};
-use crate::message::{Blockers, Refusal};
+use crate::message::Refusal;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
@@ -110,21 +108,14 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         self.note_use(&ask);
+        let try_limit = try_only.then(|| self.try_limit());
         let waiting = Box::new(Waiting {
-            order,
-            since: now,
-            asker: Asker::Local(token),
             is_empty: ask.is_zero(),
-            level: ask,
-            try_only,
             deadline,
-            try_until: try_only.then(|| now.after(self.try_limit())),
             note,
-            denied_above: false,
-            busy: SmallVec::new(),
-            blockers: Blockers::new(),
             group,
             gives_way,
+            ..Waiting::new(now, order, Asker::Local(token), ask, try_limit)
         });
         if self.joins_tail(&waiting) {
             self.join_tail(waiting, fx);
@@ -209,21 +200,17 @@ impl<T: ResourceType> Owner<T> {
         } else {
             Class::Convert
         };
+        let try_limit = try_only.then(|| self.try_limit());
         let waiting = Box::new(Waiting {
-            order: Order { class, ..order },
-            since: now,
-            asker: Asker::Convert(token),
-            is_empty: false,
-            level: to,
-            try_only,
             deadline,
-            try_until: try_only.then(|| now.after(self.try_limit())),
             note,
-            denied_above: false,
-            busy: SmallVec::new(),
-            blockers: Blockers::new(),
-            group: None,
-            gives_way: None,
+            ..Waiting::new(
+                now,
+                Order { class, ..order },
+                Asker::Convert(token),
+                to,
+                try_limit,
+            )
         });
         self.insert(waiting, fx);
         self.balance(now, Spare::Keep, fx);

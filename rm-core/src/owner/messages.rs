@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
 use super::value::check_size;
 use super::{
     Asker, Decides, LoanName, Owner, RecallStep, STEPS_MAX, Spare, StandingWant, Upstream, Waiting,
@@ -186,20 +184,14 @@ impl<T: ResourceType> Owner<T> {
         let mut waiting = match place {
             Ok(index) => self.waiting.remove(index),
             Err(_) => Box::new(Waiting {
-                order,
-                since: now,
-                asker,
-                level: level.clone(),
-                is_empty: false,
-                try_only,
-                deadline,
-                try_until: try_only.then(|| now.after(self.settings.try_limit)),
                 note,
-                denied_above: false,
-                busy: SmallVec::new(),
-                blockers: Blockers::new(),
-                group: None,
-                gives_way: None,
+                ..Waiting::new(
+                    now,
+                    order,
+                    asker,
+                    level.clone(),
+                    try_only.then_some(self.settings.try_limit),
+                )
             }),
         };
         waiting.asker = asker;

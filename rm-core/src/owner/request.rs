@@ -107,6 +107,34 @@ pub(super) struct Waiting<L> {
     pub(super) gives_way: Option<Duration>,
 }
 
+impl<L> Waiting<L> {
+    /// A request that has just come and waits for ever; with a `try_limit`, a `try` that waits so long for answers.
+    pub(super) fn new(
+        now: Time,
+        order: Order,
+        asker: Asker,
+        level: L,
+        try_limit: Option<Duration>,
+    ) -> Self {
+        Self {
+            order,
+            since: now,
+            asker,
+            level,
+            is_empty: false,
+            try_only: try_limit.is_some(),
+            deadline: None,
+            try_until: try_limit.map(|limit| now.after(limit)),
+            note: None,
+            denied_above: false,
+            busy: SmallVec::new(),
+            blockers: Blockers::new(),
+            group: None,
+            gives_way: None,
+        }
+    }
+}
+
 /// The party on whose behalf a request waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Asker {
