@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
+use crate::quick::git;
 use crate::workspace::Workspace;
 
 /// The folders that are held to it. A folder within one counts as one file: it is one type and its parts.
@@ -17,7 +18,7 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 /// Fails, naming them, when files import each other in a circle.
 pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     for folder in FOLDERS {
-        let imports = imports(&workspace.root().join(folder))?;
+        let imports = imports(workspace.root(), folder)?;
         if let Some(circle) = circle(&imports) {
             return Err(format!(
                 "the files of {folder} import each other in a circle: {}; move what several of them need into a file below them",
@@ -29,32 +30,46 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     Ok(())
 }
 
-fn imports(folder: &Path) -> Result<Imports, String> {
-    let cannot_read = |error| format!("cannot read {}: {error}", folder.display());
+fn imports(root: &Path, folder: &str) -> Result<Imports, String> {
+    let module = folder.rsplit('/').next().unwrap_or(folder);
+    let folder = root.join(folder);
+    let list = ["ls-files", "--cached", "--others", "--exclude-standard"];
+    let sources = ["*.rs", ":!*tests.rs", ":!*tests/*"];
     let mut imports = Imports::new();
-    for entry in fs::read_dir(folder).map_err(cannot_read)? {
-        let path = entry.map_err(cannot_read)?.path();
-        let name = path.file_stem().unwrap_or_default().to_string_lossy();
-        // What it declares and hands on is below it.
-        if name == "mod" || path.is_dir() {
+    for file in git(&folder, &[&list[..], &sources].concat())? {
+        let path = file.trim_end_matches(".rs").trim_end_matches("/mod");
+        let name = path.split('/').next().unwrap_or(path);
+        // What `mod.rs` declares and hands on is below it. Git also names what was deleted since the last commit.
+        if name == "mod" || !folder.join(&file).is_file() {
             continue;
         }
-        let text = fs::read_to_string(&path).map_err(cannot_read)?;
-        imports.insert(name.into_owned(), siblings(&text));
+        let text = fs::read_to_string(folder.join(&file))
+            .map_err(|error| format!("cannot read {file}: {error}"))?;
+        let prefixes = [
+            "super::".repeat(path.split('/').count()),
+            format!("crate::{module}::"),
+        ];
+        let others = prefixes.iter().flat_map(|prefix| siblings(&text, prefix));
+        imports
+            .entry(name.into())
+            .or_default()
+            .extend(others.filter(|other| other != name));
     }
     Ok(imports)
 }
 
-/// The files beside it that a file imports: `use super::name`, `use super::{one, other}`.
-fn siblings(text: &str) -> BTreeSet<String> {
-    let paths = text.lines().filter_map(|line| {
-        let path = line
-            .strip_prefix("use ")
-            .or(line.strip_prefix("pub use "))?;
-        path.strip_prefix("super::")
-    });
+/// Returns the modules that a file imports from `prefix`: `use super::name`, `use super::{one, other}`.
+fn siblings(text: &str, prefix: &str) -> BTreeSet<String> {
+    let (text, start) = (
+        format!("\n{text}").replace("\npub use ", "\nuse "),
+        format!("\nuse {prefix}"),
+    );
+    let paths = text
+        .split(&start)
+        .skip(1)
+        .filter_map(|rest| rest.split(';').next());
     let paths = paths.flat_map(|path| match path.strip_prefix('{') {
-        Some(list) => list.split(", ").collect(),
+        Some(list) => list.split(',').map(str::trim).collect(),
         None => vec![path],
     });
     let names = paths.filter_map(|path| {
@@ -102,7 +117,7 @@ mod tests {
     fn of(files: &[(&str, &str)]) -> Imports {
         let files = files.iter();
         files
-            .map(|(name, text)| ((*name).to_owned(), siblings(text)))
+            .map(|(name, text)| ((*name).to_owned(), siblings(text, "super::")))
             .collect()
     }
 
@@ -123,7 +138,7 @@ mod tests {
     fn a_circle_is_named_from_a_file_back_to_itself() {
         let files = [
             ("domain", "use super::table::Table;"),
-            ("shared", "use super::{any, domain};"),
+            ("shared", "use super::{\n    any,\n    domain,\n};"),
             ("table", "use super::shared::{AnyTable, Shared};"),
         ];
         let found = ["domain", "table", "shared", "domain"];

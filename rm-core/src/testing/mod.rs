@@ -30,11 +30,11 @@ pub mod history;
 pub mod laws;
 mod quiet;
 pub mod random;
+pub(crate) mod render;
 pub mod script;
 pub mod simulate;
 pub mod trial;
 pub mod verify;
-pub(crate) mod words;
 
 use std::any::Any;
 use std::hash::{BuildHasher, RandomState};

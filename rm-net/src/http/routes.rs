@@ -126,7 +126,7 @@ async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incomi
             return HttpReply::refuse(
                 StatusCode::FORBIDDEN,
                 "this server has rules, and HTTP does not tell who asks",
-                "set the log filter in the file of settings, or with RM_LOG, and start it again",
+                "set the log filter in the file of settings, or with RUST_LOG, and start it again",
             );
         }
         return match Limited::new(body, BODY_BYTES_MAX).collect().await {

@@ -53,7 +53,7 @@ impl Server {
         }
         checked.map_err(|why| {
             if let Some(suppressed) = self.unadmitted.note(self.context.now()) {
-                tracing::warn!(target: "rm::audit", %identity, suppressed, "no session: {why}");
+                tracing::warn!(target: "rm::audit", %identity, suppressed, unsaid = suppressed, "no session: {why}");
             }
             Refusal {
                 code: RefuseCode::Denied,

@@ -44,7 +44,7 @@ impl Server {
             Ok(Ok(opened)) => opened,
             Ok(Err(Unopened { why, stream })) => {
                 if let Some(suppressed) = self.refusals.note(self.context.now()) {
-                    tracing::info!(%from, why, suppressed, "no connection");
+                    tracing::info!(%from, why, suppressed, unsaid = suppressed, "no connection");
                 }
                 if let Some(stream) = stream {
                     say_and_close(stream, self.packet(protocol(why))).await;
@@ -185,7 +185,7 @@ impl Server {
                     && let Some(suppressed) = self.denied.note(self.context.now())
                 {
                     let why = &*refusal.text;
-                    tracing::warn!(target: "rm::audit", caller = %identity, why, suppressed, "no session");
+                    tracing::warn!(target: "rm::audit", caller = %identity, why, suppressed, unsaid = suppressed, "no session");
                 }
                 Err(refuse(refusal))
             }

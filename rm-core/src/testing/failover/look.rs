@@ -177,7 +177,7 @@ pub(super) fn words(body: &Body) -> String {
     match body {
         Body::Data { ack, first, items } => {
             let item = |item: &crate::session::packet::Item| {
-                let message = super::super::words::of_message(&item.message, &name);
+                let message = super::super::render::of_message(&item.message, &name);
                 let loan = match &item.message {
                     crate::message::Message::Claim(it) => Some(it.loan),
                     crate::message::Message::Claimed(it) => Some(it.loan),

@@ -26,7 +26,7 @@ use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
 use crate::stamp::HybridClock;
 use crate::testing::random::Random;
-use crate::testing::words;
+use crate::testing::render;
 use crate::time::Time;
 
 /// What the clocks that stamp requests show at the beginning, so that one may be behind.
@@ -544,7 +544,7 @@ impl<'a, T: ResourceType> World<'a, T> {
     }
 
     fn in_words(&self, message: &Message<T::Credit, T::Level>) -> String {
-        words::of_message(message, &request_name)
+        render::of_message(message, &request_name)
     }
 }
 

@@ -25,7 +25,7 @@ use crate::fake::FakeNetwork;
 use crate::id::{Boot, NodeId, Party, PeerId};
 use crate::owner::Settings;
 use crate::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
-use crate::testing::words;
+use crate::testing::render;
 use crate::time::Time;
 
 /// How long a lease is.
@@ -334,7 +334,7 @@ impl World {
             Some(node) => (self.nodes[node].name.as_str(), &self.nodes[node].domain),
             None => (SERVER, &self.server),
         };
-        let said = words::of_message(&item.message, &|_| "a request".into());
+        let said = render::of_message(&item.message, &|_| "a request".into());
         let line = format!("{name} hears of {}: {said}", item.key);
         let done = domain.deliver(from, item);
         self.note(&line);

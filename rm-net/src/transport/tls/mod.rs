@@ -29,10 +29,10 @@ use tokio_util::sync::CancellationToken;
 use self::files::{Stamp, Validity, stamp};
 use super::DialError;
 
+mod diagnosis;
 mod files;
 mod mend;
 mod stream;
-mod words;
 
 pub use self::files::{CertificateRole, CertificateView};
 pub(crate) use self::stream::{TlsProblem, TlsStream};
@@ -306,16 +306,16 @@ impl TlsConfig {
             })?,
         };
         let shaken = TlsConnector::from(client).connect(name, stream).await;
-        let stream =
-            shaken.map_err(|error| words::of_handshake(error, words::TlsSide::Client, &loaded))?;
+        let stream = shaken
+            .map_err(|error| diagnosis::of_handshake(error, diagnosis::TlsSide::Client, &loaded))?;
         let (socket, tls) = stream.into_inner();
         if tls.alpn_protocol() != Some(ALPN) {
-            return Err(DialError::Tls(words::OTHER_PROTOCOL.into()));
+            return Err(DialError::Tls(diagnosis::OTHER_PROTOCOL.into()));
         }
         Ok(TlsStream::new(
             socket,
             tls.into(),
-            words::TlsSide::Client,
+            diagnosis::TlsSide::Client,
             loaded,
         ))
     }
@@ -326,18 +326,18 @@ impl TlsConfig {
         let server = loaded.server.clone().ok_or("there is no certificate")?;
         let shaken = TlsAcceptor::from(server).accept(stream).await;
         let stream = shaken.map_err(|error| {
-            words::of_handshake(error, words::TlsSide::Server, &loaded).to_string()
+            diagnosis::of_handshake(error, diagnosis::TlsSide::Server, &loaded).to_string()
         })?;
         let (socket, tls) = stream.into_inner();
         if tls.alpn_protocol() != Some(ALPN) {
-            return Err(words::OTHER_PROTOCOL.into());
+            return Err(diagnosis::OTHER_PROTOCOL.into());
         }
         let certificate = tls.peer_certificates().and_then(<[_]>::first);
         let identity = match certificate {
             Some(certificate) => files::identity(certificate)?,
             None => Identity::anonymous(),
         };
-        let stream = TlsStream::new(socket, tls.into(), words::TlsSide::Server, loaded);
+        let stream = TlsStream::new(socket, tls.into(), diagnosis::TlsSide::Server, loaded);
         Ok((stream, identity))
     }
 }
@@ -417,7 +417,7 @@ impl Loaded {
 
     /// Things that have to change though they are no error, each with whether others refuse this process for it.
     fn remarks(&self, now: SystemTime) -> Vec<(bool, String)> {
-        let out_of_date = |span: &Validity| words::out_of_date(span, now);
+        let out_of_date = |span: &Validity| diagnosis::out_of_date(span, now);
         let dates = self.chain.iter().filter_map(out_of_date);
         let key = self.open_key.iter().map(|key| {
             let key = key.display();

@@ -19,7 +19,7 @@ use rustls::Connection;
 use thiserror::Error;
 use tokio::net::TcpStream;
 
-use super::words::{self, TlsSide};
+use super::diagnosis::{self, TlsSide};
 use super::{Loaded, files};
 
 /// So much is taken off the socket by one read: what records hold is less, and of some of them nothing is handed out at all,
@@ -149,7 +149,7 @@ impl TlsStream {
     }
 
     fn problem(&self, error: &rustls::Error) -> io::Error {
-        let why = words::explain(error, self.side, &self.loaded);
+        let why = diagnosis::explain(error, self.side, &self.loaded);
         io::Error::new(io::ErrorKind::InvalidData, TlsProblem(why))
     }
 }
