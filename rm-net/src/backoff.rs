@@ -21,10 +21,21 @@ impl Backoff {
         }
     }
 
-    /// Returns the pause before the next attempt, shortened by up to half, and doubles the one after it.
+    /// Returns the pause before the next attempt, and doubles the one after it.
     pub(crate) fn next_pause(&mut self) -> Duration {
+        let pause = self.pause();
+        self.go_on_after(self.next);
+        pause
+    }
+
+    /// Goes on as after a pause of that length.
+    pub(crate) fn go_on_after(&mut self, pause: Duration) {
+        self.next = (2 * pause).min(self.max);
+    }
+
+    /// Returns the pause before the next attempt, shortened by up to half.
+    pub(crate) fn pause(&self) -> Duration {
         let half = self.next / 2;
-        self.next = (2 * self.next).min(self.max);
         // Without randomness from the system clients come at the same moment, which is no more than a nuisance.
         let random = getrandom::u32().unwrap_or(u32::MAX);
         half + half.mul_f64(f64::from(random) / f64::from(u32::MAX))

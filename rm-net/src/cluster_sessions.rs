@@ -305,10 +305,8 @@ impl ClusterSessions {
             // The sender is ours: it does not go away.
             let _ = phase.wait_for(|phase| !is_connected(phase)).await;
             let back = phase.wait_for(is_connected);
-            if tokio::time::timeout(backoff.next_pause(), back)
-                .await
-                .is_err()
-            {
+            if tokio::time::timeout(backoff.pause(), back).await.is_err() {
+                backoff.next_pause();
                 return;
             }
         }

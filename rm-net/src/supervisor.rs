@@ -195,7 +195,10 @@ impl Supervisor {
                 });
             }
             let pause = match outcome {
-                SessionOutcome::Expired => AFTERMATH,
+                SessionOutcome::Expired => {
+                    backoff.go_on_after(AFTERMATH);
+                    AFTERMATH
+                }
                 SessionOutcome::Established | SessionOutcome::NeverEstablished => {
                     backoff.next_pause()
                 }
