@@ -27,7 +27,12 @@ impl Cargo {
         workspace: &Workspace,
         args: impl IntoIterator<Item = A>,
     ) -> Self {
-        Self::in_folder(workspace.root(), args)
+        let cargo = Self::in_folder(workspace.root(), args);
+        if workspace.is_incremental || env::var_os("CARGO_INCREMENTAL").is_some() {
+            cargo
+        } else {
+            cargo.env("CARGO_INCREMENTAL", "0")
+        }
     }
 
     /// `cargo ARGS`, in another tree.

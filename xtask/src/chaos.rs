@@ -63,7 +63,8 @@ impl Default for Options {
 /// The part of the suite: several servers that agree by way of etcd, then one that stands alone and restarts. It takes the build
 /// of the tests, which is there.
 pub(crate) fn run_both(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    let build = [&PACKAGES[..], &["--bins"]].concat();
+    // With examples the crates get the features that they have in tests, so nothing is built anew.
+    let build = [&PACKAGES[..], &["--bins", "--examples"]].concat();
     let etcd = std::env::var_os("RM_ETCD").unwrap_or_else(|| "etcd".into());
     let has_etcd = Command::new(etcd).arg("--version").output().is_ok();
     if has_etcd {

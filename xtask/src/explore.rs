@@ -30,8 +30,9 @@ const BUILD: [&str; 14] = [
 ];
 
 /// The tests that simulate clusters, sessions and leases.
-pub(crate) const SIMULATIONS: [&str; 10] = [
+pub(crate) const SIMULATIONS: [&str; 11] = [
     "coordination",
+    "deadlock_sim",
     "failover",
     "guide",
     "hostile_numbers",

@@ -86,14 +86,19 @@ pub(crate) fn interleavings(workspace: &Workspace, options: &Options) -> Cargo {
 /// The part of `cargo xtask test`: models of the read-write lock that take seconds where nothing is optimised, as optimising
 /// takes minutes.
 pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    models(workspace, "loom", "dev", &["rw_lock::rw::exclusion_of_two"])
-        .env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS.to_string())
-        .run_tests(report)
+    models(
+        workspace,
+        "loom",
+        "dev",
+        &["--test", "models", "rw_lock::rw::exclusion_of_two"],
+    )
+    .env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS.to_string())
+    .run_tests(report)
 }
 
 /// The command that builds these, and runs none.
 pub(crate) fn build_sample(workspace: &Workspace) -> Cargo {
-    models(workspace, "loom", "dev", &["--no-run"])
+    models(workspace, "loom", "dev", &["--test", "models", "--no-run"])
 }
 
 pub(crate) fn run_random(

@@ -121,7 +121,9 @@ fn main() -> ExitCode {
 }
 
 fn run(task: Task) -> Result<ExitCode, String> {
-    let workspace = Workspace::locate()?;
+    let mut workspace = Workspace::locate()?;
+    // A suite builds everything once, which takes longer if it is incremental. Other tasks follow small changes.
+    workspace.is_incremental = !matches!(task, Task::Test(_) | Task::Verify { .. });
     let mut report = Report::default();
     match task {
         // Their summary has the last word, so they tell of failures themselves.

@@ -1,6 +1,6 @@
 //! `cargo xtask quick`: what a small change most likely breaks, before each commit.
 //!
-//! It builds by the same selection of packages as `cargo xtask test`, so neither has to build anew what the other has.
+//! It builds by the same selection of packages as `cargo xtask test`, so both share the builds of all dependencies.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 pub(crate) struct Workspace {
     root: PathBuf,
     target: PathBuf,
+    /// Whether builds keep what makes the next one quicker.
+    pub(crate) is_incremental: bool,
 }
 
 impl Workspace {
@@ -32,7 +34,11 @@ impl Workspace {
             }
             None => root.join("target"),
         };
-        Ok(Self { root, target })
+        Ok(Self {
+            root,
+            target,
+            is_incremental: true,
+        })
     }
 
     /// The folder that holds the workspace's `Cargo.toml`.
