@@ -14,7 +14,7 @@ use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Versi
 use rm_core::message::{Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, LeaseDeadline, Role};
+use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Handle, Held, LeaseDeadline, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
@@ -128,25 +128,36 @@ fn bytes_each_kept(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     [used, each()]
 }
 
+/// Takes a lock that the creditor has.
+fn fetch(domain: &Domain, number: u64) -> Held<RwLockType, Handle<RwLockType>> {
+    let mut cx = Context::from_waker(Waker::noop());
+    // Not by `RwLock`, whose guards note where they were taken in a build with debug assertions.
+    let lock = domain.resource::<RwLockType>(&key(number)).expect("room");
+    let mut asking = pin!(Acquire::new(lock, Ask::new(RwCredit::READ)));
+    assert!(asking.as_mut().poll(&mut cx).is_pending());
+    domain
+        .deliver(PEER, grant(number))
+        .expect("no misbehaviour");
+    let Poll::Ready(Ok(guard)) = asking.poll(&mut cx) else {
+        panic!("it was granted");
+    };
+    guard
+}
+
+/// Returns how many bytes each lock takes that was used once, before any sweep.
+fn bytes_each_used_once(domain: &Domain) -> u64 {
+    let before = ALLOCATOR.allocated();
+    (0..RESOURCES).for_each(|number| drop(fetch(domain, number)));
+    let totals = domain.totals();
+    assert_eq!((totals.asked_acquires, totals.holds), (RESOURCES, 0));
+    (ALLOCATOR.allocated() - before) as u64 / RESOURCES
+}
+
 /// The same for locks that are held, with their guards: as they are granted, and after each guard was looked at.
 fn bytes_each_held(domain: &Domain) -> [u64; 2] {
     let before = ALLOCATOR.allocated();
     let each = || (ALLOCATOR.allocated() - before) as u64 / RESOURCES;
-    let mut cx = Context::from_waker(Waker::noop());
-    let hold = |number| {
-        // Not by `RwLock`, whose guards note where they were taken in a build with debug assertions.
-        let lock = domain.resource::<RwLockType>(&key(number)).expect("room");
-        let mut asking = pin!(Acquire::new(lock, Ask::new(RwCredit::READ)));
-        assert!(asking.as_mut().poll(&mut cx).is_pending());
-        domain
-            .deliver(PEER, grant(number))
-            .expect("no misbehaviour");
-        let Poll::Ready(Ok(guard)) = asking.poll(&mut cx) else {
-            panic!("it was granted");
-        };
-        guard
-    };
-    let guards: Vec<_> = (0..RESOURCES).map(hold).collect();
+    let guards: Vec<_> = (0..RESOURCES).map(|number| fetch(domain, number)).collect();
     let granted = each();
     assert!(guards.iter().all(|guard| guard.is_valid()));
     for _ in 0..5 {
@@ -178,6 +189,11 @@ fn a_resource_at_rest_is_small() {
     holder.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
     let held = bytes_each_held(&holder);
     println!("bytes [granted, looked at] of one that is held: {held:?}");
+    let passer = domain(Role::Debtor);
+    passer.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    let once = bytes_each_used_once(&passer);
+    println!("bytes of one that was used once, at once: {once}");
+    assert!(once <= 250, "{once}");
     assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
     assert!(kept[1] <= 300, "{kept:?}");
     // Some six of these tell where its debtor has something.

@@ -16,6 +16,8 @@ use rm_loom::rw::{RwNode, RwPair};
 fn drowsy() -> RwPair {
     let pair = RwPair::default();
     drop(pair.debtor_holds(Write));
+    // A second use wakes the book.
+    drop(pair.debtor.lock().try_write_cached().expect("it is cached"));
     for node in [&pair.root, &pair.debtor] {
         node.domain().sweep();
     }
@@ -126,6 +128,52 @@ fn a_recall_races_a_sweep() {
         drop(writing.expect_woken().expect("it was asked back"));
         pair.assert_idle();
     });
+}
+
+#[test]
+fn a_recall_races_the_release_of_a_hibernated_hold() {
+    check(
+        "rest::a_recall_races_the_release_of_a_hibernated_hold",
+        Bound::Full,
+        || {
+            let pair = RwPair::default();
+            let guard = pair.debtor_holds(Write);
+            let writing = pair.root.ask(Write).expect_waiting();
+            race(
+                &pair,
+                |pair| {
+                    pair.carry_down();
+                },
+                || drop(guard),
+            );
+            pair.settle();
+            drop(writing.expect_woken().expect("it was asked back"));
+            pair.assert_idle();
+        },
+    );
+}
+
+#[test]
+fn a_hibernated_book_is_not_compacted_under_a_handle() {
+    check(
+        "rest::a_hibernated_book_is_not_compacted_under_a_handle",
+        Bound::Full,
+        || {
+            let pair = RwPair::default();
+            drop(pair.debtor_holds(Write));
+            race(
+                &pair,
+                |pair| sweep(&pair.debtor),
+                || {
+                    let (lock, other) = (pair.debtor.lock(), pair.debtor.lock());
+                    let guard = lock.try_write_cached().expect("it is cached");
+                    assert!(other.try_read_cached().is_none(), "it is held");
+                    drop(guard);
+                },
+            );
+            pair.assert_idle();
+        },
+    );
 }
 
 #[test]

@@ -129,6 +129,16 @@ impl<C: Credit> CompactOwner<C> {
         }
     }
 
+    /// Returns the credit of its hold; `None` at a root, which has none.
+    pub(crate) fn held<'a>(&'a self, hold: &'a CompactHold<C>) -> Option<&'a C> {
+        match &self.source {
+            CompactUpstream::Debtor { borrowed, .. } => {
+                Some(hold.part.as_deref().unwrap_or(borrowed))
+            }
+            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => None,
+        }
+    }
+
     /// The number of debtors that have a loan.
     pub(crate) fn debtors(&self) -> usize {
         self.listed().len() + usize::from(matches!(self.source, CompactUpstream::Lent { .. }))

@@ -22,8 +22,9 @@ pub(super) struct CacheBudget {
     pub(super) bytes: u64,
 }
 
-/// The age of a resource, as the hand remembers it from visit to visit.
+/// The age of a resource, as the hand remembers it from visit to visit. Packed: each resource at rest has one.
 #[derive(Clone, Copy, Debug, Default)]
+#[repr(Rust, packed)]
 pub(super) struct Age {
     /// The time at which it was last found used.
     used_at: Tick,
@@ -93,7 +94,7 @@ pub(super) struct Round {
 }
 
 impl Age {
-    /// The hand found it held, and nothing else.
+    /// The hand found it held, or used without a hit in the cache.
     pub(super) const fn on_held(&mut self, now: Tick) {
         self.used_at = now;
     }

@@ -255,16 +255,8 @@ impl<T: ResourceType> Table<T> {
         };
         // Nobody else can get at it: the one reference is the shard's, whose lock we have.
         let is_free = Arc::strong_count(resource) == 1;
-        // One that nobody keeps any more is woken by the visit, and is compacted or vanishes.
-        if let Some(hibernated) = resource.hibernated().filter(|_| !is_free) {
-            return if hibernated.held_since.is_some() {
-                resource.visit_held(round.now);
-                EvictionVerdict::Stay
-            } else if hibernated.has_spare {
-                hibernated.age.verdict::<T>(round, hibernated.debtors)
-            } else {
-                EvictionVerdict::Stay
-            };
+        if let Some(verdict) = resource.judge_hibernated(round, is_free) {
+            return verdict;
         }
         resource.visit(|found, age, owner| {
             if is_free && round.may_vanish && found.used != Use::Now && owner.is_idle() {

@@ -272,7 +272,9 @@ impl<T: ResourceType> Resource<T> {
     /// It asks no clock: credit whose lease ran out may lie in the cache, since nobody takes it from there
     /// without asking.
     fn put_back_at_once(&self, token: Token, parting: &mut Option<Parting>) -> bool {
-        let mut inner = self.lock();
+        let Some(mut inner) = self.lock_or_release(token, parting) else {
+            return true;
+        };
         *parting = inner.parting(self, token);
         let ResourceState { owner, slots, .. } = &mut *inner;
         let is_shared = slots.unshare(token);

@@ -6,6 +6,7 @@
 //! of its memory, is exchanged for the same numbers.
 //!
 //! So it is with a lock that one caller has fetched from its creditor and holds: from the moment at which it has its guard.
+//! The release of that hold does not wake the book, nor does its compaction when the last handle is gone.
 //!
 //! **Invariants.** A hibernated book has no caller but that holder, no deadline, no drain, and a closed gate; its owner is one that may be
 //! compacted. So nothing is lost but what compaction forgets, and nothing can happen that does not lock the resource. Whoever
@@ -17,13 +18,13 @@ use core::mem;
 use core::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use super::{Resource, ResourceState};
-use crate::id::PeerId;
-use crate::owner::{CompactHold, CompactOwner, Owner};
+use super::{Parting, Resource, ResourceState};
+use crate::id::{PeerId, Token};
+use crate::owner::{CompactHold, CompactOwner, Owner, level_in};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::runtime::debtors::Concern;
-use crate::runtime::eviction::{Age, Tick};
+use crate::runtime::eviction::{Age, EvictionVerdict, Round};
 use crate::runtime::routes::CreditorLink;
 use crate::runtime::slots::{SlotState, Slots};
 use crate::runtime::totals::Totals;
@@ -46,7 +47,8 @@ pub(super) struct Hibernated<T: ResourceType> {
     seen: u32,
     /// The holder's, or else the next caller's: so that no token is given twice.
     generation: u32,
-    /// The hold, with which goes the count of one request that had to ask.
+    /// One request that had to ask is counted here: that of the hold, also after its release.
+    has_asked: bool,
     hold: Option<Box<CompactHold<T::Credit>>>,
 }
 
@@ -75,11 +77,10 @@ impl<T: ResourceType> DerefMut for LockedBook<'_, T> {
     }
 }
 
-/// A summary of a hibernated book, which the reclaimer reads without waking it.
+/// A summary of a hibernated book, which is read without waking it.
 pub(in crate::runtime) struct HibernatedSummary {
-    pub(in crate::runtime) age: Age,
-    pub(in crate::runtime) has_spare: bool,
-    pub(in crate::runtime) debtors: usize,
+    has_asked: bool,
+    debtors: usize,
     /// The time since which it is held, if it is.
     pub(in crate::runtime) held_since: Option<Time>,
     pub(in crate::runtime) creditor: Option<PeerId>,
@@ -107,13 +108,13 @@ impl<T: ResourceType> Resource<T> {
             link: hibernated.link.clone(),
             age: hibernated.age,
             seen: hibernated.seen,
+            asked_acquires: hibernated.has_asked.into(),
             slots: Slots::after(hibernated.generation),
             ..ResourceState::new(owner.with_policy(hibernated.policy))
         });
         if let Some(hold) = &hibernated.hold {
             let fence = inner.owner.restore_hold(inner.slots.vacant(), hold);
             inner.slots.insert(SlotState::Held(fence));
-            inner.asked_acquires = 1;
         }
         inner
     }
@@ -145,7 +146,7 @@ impl<T: ResourceType> Resource<T> {
         mut inner: LockedBook<'_, T>,
         hibernated: Hibernated<T>,
     ) -> Option<Box<ResourceState<T>>> {
-        inner.asked_acquires -= u64::from(hibernated.hold.is_some());
+        inner.asked_acquires -= u64::from(hibernated.has_asked);
         if let Some(armed) = inner.armed.take() {
             self.context.timers.remove(armed);
         }
@@ -161,8 +162,7 @@ impl<T: ResourceType> Resource<T> {
         match &*self.inner.lock() {
             ResourceCell::Awake(_) => None,
             ResourceCell::Hibernated(hibernated) => Some(HibernatedSummary {
-                age: hibernated.age,
-                has_spare: hibernated.owner.has_spare(),
+                has_asked: hibernated.has_asked,
                 debtors: hibernated.owner.debtors(),
                 held_since: hibernated.hold.as_ref().map(|hold| hold.since),
                 creditor: hibernated.owner.creditor(),
@@ -170,13 +170,58 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// A visit of the reclaimer to a hibernated book that is held: it is in use, and so does not age.
-    pub(in crate::runtime) fn visit_held(&self, now: Tick) {
-        if let ResourceCell::Hibernated(hibernated) = &mut *self.inner.lock() {
-            hibernated.age.on_held(now);
-            // Relaxed: the mutex is held by whoever sets it.
-            self.used.store(false, Ordering::Relaxed);
+    /// Returns the reclaimer's verdict on a hibernated book, without waking it; `None` if the book is awake. `is_free`: no handle
+    /// is left.
+    pub(in crate::runtime) fn judge_hibernated(
+        &self,
+        round: &mut Round,
+        is_free: bool,
+    ) -> Option<EvictionVerdict<T::Credit>> {
+        visits::count(1);
+        let ResourceCell::Hibernated(book) = &mut *self.inner.lock() else {
+            return None;
+        };
+        // Relaxed: the mutex is held by whoever sets it.
+        let was_used = self.used.swap(false, Ordering::Relaxed);
+        if was_used || book.hold.is_some() {
+            book.age.on_held(round.now);
         }
+        if book.hold.is_some() {
+            return Some(EvictionVerdict::Stay);
+        }
+        round.is_busy |= was_used;
+        let verdict = if !was_used && book.owner.has_spare() {
+            book.age.verdict::<T>(round, book.owner.debtors())
+        } else {
+            EvictionVerdict::Stay
+        };
+        Some(match verdict {
+            EvictionVerdict::Stay if is_free => {
+                EvictionVerdict::Compact(book.owner.clone(), book.age)
+            }
+            verdict => verdict,
+        })
+    }
+
+    /// Locks it for a release, and closes its gate. A hibernated book has one hold, for which nobody waits: then that ends here,
+    /// and there is nothing to lock.
+    pub(super) fn lock_or_release(
+        &self,
+        token: Token,
+        parting: &mut Option<Parting>,
+    ) -> Option<LockedBook<'_, T>> {
+        visits::count(1);
+        let mut cell = self.inner.lock();
+        let ResourceCell::Hibernated(book) = &mut *cell else {
+            return Some(self.close_gate(LockedBook(cell)));
+        };
+        let hold = book.hold.take_if(|_| token.generation == book.generation)?;
+        book.generation = book.generation.wrapping_add(1);
+        if self.context.observer.is_some() {
+            let level = level_in::<T>(book.owner.held(&hold)?, book.owner.colour(), &self.capital);
+            *parting = Some((T::mode_name(&level, &self.capital), hold.since));
+        }
+        None
     }
 
     /// Returns whether it concerns that debtor. Wakes nobody, and is no use.
@@ -202,7 +247,7 @@ impl<T: ResourceType> Resource<T> {
             .map(|since| self.context.host.now().since(since));
         Some(Totals {
             holds: held.is_some().into(),
-            asked_acquires: held.is_some().into(),
+            asked_acquires: hibernated.has_asked.into(),
             oldest_hold: held.unwrap_or_default(),
             resources: 1,
             loans: hibernated.debtors as u64,
@@ -253,6 +298,7 @@ impl<T: ResourceType> ResourceState<T> {
             age: *age,
             seen: *seen,
             generation,
+            has_asked: hold.is_some(),
             hold,
         })
     }

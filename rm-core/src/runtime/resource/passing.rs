@@ -138,7 +138,12 @@ impl<T: ResourceType> Resource<T> {
 
     /// Locks it, and closes its gate.
     pub(in crate::runtime) fn lock(&self) -> LockedBook<'_, T> {
-        let mut inner = self.wake();
+        self.close_gate(self.wake())
+    }
+
+    /// Closes the gate of a locked book, which then is exact.
+    #[inline]
+    pub(super) fn close_gate<'a>(&self, mut inner: LockedBook<'a, T>) -> LockedBook<'a, T> {
         if inner.passing.is_open {
             let inside = self.gate.close();
             inner.on_closed(inside, &self.capital);
