@@ -300,3 +300,40 @@ fn what_was_lent_before_a_member_joined_is_taken_back_together() {
     let Joined { wakes, .. } = join(6_000);
     assert!(wakes < 8, "{wakes} times");
 }
+
+#[test]
+fn a_member_whose_time_is_over_lends_nothing_by_the_time_at_which_the_packet_came() {
+    let lends = |is_known: bool, now: Duration| {
+        let (domain, fake_host) = fake_host::domain(fake_host::ROOT);
+        let member = Member {
+            name: "here".into(),
+            reg: 1,
+            address: "here:1".into(),
+            state: MemberState::Full,
+            weight: 1,
+        };
+        let mut lender = Lender::new(member.id(), &domain);
+        lender.on_good_until(Time::ZERO, Time::ZERO.after(LEASE));
+        let view = View::new(1, LEASE, vec![member]).expect("one member");
+        let _ = lender.adopt(Time::ZERO, &Arc::new(view.founded_in(1)), &|_| None);
+        let _handle = is_known.then(|| fake_host::lock(&domain));
+        fake_host.clock.advance(now);
+        let want = Message::Want(Want {
+            order: fake_host::order(),
+            version: Version(1),
+            level: Opaque::of(&fake_host::READ),
+            try_only: false,
+            deadline: None,
+            note: None,
+        });
+        let delivered = domain.deliver_at(Some(Time::ZERO), PeerId(1), fake_host::item(want));
+        delivered.expect("a correct debtor");
+        let said = fake_host.said();
+        said.iter()
+            .any(|(_, item)| matches!(item.message, Message::Grant(_)))
+    };
+    for is_known in [false, true] {
+        assert!(lends(is_known, LEASE / 2));
+        assert!(!lends(is_known, LEASE));
+    }
+}

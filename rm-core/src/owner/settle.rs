@@ -3,7 +3,7 @@
 //! The order in which messages leave matters: a return goes before the busy, unwant or want of the same
 //! balance, so that the creditor's book never claims more for a debtor than the debtor has asked to keep.
 
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
 
 use super::walk::{PendingGrant, Walk};
 use super::{Owner, Spare, StandingWant, Upstream, sum};
@@ -34,12 +34,13 @@ impl<T: ResourceType> Owner<T> {
 
     /// The policy's extra on top of grants, out of what nothing waits for.
     fn add_extra(&mut self, walk: &mut Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
-        // It goes with the last grant to each.
-        let grants = walk.grants.iter().enumerate();
-        let last: BTreeMap<_, _> = grants.map(|(index, grant)| (grant.peer, index)).collect();
+        // It goes with the last grant to each. A walk makes a bounded number of them.
         for index in 0..walk.grants.len() {
             let peer = walk.grants[index].peer;
-            if last[&peer] != index {
+            if walk.grants[index + 1..]
+                .iter()
+                .any(|later| later.peer == peer)
+            {
                 continue;
             }
             let extra = self.extra_for(peer, &walk.free);
@@ -207,7 +208,7 @@ impl<T: ResourceType> Owner<T> {
         let mut grants = grants.into_iter().peekable();
         for (peer, plan) in walk.plans {
             let to_peer = || grants.next_if(|grant| grant.peer <= peer);
-            let mine: Vec<_> = core::iter::from_fn(to_peer).collect();
+            let mine: SmallVec<[_; 1]> = core::iter::from_fn(to_peer).collect();
             let Some(debtor) = self.debtors.get_mut(peer) else {
                 continue;
             };

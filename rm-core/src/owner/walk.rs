@@ -29,9 +29,9 @@ pub(super) struct Walk<C, L> {
     /// The least that covers what older conversions miss: those of each group, and those of none.
     pub(super) convert_missed: BTreeMap<Option<GroupId>, L>,
     /// What is asked of the creditor, by order.
-    pub(super) wanted: Vec<(Order, L)>,
+    pub(super) wanted: SmallVec<[(Order, L); 1]>,
     /// Loans given, in order.
-    pub(super) grants: Vec<PendingGrant<C>>,
+    pub(super) grants: SmallVec<[PendingGrant<C>; 1]>,
     /// Steps that cannot be met at once.
     pub(super) busy: Vec<(Order, Blockers)>,
     /// A granted conversion gave something back, which older items may want.
@@ -126,8 +126,8 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
             keep_total: owner.lent.clone(),
             plans: BTreeMap::new(),
             convert_missed: BTreeMap::new(),
-            wanted: Vec::new(),
-            grants: Vec::new(),
+            wanted: SmallVec::new(),
+            grants: SmallVec::new(),
             busy: Vec::new(),
             gave_back: false,
             missed: Vec::new(),

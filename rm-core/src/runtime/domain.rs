@@ -248,7 +248,7 @@ impl Domain {
         self.deliver_at(None, from, item)
     }
 
-    /// The same with the time at which its packet came, where that is known: a first loan of a lone server needs no other.
+    /// The same with the time at which its packet came, where that is known: a lone server needs no other.
     ///
     /// # Errors
     /// As [`deliver`](Self::deliver).
@@ -259,6 +259,8 @@ impl Domain {
         from: PeerId,
         item: Item,
     ) -> Result<(), PeerMisbehaved> {
+        // A member may have lost its right to lend since the packet came.
+        let now = now.filter(|_| self.context().lends_for_ever());
         if let Message::Revoke { reason, .. } = &item.message {
             let (type_id, key) = (item.type_id, &item.key);
             self.context().reasons.note(type_id, key, reason);

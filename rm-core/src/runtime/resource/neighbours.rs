@@ -21,6 +21,7 @@ impl<T: ResourceType> Resource<T> {
     /// Returns whether a debtor has asked for something that it has to wait for.
     pub(in crate::runtime) fn on_message(
         &self,
+        arrival: Option<Time>,
         from: PeerId,
         message: Message<Opaque>,
         (may_have, released_by): (Access, Option<Arc<Note>>),
@@ -56,10 +57,11 @@ impl<T: ResourceType> Resource<T> {
             _ => None,
         };
         let is_silent = asked.is_some() && self.context.silent.has(from);
-        let mut transition = match asked {
-            Some(_) => self.enter_to_ask(),
-            None => self.enter(ClockPrecision::Exact),
-        };
+        let mut transition =
+            self.enter(arrival.map_or(ClockPrecision::Exact, ClockPrecision::Arrival));
+        if asked.is_some() {
+            transition = self.ready_to_ask(transition);
+        }
         transition.released_by = released_by;
         let (inner, now) = (&mut *transition.inner, transition.now);
         if asked.is_some() {

@@ -34,6 +34,8 @@ pub(super) enum ClockPrecision {
     Exact,
     /// Any recent one, where no lease depends on it.
     Recent,
+    /// The time at which its packet came, at a root: no lease depends on it there.
+    Arrival(Time),
 }
 
 /// A state transition of a resource, which is locked for one input.
@@ -99,7 +101,10 @@ impl<T: ResourceType> Resource<T> {
     ) -> Transition<'a, T> {
         let now = match clock {
             ClockPrecision::Recent if inner.link.is_none() => self.context.recent(),
-            ClockPrecision::Exact | ClockPrecision::Recent => self.context.host.now(),
+            ClockPrecision::Arrival(at) if inner.owner.is_root() => at,
+            ClockPrecision::Arrival(_) | ClockPrecision::Exact | ClockPrecision::Recent => {
+                self.context.host.now()
+            }
         };
         let mut transition = Transition {
             inner,

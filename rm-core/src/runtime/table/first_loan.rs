@@ -38,8 +38,6 @@ impl<T: ResourceType> Table<T> {
         if locked.find(key).is_some() {
             return false;
         }
-        // A member may have lost its right to lend since the packet came.
-        let now = now.filter(|_| context.lends_for_ever());
         let now = now.unwrap_or_else(|| context.host.now());
         let first = self.first_loan(now, (from, may_have), item, locked.numbers);
         let Some(first) = first.filter(|_| self.take_room(from)) else {

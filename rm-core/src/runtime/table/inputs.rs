@@ -53,7 +53,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         let is_made = Cell::new(false);
         match self.found_or_made(from, &item, &is_made) {
             Ok(resource) => {
-                if resource.on_message(from, item.message, (may_have, item.let_go))? {
+                if resource.on_message(now, from, item.message, (may_have, item.let_go))? {
                     let shard = self.shard(&item.key);
                     shard.lock().note(from, Concern::Waits, &item.key);
                 }
