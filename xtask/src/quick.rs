@@ -24,6 +24,9 @@ const ELSEWHERE: [(&str, &str); 3] = [
     ),
 ];
 
+/// Packages whose test programs start servers, and take minutes together. One of them runs where its own source has changed.
+const WITH_SERVERS: [&str; 2] = ["rm-cli", "rm-net"];
+
 pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     let files = changed_files(workspace.root())?;
     if files.is_empty() {
@@ -32,13 +35,21 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     }
     let packages = packages::all(workspace)?;
     let changed = changed_packages(workspace.root(), &packages, &files);
-    let tests = tests_of(&changed);
+    let tests = tests_of(&changed, &files);
     let mut report = Report::default();
     for (folder, command) in ELSEWHERE {
         if files.iter().any(|file| Path::new(file).starts_with(folder)) {
             let missing = format!("the tests in {folder}: {command}");
             report.unchecked.push(missing);
         }
+    }
+    if changed
+        .iter()
+        .any(|package| WITH_SERVERS.contains(&&*package.name))
+    {
+        report
+            .unchecked
+            .push("the tests with servers that have not changed: cargo xtask test".into());
     }
     let targets = changed.iter().flat_map(|package| &package.targets);
     if targets
@@ -52,7 +63,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     let mut stages = Stages::default();
     stages.add("fmt", |report| suite::fmt(workspace, report));
     stages.add("clippy", |report| {
-        suite::clippy(workspace, &PACKAGES, &ALL_TARGETS, report)
+        // By this profile the unit tests are linted as well.
+        let targets = [&["--profile", "test", "--bins"], &ALL_TARGETS[1..], &tests].concat();
+        suite::clippy(workspace, &PACKAGES, &targets, report)
     });
     stages.add("tests", |report| {
         suite::test(workspace, &[&PACKAGES[..], &tests].concat(), report)
@@ -103,10 +116,18 @@ fn changed_packages<'p>(
     changed
 }
 
-/// Returns how cargo is told to run all tests of these packages. `--lib` can name no package: it stands for the unit tests of every
+/// Returns how cargo is told to run the tests of these packages. `--lib` can name no package: it stands for the unit tests of every
 /// library, those that depend on the change among them.
-fn tests_of<'p>(packages: &[&'p Package]) -> Vec<&'p str> {
-    let targets = packages.iter().flat_map(|package| &package.targets);
+fn tests_of<'p>(packages: &[&'p Package], files: &[String]) -> Vec<&'p str> {
+    let targets = packages.iter().flat_map(|package| {
+        package.targets.iter().filter(|target| {
+            let source = format!("{}/tests/{}", package.name, target.name);
+            let is_source = |file: &String| Path::new(file).with_extension("").starts_with(&source);
+            target.kind != "test"
+                || !WITH_SERVERS.contains(&&*package.name)
+                || files.iter().any(is_source)
+        })
+    });
     let flag = |target: &'p Target| match target.kind.as_str() {
         "bin" => Some(["--bin", &target.name]),
         "test" => Some(["--test", &target.name]),
@@ -160,6 +181,18 @@ mod tests {
             ("test", "explore", false),
         ];
         let package = package("a", "/tree/a", &targets);
-        assert_eq!(tests_of(&[&package]), ["--lib", "--test", "fast"]);
+        assert_eq!(tests_of(&[&package], &[]), ["--lib", "--test", "fast"]);
+    }
+
+    #[test]
+    fn a_test_with_servers_runs_where_its_own_source_has_changed() {
+        let targets = ["objects", "tls", "types"].map(|name| ("test", name, true));
+        let package = package("rm-net", "/tree/rm-net", &targets);
+        let files = ["src/types.rs", "tests/tls.rs", "tests/objects/homes.rs"]
+            .map(|file| format!("rm-net/{file}"));
+        assert_eq!(
+            tests_of(&[&package], &files),
+            ["--lib", "--test", "objects", "--test", "tls"]
+        );
     }
 }
