@@ -366,7 +366,7 @@ impl Borrower {
         });
     }
 
-    /// Whether it hears of all members: if not, it asks others for the view.
+    /// Returns whether it hears of all members: if not, it asks others for the view.
     pub(in super::super) fn is_settled(&self) -> bool {
         let is_well = |upward: &Upward| upward.is_welcome && upward.session.is_open();
         !self.upward.is_empty() && self.upward.values().all(is_well)

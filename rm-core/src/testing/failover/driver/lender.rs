@@ -359,7 +359,7 @@ impl Lending {
         self.work_off(peer, fx, out)
     }
 
-    /// Whether that connection is one of its own.
+    /// Returns whether that connection is one of its own.
     pub(in super::super) fn has(&self, id: ConnectionId) -> bool {
         self.pending.contains_key(&id) || self.whose(id).is_some()
     }
@@ -370,7 +370,7 @@ impl Lending {
         found.map(|(&peer, _)| peer)
     }
 
-    /// Whether its clock jumped: then it reads what has come before it does what is due.
+    /// Returns whether its clock jumped: then it reads what has come before it does what is due.
     pub(in super::super) fn look(&mut self, now: Time) -> ClockLook {
         self.jump.look(now)
     }
