@@ -64,7 +64,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     stages.add("fmt", |report| suite::fmt(workspace, report));
     stages.add("clippy", |report| {
         // By this profile the unit tests are linted as well.
-        let targets = [&["--profile", "test", "--bins"], &ALL_TARGETS[1..], &tests].concat();
+        let targets = [&["--profile", "test"], &ALL_TARGETS[1..], &tests].concat();
         suite::clippy(workspace, &PACKAGES, &targets, report)
     });
     stages.add("tests", |report| {
@@ -128,13 +128,16 @@ fn tests_of<'p>(packages: &[&'p Package], files: &[String]) -> Vec<&'p str> {
                 || files.iter().any(is_source)
         })
     });
-    let flag = |target: &'p Target| match target.kind.as_str() {
-        "bin" => Some(["--bin", &target.name]),
-        "test" => Some(["--test", &target.name]),
-        _ => None,
-    };
-    let flags = targets.filter(|target| target.is_tested).filter_map(flag);
-    ["--lib"].into_iter().chain(flags.flatten()).collect()
+    let mut flags = vec!["--lib"];
+    for target in targets.filter(|target| target.is_tested) {
+        match target.kind.as_str() {
+            // Not by name: cargo refuses a named program whose features are off.
+            "bin" if !flags.contains(&"--bins") => flags.push("--bins"),
+            "test" => flags.extend(["--test", &target.name]),
+            _ => {}
+        }
+    }
+    flags
 }
 
 #[cfg(test)]
@@ -182,6 +185,16 @@ mod tests {
         ];
         let package = package("a", "/tree/a", &targets);
         assert_eq!(tests_of(&[&package], &[]), ["--lib", "--test", "fast"]);
+    }
+
+    #[test]
+    fn programs_are_not_named() {
+        let package = package(
+            "a",
+            "/tree/a",
+            &[("bin", "rmd", true), ("bin", "rmctl", true)],
+        );
+        assert_eq!(tests_of(&[&package], &[]), ["--lib", "--bins"]);
     }
 
     #[test]
