@@ -12,6 +12,7 @@ use rm_core::error::LostReason;
 use rm_core::id::{GroupId, ResourceKey, Version};
 use rm_core::message::{Message, Want};
 use rm_core::runtime::{Acquire, AcquireError, Ask};
+use rm_core::time::Time;
 use rm_rwlock::RwCredit;
 
 #[test]
@@ -276,4 +277,27 @@ fn a_member_of_a_group_keeps_nothing_for_its_node() {
     let kept = catch_unwind(AssertUnwindSafe(|| member.keep()));
     assert!(kept.is_err(), "the group has it, not the member");
     assert!(is_free(&lock, *lock.capital()), "it was released");
+}
+
+#[test]
+fn a_relay_lends_nothing_after_its_lease_though_the_packet_came_in_time() {
+    let lends_at = |now| {
+        let (domain, fake_host) = debtor();
+        fake_host.clock.set(now);
+        let want = Message::Want(Want {
+            order: order(),
+            version: Version(1),
+            level: Opaque::of(&READ),
+            try_only: false,
+            deadline: None,
+            note: None,
+        });
+        let delivered = domain.deliver_at(Some(Time::ZERO), DEBTOR, item(want));
+        delivered.expect("no misbehaviour");
+        let said = fake_host.said();
+        said.iter()
+            .any(|(_, item)| matches!(item.message, Message::Grant(_)))
+    };
+    assert!(lends_at(Time::ZERO));
+    assert!(!lends_at(LEASE));
 }

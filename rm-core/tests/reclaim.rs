@@ -51,6 +51,13 @@ fn is_cached(net: &Net, name: &str) -> bool {
     net.lock(1, name).try_read_cached().is_some()
 }
 
+/// Wakes the debtor's book of a lock, which hibernates after its first use: a sweep goes another way for each form.
+fn wake_if(is_awake: bool, net: &Net, name: &str) {
+    if is_awake {
+        net.handle(1, name).with_owner(|_| ());
+    }
+}
+
 /// As many sweeps as it takes to meet everything a few times.
 fn sweeps(net: &mut Net) {
     for _ in 0..6 {
@@ -60,19 +67,22 @@ fn sweeps(net: &mut Net) {
 
 #[test]
 fn credit_goes_home_when_it_was_not_used_for_the_idle_time_and_not_before() {
-    let mut net = pair(|settings| settings.idle_time = Some(10 * MINUTE));
-    read(&mut net, "x");
-    sweeps(&mut net);
-    net.advance(10 * MINUTE - Duration::from_secs(1));
-    sweeps(&mut net);
-    assert_eq!(net.domain(1).totals().idle_returns, 0);
-    assert_eq!(net.domain(0).totals().loans, 1);
-    net.advance(Duration::from_secs(2));
-    sweeps(&mut net);
-    assert_eq!(net.domain(1).totals().idle_returns, 1);
-    assert_eq!(net.sent().1, 1, "it went home once");
-    for node in [0, 1] {
-        assert_eq!(net.domain(node).totals().resources, 0);
+    for is_awake in [false, true] {
+        let mut net = pair(|settings| settings.idle_time = Some(10 * MINUTE));
+        read(&mut net, "x");
+        wake_if(is_awake, &net, "x");
+        sweeps(&mut net);
+        net.advance(10 * MINUTE - Duration::from_secs(1));
+        sweeps(&mut net);
+        assert_eq!(net.domain(1).totals().idle_returns, 0);
+        assert_eq!(net.domain(0).totals().loans, 1);
+        net.advance(Duration::from_secs(2));
+        sweeps(&mut net);
+        assert_eq!(net.domain(1).totals().idle_returns, 1);
+        assert_eq!(net.sent().1, 1, "it went home once");
+        for node in [0, 1] {
+            assert_eq!(net.domain(node).totals().resources, 0);
+        }
     }
 }
 
@@ -136,15 +146,18 @@ fn what_becomes_of_sessions_with_others_is_no_use_of_idle_credit() {
 
 #[test]
 fn a_lock_that_its_user_keeps_but_does_not_use_goes_home_and_works_again() {
-    let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
-    let lock = net.lock(1, "x");
-    drop(now(&mut net, async { lock.read().await.expect("free") }));
-    sweeps(&mut net);
-    net.advance(2 * MINUTE);
-    sweeps(&mut net);
-    assert_eq!(net.domain(0).totals().resources, 0);
-    drop(now(&mut net, async { lock.read().await.expect("free") }));
-    net.check("x");
+    for is_awake in [false, true] {
+        let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
+        let lock = net.lock(1, "x");
+        drop(now(&mut net, async { lock.read().await.expect("free") }));
+        wake_if(is_awake, &net, "x");
+        sweeps(&mut net);
+        net.advance(2 * MINUTE);
+        sweeps(&mut net);
+        assert_eq!(net.domain(0).totals().resources, 0);
+        drop(now(&mut net, async { lock.read().await.expect("free") }));
+        net.check("x");
+    }
 }
 
 #[test]
@@ -265,38 +278,44 @@ fn a_lock_at_rest_is_cached_still() {
 
 #[test]
 fn a_lock_whose_handle_is_kept_is_cached_still_when_it_was_not_used_for_a_while() {
-    let mut net = pair(|_| {});
-    let lock = net.lock(1, "x");
-    let first = now(&mut net, async {
-        lock.write().await.expect("free").fence()
-    });
-    let (sent, totals) = (net.sent(), net.domain(1).totals());
-    sweeps(&mut net);
-    assert_eq!(net.domain(1).totals(), totals, "nothing is counted twice");
-    let second = now(&mut net, async {
-        lock.write().await.expect("free").fence()
-    });
-    assert_eq!(net.sent(), sent, "it took no message");
-    assert!(second > first);
-    sweeps(&mut net);
-    let third = write(&mut net, 0, "x");
-    assert!(third > second, "what slept answered the recall");
-    net.check("x");
+    for is_awake in [false, true] {
+        let mut net = pair(|_| {});
+        let lock = net.lock(1, "x");
+        let first = now(&mut net, async {
+            lock.write().await.expect("free").fence()
+        });
+        let (sent, totals) = (net.sent(), net.domain(1).totals());
+        wake_if(is_awake, &net, "x");
+        sweeps(&mut net);
+        assert_eq!(net.domain(1).totals(), totals, "nothing is counted twice");
+        let second = now(&mut net, async {
+            lock.write().await.expect("free").fence()
+        });
+        assert_eq!(net.sent(), sent, "it took no message");
+        assert!(second > first);
+        sweeps(&mut net);
+        let third = write(&mut net, 0, "x");
+        assert!(third > second, "what slept answered the recall");
+        net.check("x");
+    }
 }
 
 #[test]
 fn a_lock_whose_handle_is_kept_is_lost_with_its_session_though_it_sleeps() {
-    let mut net = pair(|_| {});
-    let lock = net.lock(1, "x");
-    drop(now(&mut net, async { lock.write().await.expect("free") }));
-    sweeps(&mut net);
-    net.end(1);
-    net.join(1);
-    assert!(lock.try_read_cached().is_none());
-    write(&mut net, 0, "x");
-    drop(now(&mut net, async { lock.write().await.expect("free") }));
-    net.settle();
-    net.check("x");
+    for is_awake in [false, true] {
+        let mut net = pair(|_| {});
+        let lock = net.lock(1, "x");
+        drop(now(&mut net, async { lock.write().await.expect("free") }));
+        wake_if(is_awake, &net, "x");
+        sweeps(&mut net);
+        net.end(1);
+        net.join(1);
+        assert!(lock.try_read_cached().is_none());
+        write(&mut net, 0, "x");
+        drop(now(&mut net, async { lock.write().await.expect("free") }));
+        net.settle();
+        net.check("x");
+    }
 }
 
 #[test]
@@ -321,16 +340,19 @@ fn a_guard_and_a_watch_keep_their_lock_awake() {
 
 #[test]
 fn what_rests_at_a_debtor_is_lost_with_its_session() {
-    let mut net = pair(|_| {});
-    write(&mut net, 1, "x");
-    sweeps(&mut net);
-    net.end(1);
-    net.join(1);
-    assert!(!is_cached(&net, "x"));
-    write(&mut net, 0, "x");
-    write(&mut net, 1, "x");
-    net.settle();
-    net.check("x");
+    for is_awake in [false, true] {
+        let mut net = pair(|_| {});
+        write(&mut net, 1, "x");
+        wake_if(is_awake, &net, "x");
+        sweeps(&mut net);
+        net.end(1);
+        net.join(1);
+        assert!(!is_cached(&net, "x"));
+        write(&mut net, 0, "x");
+        write(&mut net, 1, "x");
+        net.settle();
+        net.check("x");
+    }
 }
 
 #[test]
@@ -390,25 +412,28 @@ fn one_sweep_sends_a_bounded_number_home() {
 
 #[test]
 fn what_is_listed_and_counted_is_the_same_at_rest() {
-    let mut net = pair(|_| {});
-    for name in ["a", "b", "c"] {
-        read(&mut net, name);
-    }
-    let list = |net: &Net| {
-        let query = rm_core::inspect::Query::List {
-            prefix: Vec::new(),
-            after: None,
-            limit: 2,
+    for is_awake in [false, true] {
+        let mut net = pair(|_| {});
+        for name in ["a", "b", "c"] {
+            read(&mut net, name);
+        }
+        let list = |net: &Net| {
+            let query = rm_core::inspect::Query::List {
+                prefix: Vec::new(),
+                after: None,
+                limit: 2,
+            };
+            let nobody = |_| (String::new(), rm_core::id::NodeId::default());
+            net.domain(0).inspect(&query, &nobody, &|_, _| true)
         };
-        let nobody = |_| (String::new(), rm_core::id::NodeId::default());
-        net.domain(0).inspect(&query, &nobody, &|_, _| true)
-    };
-    let (before, totals) = (list(&net), net.domain(1).totals());
-    sweeps(&mut net);
-    assert_eq!(list(&net), before);
-    assert_eq!(net.domain(1).totals(), totals);
-    let debtors = net.domain(0).debtors(RwLockType::ID, &key("a"));
-    assert_eq!(debtors, [net.peer_of_debtor(1)]);
+        let (before, totals) = (list(&net), net.domain(1).totals());
+        wake_if(is_awake, &net, "a");
+        sweeps(&mut net);
+        assert_eq!(list(&net), before);
+        assert_eq!(net.domain(1).totals(), totals);
+        let debtors = net.domain(0).debtors(RwLockType::ID, &key("a"));
+        assert_eq!(debtors, [net.peer_of_debtor(1)]);
+    }
 }
 
 #[test]

@@ -63,6 +63,11 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     let mut stages = Stages::default();
     stages.add("fmt", |report| suite::fmt(workspace, report));
     stages.add("clippy", |report| {
+        // Examples, and what test programs share, are in no selection of tests.
+        let is_beside_src = |file: &String| file.ends_with(".rs") && !file.contains("/src/");
+        if files.iter().any(is_beside_src) {
+            return suite::clippy(workspace, &PACKAGES, &ALL_TARGETS, report);
+        }
         // By this profile the unit tests are linted as well.
         let targets = [&["--profile", "test"], &ALL_TARGETS[1..], &tests].concat();
         suite::clippy(workspace, &PACKAGES, &targets, report)

@@ -12,10 +12,16 @@ use rm_loom::pair::{DEBTOR, LEASE_END, ROOT};
 use rm_loom::rw::RwMode::Write;
 use rm_loom::rw::{RwNode, RwPair};
 
-/// A pair whose debtor caches everything, and lets it rest at the next sweep.
-fn drowsy() -> RwPair {
+/// A pair whose debtor caches everything in a hibernated book, which the next sweep compacts.
+fn used_once() -> RwPair {
     let pair = RwPair::default();
     drop(pair.debtor_holds(Write));
+    pair
+}
+
+/// A pair whose debtor caches everything in a book that is awake, and lets it rest at the next sweep.
+fn drowsy() -> RwPair {
+    let pair = used_once();
     // A second use wakes the book.
     drop(pair.debtor.lock().try_write_cached().expect("it is cached"));
     for node in [&pair.root, &pair.debtor] {
@@ -117,17 +123,29 @@ fn two_who_wake_a_resource_meet_in_it() {
     );
 }
 
+fn recall_beside_a_sweep(pair: &RwPair) {
+    let writing = pair.root.ask(Write).expect_waiting();
+    let sweeping = |pair: &RwPair| sweep(&pair.debtor);
+    race(pair, sweeping, || pair.carry_down());
+    pair.settle();
+    drop(writing.expect_woken().expect("it was asked back"));
+    pair.assert_idle();
+}
+
 #[test]
 fn a_recall_races_a_sweep() {
     check("rest::a_recall_races_a_sweep", Bound::Full, || {
-        let pair = drowsy();
-        let writing = pair.root.ask(Write).expect_waiting();
-        let sweeping = |pair: &RwPair| sweep(&pair.debtor);
-        race(&pair, sweeping, || pair.carry_down());
-        pair.settle();
-        drop(writing.expect_woken().expect("it was asked back"));
-        pair.assert_idle();
+        recall_beside_a_sweep(&drowsy())
     });
+}
+
+#[test]
+fn a_recall_races_the_sweep_of_a_hibernated_book() {
+    check(
+        "rest::a_recall_races_the_sweep_of_a_hibernated_book",
+        Bound::Full,
+        || recall_beside_a_sweep(&used_once()),
+    );
 }
 
 #[test]
@@ -159,8 +177,7 @@ fn a_hibernated_book_is_not_compacted_under_a_handle() {
         "rest::a_hibernated_book_is_not_compacted_under_a_handle",
         Bound::Full,
         || {
-            let pair = RwPair::default();
-            drop(pair.debtor_holds(Write));
+            let pair = used_once();
             race(
                 &pair,
                 |pair| sweep(&pair.debtor),
@@ -276,24 +293,34 @@ fn nothing_that_rested_is_granted_after_a_shutdown() {
     );
 }
 
+fn next_session_beside_a_sweep(pair: &RwPair) {
+    let ended = |pair: &RwPair| {
+        pair.creditor_down();
+        pair.root.domain().on_debtor_down(DEBTOR);
+    };
+    race(pair, ended, || sweep(&pair.debtor));
+    let lease = Arc::new(LeaseDeadline::until(LEASE_END));
+    pair.debtor.domain().on_creditor_up(ROOT, lease);
+    assert!(pair.debtor.lock().try_read_cached().is_none());
+    drop(pair.debtor_holds(Write));
+    pair.assert_idle();
+}
+
 #[test]
 fn what_rested_in_a_session_does_not_wake_in_the_next() {
     check(
         "rest::what_rested_in_a_session_does_not_wake_in_the_next",
         Bound::Full,
-        || {
-            let pair = drowsy();
-            let ended = |pair: &RwPair| {
-                pair.creditor_down();
-                pair.root.domain().on_debtor_down(DEBTOR);
-            };
-            race(&pair, ended, || sweep(&pair.debtor));
-            let lease = Arc::new(LeaseDeadline::until(LEASE_END));
-            pair.debtor.domain().on_creditor_up(ROOT, lease);
-            assert!(pair.debtor.lock().try_read_cached().is_none());
-            drop(pair.debtor_holds(Write));
-            pair.assert_idle();
-        },
+        || next_session_beside_a_sweep(&drowsy()),
+    );
+}
+
+#[test]
+fn what_hibernated_in_a_session_does_not_wake_in_the_next() {
+    check(
+        "rest::what_hibernated_in_a_session_does_not_wake_in_the_next",
+        Bound::Full,
+        || next_session_beside_a_sweep(&used_once()),
     );
 }
 

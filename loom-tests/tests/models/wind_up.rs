@@ -73,6 +73,8 @@ fn a_wind_up_finds_what_rests() {
     check("wind_up::a_wind_up_finds_what_rests", Bound::Full, || {
         let pair = RwPair::default();
         drop(pair.debtor_holds(Write));
+        // A second use wakes the book, so that the second sweep is the one that compacts it.
+        drop(pair.debtor.lock().try_write_cached().expect("it is cached"));
         pair.debtor.domain().sweep();
         let sweeping = pair.debtor.clone();
         let thread = thread::spawn(move || sweeping.domain().sweep());

@@ -95,7 +95,7 @@ pub(super) struct Round {
 
 impl Age {
     /// The hand found it held, or used without a hit in the cache.
-    pub(super) const fn on_held(&mut self, now: Tick) {
+    pub(super) const fn refresh(&mut self, now: Tick) {
         self.used_at = now;
     }
 

@@ -6,7 +6,7 @@
 //! * credit of a debtor that was not used for [`idle_time`](super::DomainSettings::idle_time) goes **home**;
 //! * where a debtor is over its budget, the credit that was used longest ago goes home (below);
 //! * what was not used since the hand's last visit is **compacted**: a fifth of the memory. Where somebody keeps its handle, it
-//!   **hibernates**: a third.
+//!   **hibernates**: a third. What hibernates since its first use is compacted at the first visit without a handle.
 //!
 //! What is held, waited for or watched by a caller is in use, and its credit stays.
 //!
@@ -263,7 +263,7 @@ impl<T: ResourceType> Table<T> {
                 return EvictionVerdict::Vanish;
             }
             if found.is_only_held && !is_free {
-                age.on_held(round.now);
+                age.refresh(round.now);
                 return EvictionVerdict::Hibernate;
             }
             if found.used != Use::No {

@@ -9,8 +9,9 @@
 //! The release of that hold does not wake the book, nor does its compaction when the last handle is gone.
 //!
 //! **Invariants.** A hibernated book has no caller but that holder, no deadline, no drain, and a closed gate; its owner is one that may be
-//! compacted. So nothing is lost but what compaction forgets, and nothing can happen that does not lock the resource. Whoever
-//! locks it wakes it: outside of this file nobody meets a hibernated book.
+//! compacted. So nothing is lost but what compaction forgets, and nothing can happen that does not lock the resource. The
+//! release and the reclaimer work on the numbers. Whoever locks it for anything else wakes it: outside of this file
+//! nobody meets a hibernated book.
 //!
 //! **Cost.** Waking makes the owner anew from its numbers, once after each time of disuse.
 
@@ -184,7 +185,7 @@ impl<T: ResourceType> Resource<T> {
         // Relaxed: the mutex is held by whoever sets it.
         let was_used = self.used.swap(false, Ordering::Relaxed);
         if was_used || book.hold.is_some() {
-            book.age.on_held(round.now);
+            book.age.refresh(round.now);
         }
         if book.hold.is_some() {
             return Some(EvictionVerdict::Stay);

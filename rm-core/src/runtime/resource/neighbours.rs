@@ -56,6 +56,9 @@ impl<T: ResourceType> Resource<T> {
             Message::Want(want) => Some(want.order),
             _ => None,
         };
+        // The time that debtors have to answer a `try` counts from their recall.
+        let is_try = matches!(&decoded, Message::Want(want) if want.try_only);
+        let arrival = arrival.filter(|_| !is_try);
         let is_silent = asked.is_some() && self.context.silent.has(from);
         let mut transition =
             self.enter(arrival.map_or(ClockPrecision::Exact, ClockPrecision::Arrival));

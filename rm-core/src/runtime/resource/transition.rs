@@ -34,7 +34,7 @@ pub(super) enum ClockPrecision {
     Exact,
     /// Any recent one, where no lease depends on it.
     Recent,
-    /// The time at which its packet came, at a root: no lease depends on it there.
+    /// The time at which its packet came, at a root: no lease depends on it there. It may be before that of the last input.
     Arrival(Time),
 }
 
