@@ -52,13 +52,15 @@ pub(crate) const ALL_TARGETS: [&str; 3] = [
 ];
 
 /// Tests over real sockets that take minutes, with faults or with very many of everything. A plain `cargo test` leaves them out.
-const FAULTS: [&str; 11] = [
+const FAULTS: [&str; 13] = [
     "cli_increments",
     "cli_txn_bank",
+    "cli_txn_faults",
     "corpus",
     "crowds",
     "ends",
     "hostile",
+    "hostile_limits",
     "hostile_server",
     // From here on they wait, for leases and for etcd, more than they work.
     "cables",
@@ -68,7 +70,7 @@ const FAULTS: [&str; 11] = [
 ];
 
 /// So many of them work.
-const BUSY: usize = 7;
+const BUSY: usize = 9;
 
 /// So many tests that wait run at once.
 const WAITING_AT_ONCE: &str = "6";
