@@ -138,6 +138,9 @@ fn beside_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo,
         "rm-cli",
         "--features",
         "rm-tests/benchmarks,rm-tests/simulation",
+        // A profile of the server needs the names of its functions.
+        "--config",
+        "profile.release.package.rm-cli.strip=false",
     ];
     let programs = ["--bin", name, "--bin", "rmd", "--bin", "rmctl"];
     let selection = [&packages[..], &programs].concat();
