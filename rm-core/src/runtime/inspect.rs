@@ -263,14 +263,14 @@ impl<T: ResourceType> Table<T> {
                 None => return summary(place),
             }
         };
-        summary(&ShardEntry::Live(live))
+        summary(&ShardEntry::of_live(live))
     }
 }
 
 /// A line about a resource, if there is anything to say.
 fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
     // Of a hibernated one there is something to say, or it would vanish.
-    if let ShardEntry::Live(resource) = place
+    if let ShardEntry::Live(resource, _) = place
         && resource.hibernated().is_none()
         && resource.with_owner(Owner::is_idle)
     {

@@ -47,11 +47,11 @@ impl<T: ResourceType> AnyPermit for Table<T> {
 
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>) {
         self.each(|place| match place {
-            ShardEntry::Live(resource) => {
+            ShardEntry::Live(resource, _) => {
                 let allowance = |peer| self.context.host.allowance(peer, T::ID, resource.key());
                 resource.with_owner(|owner| found.extend(owner.beyond(&allowance)));
             }
-            ShardEntry::Compact(compact) => {
+            ShardEntry::Compact(compact, _) => {
                 compact.owner.any_loan(&mut |peer, loan| {
                     if !self.may_have(&compact.key, peer, (loan, compact.owner.colour())) {
                         found.insert(peer);
@@ -107,8 +107,10 @@ impl<T: ResourceType> Table<T> {
             let mut shard = shard.lock();
             let (live, seen) = (shard.live(), shard.seen);
             let concerned = shard.iter_mut().filter(|place| match place {
-                ShardEntry::Live(_) => false,
-                ShardEntry::Compact(compact) => self.lends_too_much(&compact.key, &compact.owner),
+                ShardEntry::Live(..) => false,
+                ShardEntry::Compact(compact, _) => {
+                    self.lends_too_much(&compact.key, &compact.owner)
+                }
             });
             let woken: Vec<_> = concerned.map(|place| self.wake(place, seen)).collect();
             (live, woken)

@@ -240,8 +240,8 @@ impl<T: ResourceType> Table<T> {
         creditors: &[PeerId],
     ) -> EvictionVerdict<T::Credit> {
         let resource = match place {
-            ShardEntry::Live(resource) => resource,
-            ShardEntry::Compact(compact) => {
+            ShardEntry::Live(resource, _) => resource,
+            ShardEntry::Compact(compact, _) => {
                 let former = compact.owner.creditor();
                 return if former.is_some_and(|peer| !creditors.contains(&peer)) {
                     // What it had went with that session.
@@ -291,11 +291,11 @@ impl<T: ResourceType> Table<T> {
         self.count.fetch_sub(1, Ordering::Relaxed);
         shard.totals.add(&counted(place));
         match place {
-            ShardEntry::Live(resource) => {
+            ShardEntry::Live(resource, _) => {
                 self.live.fetch_sub(1, Ordering::Relaxed);
                 shard.numbers.add(resource.with_owner(HighWaterMarks::of));
             }
-            ShardEntry::Compact(compact) => shard
+            ShardEntry::Compact(compact, _) => shard
                 .numbers
                 .add(HighWaterMarks::of_compact(&compact.owner)),
         }
@@ -327,7 +327,7 @@ impl<T: ResourceType> Table<T> {
         resource: &Arc<Resource<T>>,
     ) -> Option<ShardEntry<T>> {
         let place = shard.find(resource.key())?;
-        let is_same = matches!(place, ShardEntry::Live(live) if Arc::ptr_eq(live, resource));
+        let is_same = matches!(place, ShardEntry::Live(live, _) if Arc::ptr_eq(live, resource));
         // The shard's reference and ours.
         if !is_same || Arc::strong_count(resource) > 2 {
             return None;
@@ -358,8 +358,8 @@ impl<T: ResourceType> Table<T> {
 /// Hibernates a resource. Returns what it had.
 fn hibernate<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
     match place {
-        ShardEntry::Live(resource) => resource.hibernate(),
-        ShardEntry::Compact(_) => None,
+        ShardEntry::Live(resource, _) => resource.hibernate(),
+        ShardEntry::Compact(..) => None,
     }
 }
 
@@ -370,7 +370,7 @@ fn compact_in_place<T: ResourceType>(
     age: Age,
 ) -> ShardEntry<T> {
     let key = place.key().clone();
-    let compact = ShardEntry::Compact(Box::new(CompactResource { key, age, owner }));
+    let compact = ShardEntry::of_compact(Box::new(CompactResource { key, age, owner }));
     core::mem::replace(place, compact)
 }
 

@@ -31,10 +31,10 @@ const ROOMY: usize = 16;
 /// Places there is always room for.
 const ROOM_MIN: usize = 64;
 
-/// One resource.
+/// One resource, and its short name. That takes no room beside the tag, and a table that grows need not read the resources.
 pub(super) enum ShardEntry<T: ResourceType> {
-    Live(Arc<Resource<T>>),
-    Compact(Box<CompactResource<T>>),
+    Live(Arc<Resource<T>>, ShortName),
+    Compact(Box<CompactResource<T>>, ShortName),
 }
 
 /// A compact resource.
@@ -45,34 +45,49 @@ pub(super) struct CompactResource<T: ResourceType> {
 }
 
 impl<T: ResourceType> ShardEntry<T> {
+    pub(super) fn of_live(resource: Arc<Resource<T>>) -> Self {
+        let name = short_name(resource.key());
+        Self::Live(resource, name)
+    }
+
+    pub(super) fn of_compact(compact: Box<CompactResource<T>>) -> Self {
+        let name = short_name(&compact.key);
+        Self::Compact(compact, name)
+    }
+
+    const fn name(&self) -> ShortName {
+        let (Self::Live(_, name) | Self::Compact(_, name)) = self;
+        *name
+    }
+
     pub(super) fn key(&self) -> &ResourceKey {
         match self {
-            Self::Live(resource) => resource.key(),
-            Self::Compact(compact) => &compact.key,
+            Self::Live(resource, _) => resource.key(),
+            Self::Compact(compact, _) => &compact.key,
         }
     }
 
     pub(super) fn live(&self) -> Option<Arc<Resource<T>>> {
         match self {
-            Self::Live(resource) => Some(Arc::clone(resource)),
-            Self::Compact(_) => None,
+            Self::Live(resource, _) => Some(Arc::clone(resource)),
+            Self::Compact(..) => None,
         }
     }
 
     /// Returns whether it concerns that debtor. Wakes nobody, and is no use.
     pub(super) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match (self, concern) {
-            (Self::Live(resource), concern) => resource.concerns(debtor, concern),
-            (Self::Compact(compact), Concern::Known) => compact.owner.lends_to(debtor),
+            (Self::Live(resource, _), concern) => resource.concerns(debtor, concern),
+            (Self::Compact(compact, _), Concern::Known) => compact.owner.lends_to(debtor),
             // Nothing waits for a compact one.
-            (Self::Compact(_), Concern::Waits) => false,
+            (Self::Compact(..), Concern::Waits) => false,
         }
     }
 
     pub(super) fn totals(&self) -> Totals {
         match self {
-            Self::Live(resource) => resource.totals(),
-            Self::Compact(compact) => Totals {
+            Self::Live(resource, _) => resource.totals(),
+            Self::Compact(compact, _) => Totals {
                 resources: 1,
                 loans: compact.owner.debtors() as u64,
                 ..Totals::default()
@@ -147,13 +162,15 @@ impl<T: ResourceType> Default for Shard<T> {
 
 impl<T: ResourceType> Shard<T> {
     pub(super) fn find(&mut self, key: &ResourceKey) -> Option<&mut ShardEntry<T>> {
-        self.places
-            .find_mut(place_of(key), |place| place.key() == key)
+        let name = short_name(key);
+        self.places.find_mut(spread(name), |place| {
+            place.name() == name && place.key() == key
+        })
     }
 
     /// Adds a resource that is not in it.
     pub(super) fn insert(&mut self, place: ShardEntry<T>) {
-        let hash = place_of(place.key());
+        let hash = spread(place.name());
         self.places.insert_unique(hash, place, rehash);
     }
 
@@ -263,7 +280,7 @@ impl<T: ResourceType> Shard<T> {
     }
 
     pub(super) fn compact(&self) -> impl Iterator<Item = &ShardEntry<T>> {
-        let is_compact = |place: &&ShardEntry<T>| matches!(place, ShardEntry::Compact(_));
+        let is_compact = |place: &&ShardEntry<T>| matches!(place, ShardEntry::Compact(..));
         self.places().filter(is_compact)
     }
 
@@ -287,13 +304,13 @@ impl<T: ResourceType> Shard<T> {
         is_over: impl Fn(&CompactResource<T>) -> bool,
     ) -> Vec<Box<CompactResource<T>>> {
         let is_taken =
-            |place: &mut ShardEntry<T>| matches!(place, ShardEntry::Compact(r) if is_over(r));
+            |place: &mut ShardEntry<T>| matches!(place, ShardEntry::Compact(r, _) if is_over(r));
         visits::count(self.places.len());
         let taken = self.places.extract_if(is_taken);
         taken
             .filter_map(|place| match place {
-                ShardEntry::Live(_) => None,
-                ShardEntry::Compact(compact) => Some(compact),
+                ShardEntry::Live(..) => None,
+                ShardEntry::Compact(compact, _) => Some(compact),
             })
             .collect()
     }
@@ -317,11 +334,11 @@ fn named<T: ResourceType>(
 
 fn is_named<T: ResourceType>(place: &ShardEntry<T>, name: ShortName) -> bool {
     visits::count(1);
-    short_name(place.key()) == name
+    place.name() == name
 }
 
 fn rehash<T: ResourceType>(place: &ShardEntry<T>) -> u64 {
-    place_of(place.key())
+    spread(place.name())
 }
 
 fn short_name(key: &ResourceKey) -> ShortName {

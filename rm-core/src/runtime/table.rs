@@ -142,7 +142,7 @@ impl<T: ResourceType> Table<T> {
             self.count.fetch_add(1, Ordering::Relaxed);
             self.live.fetch_add(1, Ordering::Relaxed);
             let (resource, absent) = self.fresh(key, shard.numbers);
-            shard.insert(ShardEntry::Live(Arc::clone(&resource)));
+            shard.insert(ShardEntry::of_live(Arc::clone(&resource)));
             shard.note_known(key, debtors);
             shard.note_known(key, absent.as_slice());
             self.note_filled(key);
@@ -244,8 +244,8 @@ impl<T: ResourceType> Table<T> {
     /// `seen` is the view by which the compact ones of that shard go.
     pub(super) fn wake(&self, place: &mut ShardEntry<T>, seen: u32) -> Arc<Resource<T>> {
         let compact = match place {
-            ShardEntry::Live(resource) => return Arc::clone(resource),
-            ShardEntry::Compact(compact) => compact,
+            ShardEntry::Live(resource, _) => return Arc::clone(resource),
+            ShardEntry::Compact(compact, _) => compact,
         };
         let creditor = compact.owner.creditor();
         let link = creditor.and_then(|peer| self.context.routes().find_peer(peer).cloned());
@@ -267,7 +267,7 @@ impl<T: ResourceType> Table<T> {
             resource
         };
         self.live.fetch_add(1, Ordering::Relaxed);
-        *place = ShardEntry::Live(Arc::clone(&resource));
+        *place = ShardEntry::of_live(Arc::clone(&resource));
         resource
     }
 
@@ -303,7 +303,7 @@ impl<T: ResourceType> Table<T> {
                 shard.live()
             };
             live.into_iter()
-                .map(ShardEntry::Live)
+                .map(ShardEntry::of_live)
                 .for_each(|place| f(&place));
         }
     }
@@ -322,8 +322,8 @@ impl<T: ResourceType> Table<T> {
                 let known = locked.named(name);
                 for place in known.filter(|place| place.concerns(peer, Concern::Known)) {
                     let to = match place {
-                        ShardEntry::Live(_) => &mut live,
-                        ShardEntry::Compact(_) => &mut woken,
+                        ShardEntry::Live(..) => &mut live,
+                        ShardEntry::Compact(..) => &mut woken,
                     };
                     to.push(self.wake(place, seen));
                 }

@@ -43,7 +43,7 @@ impl<T: ResourceType> Table<T> {
         let Some(first) = first.filter(|_| self.take_room(from)) else {
             return false;
         };
-        locked.insert(ShardEntry::Compact(Box::new(CompactResource {
+        locked.insert(ShardEntry::of_compact(Box::new(CompactResource {
             key: key.clone(),
             age: Age::default(),
             owner: first.book,

@@ -224,7 +224,7 @@ impl<T: ResourceType> Table<T> {
     fn wake_moved(&self, shard: &mut Shard<T>, adoption: &Adoption) {
         let seen = core::mem::replace(&mut shard.seen, adoption.view.epoch());
         let moved = |place: &ShardEntry<T>| {
-            let ShardEntry::Compact(compact) = place else {
+            let ShardEntry::Compact(compact, _) = place else {
                 return false;
             };
             let former = compact.owner.creditor();
@@ -244,7 +244,7 @@ impl<T: ResourceType> Table<T> {
     fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
         // Nothing was held of it, so nobody needs to be told.
         let lost = shard.take_compact(|compact| compact.owner.creditor() == Some(peer));
-        let lost: Vec<_> = lost.into_iter().map(ShardEntry::Compact).collect();
+        let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
         for place in &lost {
             self.on_gone(shard, place);
         }
