@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
-use crate::packages::{self, Package, Target};
+use crate::packages::{self, Package};
 use crate::report::Report;
 use crate::stages::Stages;
 use crate::suite::{self, ALL_TARGETS, PACKAGES};
@@ -150,6 +150,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::packages::Target;
 
     fn package(name: &str, folder: &str, targets: &[(&str, &str, bool)]) -> Package {
         let target = |(kind, name, is_tested): &(&str, &str, bool)| Target {
