@@ -3,6 +3,7 @@
 //! A connection has a number, and the session knows that of the present one. What an earlier one still wants to write
 //! finds that it has nothing to say any more: so no packet is taken out of the session for a stream that nobody reads.
 
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -126,5 +127,11 @@ impl Connection {
     /// Nothing more is read or written.
     pub(crate) fn close(&self) {
         self.stream.close();
+    }
+}
+
+impl AsFd for Connection {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
     }
 }

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Both start when they are first needed, and last as long as the process. Whoever makes a request writes to the socket
-//! itself, so no thread is woken on the way out.
+//! itself, so no thread is woken on the way out. Both kinds [poll](crate::busy_poll) for a moment before they sleep.
 //!
 //! A program that wants no further thread says so (`without_thread`): then tasks run in its own runtime, and end with it.
 //!
@@ -27,6 +27,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 
+use crate::busy_poll;
 use crate::suspend::{SuspendWatch, Suspendable};
 
 /// The thread of clients.
@@ -222,9 +223,7 @@ fn start_one() -> io::Result<Handle> {
     let thread = thread::Builder::new().name("rm-net".into());
     // The runtime is made there: where no thread can be started, there is none to drop here, which would panic within another.
     thread.spawn(move || {
-        let runtime = Builder::new_current_thread()
-            .enable_io()
-            .enable_time()
+        let runtime = for_sessions(Builder::new_current_thread())
             .thread_name("rm-net-blocking")
             .build();
         // Whoever starts it waits for the answer.
@@ -241,12 +240,9 @@ fn start_one() -> io::Result<Handle> {
 
 /// As many threads as processors, or as the system gives.
 fn start_many() -> io::Result<Handle> {
-    let wanted = thread::available_parallelism().map_or(1, NonZero::get);
     // One more, for what waits for the disk.
-    let count = available(wanted + 1)? - 1;
-    let runtime = Builder::new_multi_thread()
-        .enable_io()
-        .enable_time()
+    let count = available(processors() + 1)? - 1;
+    let runtime = for_sessions(Builder::new_multi_thread())
         .worker_threads(count)
         .thread_name("rm-serve")
         .build()?;
@@ -254,6 +250,20 @@ fn start_many() -> io::Result<Handle> {
     // It lasts as long as the process.
     std::mem::forget(runtime);
     Ok(handle)
+}
+
+/// Gives a runtime what sessions need: sockets, timers, and busy polling unless that would take the only processor.
+fn for_sessions(mut builder: Builder) -> Builder {
+    builder.enable_io().enable_time();
+    if processors() > 1 {
+        builder.on_thread_park(busy_poll::before_sleep);
+    }
+    builder
+}
+
+/// The number of processors that this process may use, by its affinity and its quota.
+fn processors() -> usize {
+    thread::available_parallelism().map_or(1, NonZero::get)
 }
 
 /// The number of threads that the system gives of so many: at least two of them, or its error. Libraries panic that cannot have

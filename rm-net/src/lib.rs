@@ -53,6 +53,7 @@ pub mod wire;
 mod access_rules;
 mod address;
 mod backoff;
+mod busy_poll;
 mod cluster_sessions;
 mod connection;
 mod connection_limiter;
@@ -82,6 +83,7 @@ mod types;
 #[cfg(feature = "dlm")]
 pub use rm_dlm as dlm;
 
+pub use self::busy_poll::set_busy_poll;
 #[cfg(all(feature = "cli", unix))]
 pub use self::cli::Daemon;
 pub use self::client::{Client, ClientBuilder, DEFAULT_ENDPOINT};

@@ -39,6 +39,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::codec::Decoder as _;
 use tokio_util::sync::CancellationToken;
 
+use crate::busy_poll;
 use crate::clock::look_at_clock;
 use crate::connection::{Connection, PendingConnection};
 use crate::frame::PacketCodec;
@@ -223,6 +224,7 @@ impl Peer {
     /// A packet of a view that is still to be adopted is left in `held`, and all after it in `input`.
     fn on_input(
         &self,
+        connection: &Arc<Connection>,
         (codec, input, held): (&mut PacketCodec, &mut BytesMut, &mut Option<Box<Packet>>),
         handler: &mut dyn Handler,
     ) -> Conduct {
@@ -254,6 +256,9 @@ impl Peer {
             if is_aside(&packet.body) {
                 conduct = handler.on_aside(packet.body).and(conduct);
                 continue;
+            }
+            if let Body::Data { items, .. } = &packet.body {
+                busy_poll::note_messages(connection, items.len());
             }
             self.input(|state| {
                 state.session.on_packet(now, packet.body, &mut fx);

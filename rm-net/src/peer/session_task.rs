@@ -234,7 +234,7 @@ impl Peer {
                 room,
                 held,
             } = reading;
-            if let Err(why) = self.on_input((codec, input, held), handler) {
+            if let Err(why) = self.on_input(connection, (codec, input, held), handler) {
                 return Close::Offence(why);
             }
             if reads == READS_IN_A_ROW {

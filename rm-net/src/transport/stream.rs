@@ -7,7 +7,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::time::SystemTime;
 
 use bytes::BytesMut;
@@ -53,13 +53,7 @@ impl Stream {
 
     /// The number of files and connections that the process has open at least: a new one gets the lowest number that is free.
     pub(crate) fn open_files(&self) -> u64 {
-        let number = match self {
-            Self::Tcp(stream) => stream.as_raw_fd(),
-            Self::Unix(stream) => stream.as_raw_fd(),
-            #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.socket().as_raw_fd(),
-        };
-        u64::try_from(number).unwrap_or(0)
+        u64::try_from(self.as_fd().as_raw_fd()).unwrap_or(0)
     }
 
     /// The name in the other side's certificate, and until when it is good; if it showed one.
@@ -181,6 +175,17 @@ impl Stream {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable().await?,
                 Err(error) => return Err(error),
             }
+        }
+    }
+}
+
+impl AsFd for Stream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Self::Tcp(stream) => stream.as_fd(),
+            Self::Unix(stream) => stream.as_fd(),
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => stream.socket().as_fd(),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 #[cfg(feature = "etcd")]
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use clap::{Parser, ValueEnum};
 
 use super::TlsArgs;
@@ -79,6 +80,9 @@ pub(crate) struct Rmd {
     /// When it is told to stop: how long it waits for holders, and calls home what clients have; 0: not at all
     #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "SPAN", default_value = "5s", value_parser = parse_span)]
     pub(crate) drain_timeout: Duration,
+    /// Sleep at once after a request instead of polling 100 µs for the next: less processor time, slower answers
+    #[arg(long, env = "RM_NO_BUSY_POLL", value_parser = BoolishValueParser::new())]
+    pub(crate) no_busy_poll: bool,
     #[cfg(target_os = "linux")]
     #[command(flatten)]
     pub(crate) serving: super::ServingArgs,

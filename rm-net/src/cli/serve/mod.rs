@@ -110,6 +110,9 @@ pub(crate) async fn run(
     if settings.args.agent {
         agent::make_dir(&settings.args.listen)?;
     }
+    if settings.args.no_busy_poll {
+        crate::set_busy_poll(false);
+    }
     let node = builder(&settings.args, &plan, types.clone())
         .start()
         .await?;
