@@ -212,7 +212,12 @@ impl<P: Peer> Contestant for Entrant<P> {
     }
 
     fn run(&self, workload: Workload, round: Round) -> Turn<'_, Sample> {
-        Box::pin(workload.run(&self.clients, round))
+        Box::pin(async move {
+            let before = self.server.processor_time();
+            let mut sample = workload.run(&self.clients, round).await?;
+            sample.processor_time = self.server.processor_time().saturating_sub(before);
+            Ok(sample)
+        })
     }
 
     fn hold(&self, locks: usize) -> Turn<'_, Footprint> {

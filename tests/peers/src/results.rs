@@ -55,6 +55,14 @@ impl Series {
         self.samples.iter().map(|sample| sample.starved).sum()
     }
 
+    /// The processor time of server and clients for one operation, in nanoseconds.
+    fn processor_nanos(&self) -> f64 {
+        let each = |sample: &Sample| {
+            sample.processor_time.as_nanos() as f64 / sample.operations.max(1) as f64
+        };
+        median(self.samples.iter().map(each).collect())
+    }
+
     /// A cell without its ratio.
     fn cell(&self) -> String {
         let median = time(self.median());
@@ -98,6 +106,7 @@ impl Results {
             });
             lines.push(row(workload.title(), cells));
         }
+        lines.extend(self.processor_time());
         if !self.footprints.is_empty() {
             let server = |footprint: Footprint| footprint.server_each();
             let client = |footprint: Footprint| footprint.client_each();
@@ -107,6 +116,20 @@ impl Results {
             lines.push(self.memory("the same, when it gave it back", kept));
         }
         lines.join("\n")
+    }
+
+    /// The line of what a first use takes of all processors: a service that polls buys its time with theirs.
+    fn processor_time(&self) -> Option<String> {
+        let of = |recipe| self.of(recipe, Workload::FirstUse);
+        let ours = of(Recipe::Ours)?.processor_nanos();
+        let cells = self.recipes.iter().map(|&recipe| match of(recipe) {
+            None => "–".to_owned(),
+            Some(series) => {
+                let nanos = series.processor_nanos();
+                with_ratio(time(nanos), recipe, Some(nanos / ours))
+            }
+        });
+        Some(row("processor time of a first use, one by one", cells))
     }
 
     fn memory(&self, title: &str, each: impl Fn(Footprint) -> f64) -> String {
@@ -252,6 +275,21 @@ mod tests {
             series(Recipe::Redis, Workload::FirstUse, &[150e3]),
         ]);
         assert!(results.table().contains("150 µs (×0.75)"));
+    }
+
+    #[test]
+    fn the_processor_time_is_told_for_each_first_use() {
+        let used = |recipe, milliseconds| {
+            let mut series = series(recipe, Workload::FirstUse, &[1.0]);
+            series.samples[0].operations = 1_000;
+            series.samples[0].processor_time = Duration::from_millis(milliseconds);
+            series
+        };
+        let table = results(vec![used(Recipe::Ours, 100), used(Recipe::Redis, 50)]).table();
+        assert!(
+            table.ends_with("| 100 µs | 50.0 µs (×0.50) | – |"),
+            "{table}"
+        );
     }
 
     #[test]

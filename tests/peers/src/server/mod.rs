@@ -258,6 +258,12 @@ impl Server {
         self.process.memory()
     }
 
+    /// The processor time that the server and this process, in which its clients are, have used.
+    pub(crate) fn processor_time(&self) -> Duration {
+        let clients = process::processor_time(std::process::id());
+        self.process.processor_time() + clients.unwrap_or_default()
+    }
+
     /// Returns what it says about its version, shortened to a line.
     pub(crate) fn version(&self) -> Result<String, String> {
         let text = match self.product {

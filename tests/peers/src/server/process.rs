@@ -1,4 +1,4 @@
-//! A server's process: started with its output in a file, gone with its [`Process`], and the memory that it uses.
+//! A server's process: started with its output in a file, gone with its [`Process`], and the memory and time that it uses.
 //!
 //! It is started through `setpriv` (of util-linux, which every Debian has), which asks the kernel to kill it when this program
 //! dies, however it does, and changes the user for a server that refuses to be root. The kernel kills when the *thread* ends
@@ -108,8 +108,8 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// The memory that it and its descendants use, in bytes: what they share is counted once.
-    pub(super) fn memory(&self) -> Result<u64, String> {
+    /// The process and its descendants.
+    fn family(&self) -> Vec<u32> {
         let mut family = vec![self.child.id()];
         let all = parents();
         // A child's number can be smaller than its parent's, so one pass would not do.
@@ -119,6 +119,17 @@ impl Process {
             family.extend(children.map(|(child, _)| *child));
             next += 1;
         }
+        family
+    }
+
+    /// The processor time that the process and its living descendants have used.
+    pub(super) fn processor_time(&self) -> Duration {
+        self.family().into_iter().filter_map(processor_time).sum()
+    }
+
+    /// The memory that it and its descendants use, in bytes: what they share is counted once.
+    pub(super) fn memory(&self) -> Result<u64, String> {
+        let family = self.family();
         // One of them may just have ended, but not the first.
         let first = share(family[0]).ok_or("the server's memory cannot be read")?;
         Ok(first + family[1..].iter().filter_map(|&id| share(id)).sum::<u64>())
@@ -159,10 +170,22 @@ fn parents() -> Vec<(u32, u32)> {
 }
 
 fn parent(process: u32) -> Option<u32> {
+    stat(process, 4)
+}
+
+/// The processor time that a process has used, in user code and in the kernel.
+pub(super) fn processor_time(process: u32) -> Option<Duration> {
+    /// The unit in which Linux tells it.
+    const TICK: Duration = Duration::from_millis(10);
+    Some(TICK * (stat(process, 14)? + stat(process, 15)?))
+}
+
+/// A field of a process's `stat`, by its number in proc(5).
+fn stat(process: u32, field: usize) -> Option<u32> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     // The name before it can contain anything, brackets too.
     let (_, behind) = stat.rsplit_once(')')?;
-    behind.split_whitespace().nth(1)?.parse().ok()
+    behind.split_whitespace().nth(field - 3)?.parse().ok()
 }
 
 #[cfg(test)]
