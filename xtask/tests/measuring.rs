@@ -1,0 +1,56 @@
+//! A test of the tasks that measure, which CI does not run: cargo accepts what each of them asks it to build.
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Command;
+
+/// A wrapper of the compiler that lets cargo ask its questions, and compiles nothing.
+const NO_COMPILER: &str = r#"#!/bin/sh
+case "$*" in *--print* | *-vV*) exec "$@" ;; esac
+echo "the compiler was called" >&2
+exit 1
+"#;
+
+/// The documented tasks that measure, without their flags.
+fn documented() -> BTreeSet<Vec<String>> {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let mut tasks = BTreeSet::new();
+    for file in fs::read_dir(docs).expect("there are documents") {
+        let text = fs::read_to_string(file.expect("it has a name").path()).expect("it is text");
+        for rest in text.split("cargo xtask ").skip(1) {
+            let is_in_word = |letter: char| letter.is_ascii_lowercase() || letter == ' ';
+            let words = rest.split(|letter| !is_in_word(letter)).next();
+            let words: Vec<&str> = words.unwrap_or_default().split_whitespace().collect();
+            if let ["bench" | "peers" | "scale" | "simulate", ..] = words[..] {
+                tasks.insert(words.into_iter().map(str::to_owned).collect());
+            }
+        }
+    }
+    tasks
+}
+
+#[test]
+fn each_documented_task_that_measures_gets_as_far_as_the_compiler() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let wrapper = folder.path().join("wrapper");
+    fs::write(&wrapper, NO_COMPILER).expect("room");
+    fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).expect("ours");
+    let tasks = documented();
+    assert!(tasks.contains(&vec!["peers".into()]), "{tasks:?}");
+    for task in tasks {
+        let output = Command::new(env!("CARGO_BIN_EXE_xtask"))
+            .args(&task)
+            .env("RUSTC_WRAPPER", &wrapper)
+            .env("CARGO_TARGET_DIR", folder.path().join("target"))
+            .output()
+            .expect("it starts");
+        let printed = [output.stdout, output.stderr].concat();
+        let printed = String::from_utf8_lossy(&printed);
+        // Some say that valgrind or etcd is missing, and build nothing.
+        let has_come_far =
+            printed.contains("the compiler was called") || printed.contains(" is missing (");
+        assert!(has_come_far, "cargo xtask {}: {printed}", task.join(" "));
+    }
+}
