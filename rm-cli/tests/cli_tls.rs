@@ -174,6 +174,8 @@ fn a_key_that_all_can_read_and_a_certificate_that_expired_are_in_the_log_at_the_
     let told = format!("chmod 600 {}", key.display());
     let open = server.errors.find(&told).expect("a line");
     assert!(open.contains("WARN"), "{open}");
+    let field = format!("file={}", key.display());
+    assert!(open.contains(&field), "{open}");
 }
 
 #[test]

@@ -231,7 +231,9 @@ impl TlsConfig {
                 if is_refused {
                     tracing::error!("{text}");
                 } else {
-                    tracing::warn!("{text}");
+                    // The one remark for which nobody is refused is that of an open key.
+                    let file = loaded.open_key.as_ref().map(|key| key.display());
+                    tracing::warn!(file = file.map(tracing::field::display), "{text}");
                 }
             }
         });
