@@ -1,11 +1,13 @@
 //! The modes of the lock: as types, which guards carry, and as values, for those who choose at run time.
 
+mod opens;
+
 use core::fmt;
 
 use rm_core::runtime::FastPath;
 
+pub(crate) use self::opens::Opens;
 use crate::credit::RwCredit;
-use crate::guarded::Opens;
 
 /// A mode of the lock as a type: [`Read`], [`Upgradable`] or [`Write`].
 pub trait Mode: sealed::Sealed + Opens + fmt::Debug + Send + Sync + Unpin + 'static {

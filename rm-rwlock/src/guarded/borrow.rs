@@ -3,61 +3,13 @@
 //! The locks of `tokio` count that. Nobody waits for them: they are only tried, by who has a guard of the cluster's lock.
 
 use core::ops::{Deref, DerefMut};
-use std::sync::Arc;
 
 use tokio::sync::{
     OwnedMappedMutexGuard, OwnedMutexGuard, OwnedRwLockMappedWriteGuard, OwnedRwLockReadGuard,
-    OwnedRwLockWriteGuard, RwLock,
+    OwnedRwLockWriteGuard,
 };
 
-use crate::mode::{Read, Upgradable, Write};
-
-/// The kind of borrow by which each mode opens the data.
-pub trait Opens: Sized {
-    type Borrow<T: ?Sized>: Deref<Target = T>;
-
-    /// `None` where another has it open who is in the way.
-    fn open<T: ?Sized>(data: &Arc<RwLock<T>>) -> Option<Self::Borrow<T>>;
-
-    /// From now on it looks.
-    fn downgrade<T: ?Sized>(borrow: Self::Borrow<T>) -> OwnedRwLockReadGuard<T>;
-}
-
-impl Opens for Read {
-    type Borrow<T: ?Sized> = OwnedRwLockReadGuard<T>;
-
-    fn open<T: ?Sized>(data: &Arc<RwLock<T>>) -> Option<Self::Borrow<T>> {
-        Arc::clone(data).try_read_owned().ok()
-    }
-
-    fn downgrade<T: ?Sized>(borrow: Self::Borrow<T>) -> OwnedRwLockReadGuard<T> {
-        borrow
-    }
-}
-
-impl Opens for Upgradable {
-    type Borrow<T: ?Sized> = OwnedRwLockReadGuard<T>;
-
-    fn open<T: ?Sized>(data: &Arc<RwLock<T>>) -> Option<Self::Borrow<T>> {
-        Read::open(data)
-    }
-
-    fn downgrade<T: ?Sized>(borrow: Self::Borrow<T>) -> OwnedRwLockReadGuard<T> {
-        borrow
-    }
-}
-
-impl Opens for Write {
-    type Borrow<T: ?Sized> = OwnedRwLockWriteGuard<T>;
-
-    fn open<T: ?Sized>(data: &Arc<RwLock<T>>) -> Option<Self::Borrow<T>> {
-        Arc::clone(data).try_write_owned().ok()
-    }
-
-    fn downgrade<T: ?Sized>(borrow: Self::Borrow<T>) -> OwnedRwLockReadGuard<T> {
-        borrow.downgrade()
-    }
-}
+use crate::mode::Opens;
 
 /// The borrow by which a guard of mode `M` has data open.
 pub(super) type Whole<T, M> = <M as Opens>::Borrow<T>;

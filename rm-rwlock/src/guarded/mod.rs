@@ -21,7 +21,6 @@ use std::sync::Arc;
 
 use rm_core::runtime::ResourceRef;
 
-pub(crate) use self::borrow::Opens;
 pub use self::error::{OpenError, OpenRefused};
 pub use self::exclusive::{CellAlone, Exclusive, OpenExclusive, OpenedAlone, OwnedOpenExclusive};
 pub use self::opened::{

@@ -14,12 +14,11 @@ use rm_core::runtime::{AcquireError, Options, ResourceRef, WaitLimit, block_on};
 use rm_core::sync::AtomicU64;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-use super::borrow::Opens as _;
 use super::error::OpenRefused;
 use super::opened::Opened;
 use super::place::{Open, Place};
 use crate::credit::RwLockType;
-use crate::mode::Write;
+use crate::mode::{Opens as _, Write};
 use crate::request::Request;
 use crate::upgrade::{Upgrade, UpgradeError};
 
