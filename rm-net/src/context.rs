@@ -3,6 +3,9 @@
 //! **One write for many.** While a thread works off a packet ([`NodeContext::gather`]), what its resources say to others is
 //! queued only; each of those is written to once, when the packet is worked off.
 
+#[cfg(feature = "objects")]
+mod object_service;
+
 use std::cell::{Cell, RefCell};
 #[cfg(feature = "objects")]
 use std::sync::OnceLock;
@@ -23,12 +26,12 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+#[cfg(feature = "objects")]
+pub(crate) use self::object_service::{BoxFuture, ObjectService};
 use crate::access_rules::AccessRules;
 use crate::clock::{look_at_clock, recent, stamp_now};
 use crate::executor::Executor;
 use crate::inquiry::Inquiries;
-#[cfg(feature = "objects")]
-use crate::objects::home::ObjectHome;
 use crate::operator_state::OperatorState;
 use crate::peer::PARTING_MAX;
 use crate::peer_table::PeerTable;
@@ -83,7 +86,7 @@ pub(crate) struct NodeContext {
     pub(crate) self_connections: Arc<SelfConnections>,
     /// The objects that this node keeps, if it does.
     #[cfg(feature = "objects")]
-    pub(crate) objects: Arc<OnceLock<Arc<ObjectHome>>>,
+    pub(crate) objects: Arc<OnceLock<Arc<dyn ObjectService>>>,
     /// Questions to peers.
     pub(crate) inquiries: Inquiries,
     /// The wants of all debtors that wait.

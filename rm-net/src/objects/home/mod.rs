@@ -33,7 +33,7 @@ use super::{MARK, OBJECT_TYPE};
 use crate::access_rules::AccessRules;
 use crate::clock::stamp_now;
 use crate::connection::PendingConnection;
-use crate::context::NodeContext;
+use crate::context::{BoxFuture, NodeContext, ObjectService};
 use crate::error::StartError;
 use crate::executor::{AbortOnDrop, Executor};
 use crate::transport::Transport;
@@ -114,6 +114,26 @@ impl Responder {
     }
 }
 
+impl ObjectService for ObjectHome {
+    fn serve(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) -> BoxFuture<'static> {
+        Box::pin(self.serve_connection(pending, welcome))
+    }
+
+    fn stop(&self) -> BoxFuture<'_> {
+        Box::pin(async {
+            let (done, ended) = oneshot::channel();
+            let _ = self.events.send(HomeEvent::Stop(done));
+            let _ = ended.await;
+        })
+    }
+
+    #[cfg(feature = "metrics")]
+    fn pending(&self) -> usize {
+        // Relaxed: a number for people.
+        self.pending.load(Ordering::Relaxed)
+    }
+}
+
 impl ObjectHome {
     /// Opens the database in that directory, and starts the thread of the home.
     pub(crate) fn open(
@@ -177,23 +197,9 @@ impl ObjectHome {
         Ok(home)
     }
 
-    /// Ends its thread, and closes the database. What is under way goes on at the next start.
-    pub(crate) async fn stop(&self) {
-        let (done, ended) = oneshot::channel();
-        let _ = self.events.send(HomeEvent::Stop(done));
-        let _ = ended.await;
-    }
-
     fn note_pending(&self, count: usize) {
         // Relaxed: as in `pending`.
         self.pending.store(count, Ordering::Relaxed);
-    }
-
-    /// Returns how many transactions are under way here.
-    #[cfg(feature = "metrics")]
-    pub(crate) fn pending(&self) -> usize {
-        // Relaxed: a number for people.
-        self.pending.load(Ordering::Relaxed)
     }
 
     fn tell(&self, event: HomeEvent) {
@@ -220,7 +226,7 @@ impl ObjectHome {
     }
 
     /// Serves one connection, whose hello was admitted, to its end.
-    pub(crate) async fn serve(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) {
+    async fn serve_connection(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) {
         let PendingConnection {
             stream,
             identity,
