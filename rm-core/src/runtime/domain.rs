@@ -368,7 +368,10 @@ impl Domain {
         }
         let mut routes = self.context().routes();
         // The first that ends: nobody here knows what came from whom.
-        let deadline = routes.trusts().filter_map(|lease| lease.deadline()).min();
+        let deadline = routes
+            .lease_deadlines()
+            .filter_map(|lease| lease.deadline())
+            .min();
         drop(routes);
         let now = self.context().host.now();
         Some(deadline.map_or(Duration::ZERO, |deadline| deadline.since(now)))

@@ -7,10 +7,10 @@
 //!
 //! What was borrowed of a resource whose root changed becomes an *orphan*: it may be used until the deadline that it had,
 //! which nothing extends, and is claimed from its new root. So extensions of every session are held back while resources
-//! are visited ([`LeaseDeadline::hold`]), and an orphan rests on a trust of its own, with the same deadline.
+//! are visited ([`LeaseDeadline::hold`]), and an orphan rests on a `LeaseDeadline` of its own, with the same time.
 //!
 //! A claim shares the fate of the session it goes over. So the orphans that go from one session to one new root have one
-//! trust, and that ends with the session of the new root ([`LeaseDeadline::take_along`]).
+//! `LeaseDeadline`, and that ends with the session of the new root ([`LeaseDeadline::take_along`]).
 
 use std::sync::{Arc, Weak};
 
@@ -103,7 +103,7 @@ pub(super) struct Routes {
     links: SmallVec<[Arc<CreditorLink>; 1]>,
     /// Links whose root left the view, while their resources are told.
     leaving: Vec<Arc<CreditorLink>>,
-    /// What orphans rest on, by the trust they had and their new root.
+    /// What orphans rest on, by the session they had and their new root.
     orphans: Vec<(u64, RootId, Arc<CreditorLink>)>,
     numbers: SessionNumbers,
     /// Resources are being told of the view.
@@ -167,8 +167,8 @@ impl Routes {
         all.map(|link| link.peer).collect()
     }
 
-    /// All that anything borrowed may rest on.
-    pub(super) fn trusts(&mut self) -> impl Iterator<Item = &Arc<LeaseDeadline>> {
+    /// All lease deadlines that anything borrowed may rest on.
+    pub(super) fn lease_deadlines(&mut self) -> impl Iterator<Item = &Arc<LeaseDeadline>> {
         // Nothing rests any more on what only this list knows.
         self.orphans
             .retain(|(_, _, link)| Arc::strong_count(link) > 1);

@@ -27,7 +27,7 @@ pub(super) async fn drive(lock: Arc<Lock>, resource: DlmLock, request: ValidCall
     let asked = lock.unless_stopped(ask(&resource, &request, &label)).await;
     drop(label);
     let mut guard = match asked.unwrap_or(Err(Status::Cancelled)) {
-        // Another life of the lockspace may have begun.
+        // Another incarnation of the lockspace may have begun.
         Ok(_) if !lock.is_in_space() => {
             return lock.decided(StepOutcome::of(None, Status::NotConnected));
         }

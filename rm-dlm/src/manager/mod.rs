@@ -59,7 +59,7 @@
 
 mod call;
 mod driver;
-mod life;
+mod incarnation;
 mod lock;
 mod machine;
 mod notice;
@@ -69,7 +69,7 @@ mod transactions;
 mod transfer;
 
 pub use self::call::{Call, CallError, Callback, Flags, LockId, NAME_MAX, Unlock};
-pub use self::life::JoinError;
+pub use self::incarnation::JoinError;
 pub use self::machine::Follows;
 pub use self::notice::{Completion, GrantFlags, Notice, Status};
 pub use self::session::{LOCKS_MAX, Session};

@@ -12,13 +12,13 @@ use rm_core::runtime::{Domain, Transaction};
 use thiserror::Error;
 
 use super::call::{CallError, LockId, NAME_MAX};
-use super::life::{JoinError, Life, Presence};
+use super::incarnation::{Incarnation, JoinError, Presence};
 use super::session::{LockOwner, Owned, Session};
 use super::transactions::Transactions;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The byte between the name of a lockspace, its life, and the name of a lock: so people can read and write the whole.
+/// The byte between the name of a lockspace, its incarnation, and the name of a lock: so people can read and write the whole.
 const SLASH: u8 = b'/';
 
 /// A future that the manager wants to have run.
@@ -100,9 +100,14 @@ impl Manager {
             return Ok(space);
         }
         let lock = |end: &[u8]| DlmLock::new(&self.node.domain, [name, end].concat());
-        let (presence, life, keeper) = Presence::enter(lock(b"/"), lock(b"/hosts")).await?;
-        (self.node.spawn)(Box::pin(keeper));
-        let space = Arc::new(Space::new(Arc::clone(&self.node), name, life, presence));
+        let (presence, incarnation, task) = Presence::enter(lock(b"/"), lock(b"/hosts")).await?;
+        (self.node.spawn)(Box::pin(task));
+        let space = Arc::new(Space::new(
+            Arc::clone(&self.node),
+            name,
+            incarnation,
+            presence,
+        ));
         let mut all = self.joined();
         // Another may have joined it meanwhile.
         if let Some(space) = join_again(&mut all, name, how)? {
@@ -252,7 +257,7 @@ impl Lockspace {
 pub(super) struct Space {
     node: Arc<ManagerHost>,
     name: Box<[u8]>,
-    life: Life,
+    incarnation: Incarnation,
     presence: Presence,
     ids: Mutex<LockIds>,
     /// Each lock that has an owner, or was left behind, has a clone.
@@ -276,11 +281,16 @@ struct OrphanLock {
 }
 
 impl Space {
-    fn new(node: Arc<ManagerHost>, name: &[u8], life: Life, presence: Presence) -> Self {
+    fn new(
+        node: Arc<ManagerHost>,
+        name: &[u8],
+        incarnation: Incarnation,
+        presence: Presence,
+    ) -> Self {
         Self {
             node,
             name: name.into(),
-            life,
+            incarnation,
             presence,
             ids: Mutex::default(),
             count: Arc::default(),
@@ -310,17 +320,17 @@ impl Space {
         Arc::strong_count(&self.count) - 1
     }
 
-    /// Returns whether this node is in it: else another life may have begun, and a lock of this one says nothing.
+    /// Returns whether this node is in it: else another incarnation may have begun, and a lock of this one says nothing.
     pub(super) fn is_valid(&self) -> bool {
         self.presence.guard().is_valid()
     }
 
-    /// The lock of the cluster that a name stands for in this life.
+    /// The lock of the cluster that a name stands for in this incarnation.
     pub(super) fn resource(&self, name: &[u8]) -> DlmLock {
-        let life = format!("/{:x}/", self.life);
+        let incarnation = format!("/{:x}/", self.incarnation);
         DlmLock::new(
             &self.node.domain,
-            [&self.name, life.as_bytes(), name].concat(),
+            [&self.name, incarnation.as_bytes(), name].concat(),
         )
     }
 

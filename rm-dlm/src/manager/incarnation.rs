@@ -1,8 +1,8 @@
-//! The life of a lockspace: from the first node that joins it until the last has left.
+//! An incarnation of a lockspace: from the first node that joins it until the last has left.
 //!
-//! Names of locks hold the life in which they were used, as in `vg0/1c/lv_home`. So a lockspace that everybody has left begins
+//! Names of locks hold the incarnation in which they were used, as in `vg0/1c/lv_home`. So a lockspace that everybody has left begins
 //! anew, without the values of before. Who has joined it holds CR on a lock of its name. The first takes EX, leaves its fencing
-//! token there as the value, which is the life, and reduces.
+//! token there as the value, which is the incarnation, and reduces.
 //!
 //! Who comes asks for EX for a moment, also where others are in. So one who is just leaving is not taken for one who stays, and
 //! all others are told. **The value may be lost**, with the root of that lock: then those who are told write it again.
@@ -23,8 +23,8 @@ use crate::mode::Mode;
 /// The time for which one who comes asks to be alone.
 const TELL: Duration = Duration::from_millis(100);
 
-/// The number of a life, which stands in the names of its locks.
-pub(super) type Life = u64;
+/// The number of an incarnation, which stands in the names of its locks.
+pub(super) type Incarnation = u64;
 
 /// The reason why a lockspace was not joined.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -53,30 +53,30 @@ pub(super) struct Presence {
 #[derive(Debug, Default)]
 struct LeaveSignal {
     has_left: bool,
-    /// The task that keeps the life, while it waits.
-    keeper: Option<Waker>,
+    /// The task that writes the incarnation again, while it waits.
+    waker: Option<Waker>,
 }
 
 impl Presence {
-    /// Comes in, and learns the life. The task that comes with it has to run as long as the presence lasts.
+    /// Comes in, and learns the incarnation. The task that comes with it has to run as long as the presence lasts.
     pub(super) async fn enter(
         lock: DlmLock,
         census: DlmLock,
-    ) -> Result<(Self, Life, impl Future<Output = ()> + Send + 'static), AcquireError> {
-        let (guard, life) = enter(&lock).await?;
+    ) -> Result<(Self, Incarnation, impl Future<Output = ()> + Send + 'static), AcquireError> {
+        let (guard, incarnation) = enter(&lock).await?;
         let census = census.lock_owned(Mode::Cr).await?;
         let presence = Self {
             guard: Arc::new(guard),
             census: Mutex::new(Some(census)),
             departure: Arc::default(),
         };
-        let keeper = keep(
+        let task = restore_value(
             lock,
-            life,
+            incarnation,
             Arc::clone(&presence.guard),
             Arc::clone(&presence.departure),
         );
-        Ok((presence, life, keeper))
+        Ok((presence, incarnation, task))
     }
 
     /// Returns whether no other node is there. Where that cannot be found out, there are others.
@@ -102,10 +102,10 @@ impl Drop for Presence {
     fn drop(&mut self) {
         let mut departure = lock(&self.departure);
         departure.has_left = true;
-        let keeper = departure.keeper.take();
+        let waker = departure.waker.take();
         drop(departure);
-        if let Some(keeper) = keeper {
-            keeper.wake();
+        if let Some(waker) = waker {
+            waker.wake();
         }
     }
 }
@@ -130,39 +130,41 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, Life), AcquireError> {
+async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, Incarnation), AcquireError> {
     loop {
         match lock.lock_owned(Mode::Ex).timeout(TELL).await {
             Ok(mut guard) => {
-                let life = guard.fence();
-                if guard.set_value(life.to_be_bytes()).is_ok() && guard.reduce(Mode::Cr).is_ok() {
-                    return Ok((guard, life));
+                let incarnation = guard.fence();
+                if guard.set_value(incarnation.to_be_bytes()).is_ok()
+                    && guard.reduce(Mode::Cr).is_ok()
+                {
+                    return Ok((guard, incarnation));
                 }
             }
             Err(AcquireError::Timeout { .. }) => {}
             Err(error) => return Err(error),
         }
         let mut guard = lock.lock_owned(Mode::Pr).await?;
-        if let Some(life) = life(&guard)?
+        if let Some(incarnation) = incarnation(&guard)?
             && guard.reduce(Mode::Cr).is_ok()
         {
-            return Ok((guard, life));
+            return Ok((guard, incarnation));
         }
     }
 }
 
-/// The life that a lock tells of. It is that one also where the value is doubtful: a later one would have begun with EX, and
+/// The incarnation that a lock tells of. It is that one also where the value is doubtful: a later one would have begun with EX, and
 /// nobody was in.
-fn life(guard: &OwnedGuard) -> Result<Option<Life>, AcquireError> {
+fn incarnation(guard: &OwnedGuard) -> Result<Option<Incarnation>, AcquireError> {
     let value = guard.value()?;
     let bytes = value.and_then(|value| (*value.bytes).try_into().ok());
-    Ok(bytes.map(Life::from_be_bytes))
+    Ok(bytes.map(Incarnation::from_be_bytes))
 }
 
-/// Writes the life again where it was lost, until this node leaves or is lost.
-async fn keep(
+/// Writes the incarnation again where it was lost, until this node leaves or is lost.
+async fn restore_value(
     lock: DlmLock,
-    life: Life,
+    incarnation: Incarnation,
     guard: Arc<OwnedGuard>,
     departure: Arc<Mutex<LeaveSignal>>,
 ) {
@@ -178,9 +180,9 @@ async fn keep(
         // Who asked has given up by then. If this fails, it asks again.
         let writer = lock.lock_owned(Mode::Pw).timeout(TELL * 10).await;
         if let Ok(writer) = writer
-            && self::life(&writer) == Ok(None)
+            && self::incarnation(&writer) == Ok(None)
         {
-            drop(writer.set_value(life.to_be_bytes()));
+            drop(writer.set_value(incarnation.to_be_bytes()));
         }
     }
 }
@@ -190,7 +192,7 @@ fn poll_left(departure: &Mutex<LeaveSignal>, cx: &Context<'_>) -> Poll<()> {
     if departure.has_left {
         return Poll::Ready(());
     }
-    let before = departure.keeper.replace(cx.waker().clone());
+    let before = departure.waker.replace(cx.waker().clone());
     drop(departure);
     drop(before);
     Poll::Pending
