@@ -3,7 +3,7 @@
 //! A clustered node has two parts that fail apart. Its **lender** is the root of what the view gives it, and has a
 //! registration: it loses its books when that leaves the view. Its **borrower** uses resources, its own lender's
 //! included, and has sessions with all members; it keeps what it borrowed when a lender dies, and claims it from the
-//! next. A client is a borrower alone. [RECOVERY](https://docs.rs/rm-core) is told in `docs/RECOVERY.md`.
+//! next. A client is a borrower alone. Recovery is described in `docs/RECOVERY.md`.
 //!
 //! Both are pure: what decides is here and in [`owner`](crate::owner), bytes and clocks are the driver's.
 
