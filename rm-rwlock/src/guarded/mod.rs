@@ -9,6 +9,8 @@
 //! second. Nothing rests on the lease.
 
 mod borrow;
+#[doc(hidden)]
+pub mod cell;
 mod error;
 mod exclusive;
 mod faces;
