@@ -27,7 +27,7 @@ impl<S: Subject> Local<S> {
         Self { node, handle }
     }
 
-    /// Its node.
+    /// The node under test.
     #[must_use]
     pub const fn node(&self) -> &Node<S> {
         &self.node

@@ -71,7 +71,7 @@ impl<S: Subject> Node<S> {
         Self::new("debtor", Role::Debtor)
     }
 
-    /// Its domain.
+    /// The node's domain.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain

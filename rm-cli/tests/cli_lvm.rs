@@ -148,7 +148,7 @@ impl Host {
         );
     }
 
-    /// Its power fails.
+    /// Ends the host as a power failure does.
     fn kill(&mut self) {
         self.agent.kill();
         self.lvmlockd.signal(Signal::KILL);

@@ -54,7 +54,7 @@ pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// The credit that authorises nothing.
     fn empty() -> Self;
 
-    /// Returns whether it authorises nothing.
+    /// Returns whether this credit authorises nothing.
     fn is_empty(&self) -> bool;
 
     /// Both together; `None` where they are not one credit (a count that does not fit).
@@ -122,7 +122,7 @@ pub trait Level<C: Credit>: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// The amount of a credit.
     fn of(credit: &C) -> Self;
 
-    /// Returns whether it is nothing.
+    /// Returns whether this level is nothing.
     fn is_zero(&self) -> bool;
 
     /// Returns whether `other` is no more than this.

@@ -276,7 +276,7 @@ impl Note {
         })
     }
 
-    /// The same of texts that are no longer needed elsewhere, with where it belongs in a trace.
+    /// Makes a note of texts that are no longer needed elsewhere, with where it belongs in a trace.
     #[must_use]
     pub fn of(mode: String, label: String, node: String, trace: Option<TraceContext>) -> Arc<Self> {
         let shortened = |mut text: String| {

@@ -92,7 +92,7 @@ impl Decision {
         Self::RecalledUnused,
     ];
 
-    /// Its counter's name, for people and metrics.
+    /// The name of the decision's counter, for people and metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -124,7 +124,7 @@ impl FromStr for TraceContext {
     }
 }
 
-/// That many lower-case digits as a number.
+/// Parses exactly that many lower-case hexadecimal digits as a number.
 fn hex(text: &str, digits: usize) -> Option<u128> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     if text.len() != digits || !text.bytes().all(is_digit) {

@@ -69,7 +69,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Its life.
+    /// The identity of the member in this registration.
     #[must_use]
     pub fn id(&self) -> RootId {
         RootId {
@@ -184,7 +184,7 @@ impl View {
         })
     }
 
-    /// The same of a cluster whose first view was that of the epoch `founded`. Where nothing is said of it, there were
+    /// Says that the cluster's first view was that of the epoch `founded`. Where nothing is said of it, there were
     /// others before.
     #[must_use]
     pub const fn founded_in(mut self, founded: u32) -> Self {
@@ -198,13 +198,13 @@ impl View {
         self.founded
     }
 
-    /// Returns whether it is the cluster's first, so that nobody can trust anything from before.
+    /// Returns whether this view is the cluster's first, so that nobody can trust anything from before.
     #[must_use]
     pub const fn is_founding(&self) -> bool {
         self.founded == self.epoch
     }
 
-    /// Its number: one more for each view.
+    /// The view's number: one more for each view.
     #[must_use]
     pub const fn epoch(&self) -> u32 {
         self.epoch

@@ -26,7 +26,7 @@ impl Waits {
         Duration::from_secs(3_600),
     ];
 
-    /// Those counts, and how long all of them waited together.
+    /// Makes a histogram of those counts, and of how long all requests waited together.
     pub(crate) const fn new(counts: [u64; Self::BOUNDS.len() + 1], sum: Duration) -> Self {
         Self { counts, sum }
     }

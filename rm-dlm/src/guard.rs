@@ -61,7 +61,7 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         Self { held, mode }
     }
 
-    /// Its mode.
+    /// The mode in which the lock is held.
     #[must_use]
     pub const fn mode(&self) -> Mode {
         self.mode
@@ -194,7 +194,7 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         self.held.fence()
     }
 
-    /// Returns whether it may still be used, by this node's clock at this moment. Once it may not, it never may again.
+    /// Returns whether the guard may still be used, by this node's clock at this moment. Once it may not, it never may again.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.held.is_valid()

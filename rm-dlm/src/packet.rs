@@ -95,7 +95,7 @@ pub type Name = Bytes<NAME_MAX>;
 pub type Value = Bytes<VALUE_BYTES>;
 
 impl<const N: usize> Bytes<N> {
-    /// These bytes, unless there are too many.
+    /// Copies the bytes, unless there are too many.
     #[must_use]
     pub fn new(from: &[u8]) -> Option<Self> {
         let mut bytes = [0; N];

@@ -51,7 +51,7 @@ pub(crate) fn open(path: &Path) -> io::Result<(File, bool)> {
     }
 }
 
-/// Returns whether it is locked now: at once, or not.
+/// Tries to lock the file without waiting. Returns whether it is locked now.
 pub(crate) fn try_lock(file: &File, mode: Mode) -> io::Result<bool> {
     let operation = match mode {
         Mode::Read => FlockOperation::NonBlockingLockShared,

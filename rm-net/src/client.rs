@@ -155,7 +155,7 @@ impl Client {
         })
     }
 
-    /// The same, as the home of that name says, which coordinated it: [`CommitError::Unknown`] names that. What it says counts,
+    /// Asks the home that coordinated a transaction for its outcome: [`CommitError::Unknown`] names that home. What it says counts,
     /// whether or not others can be reached.
     ///
     /// # Errors
@@ -178,7 +178,7 @@ impl Client {
         Snapshot::new(Arc::clone(&self.objects), objects)
     }
 
-    /// Its resources of all types.
+    /// The client's domain: its resources of all types.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain

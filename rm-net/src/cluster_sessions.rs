@@ -100,7 +100,7 @@ impl ClusterSessions {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Its lender, where it is a member's.
+    /// The node's lender, where these are the sessions of a member.
     pub(crate) fn lender(&self) -> Option<Arc<Server>> {
         let lender = self.lender.lock();
         lender.unwrap_or_else(PoisonError::into_inner).clone()

@@ -172,7 +172,7 @@ impl NodeContext {
         self.standing.domain()
     }
 
-    /// The same, which then counts as a use.
+    /// The domain, by a handle that counts as a use.
     pub(crate) fn domain_in_use(&self) -> Option<Domain> {
         self.standing.domain.get()?.upgrade_as_user()
     }

@@ -283,7 +283,7 @@ impl ClusterMember {
         let _ = tokio::time::timeout(within, self.coordinator.leave()).await;
     }
 
-    /// Returns whether it is the root of nothing any more, and others have taken over what it was.
+    /// Returns whether this member is the root of nothing any more, and others have taken over what it was.
     fn is_relieved(&self) -> bool {
         let is_leaving = |view: &Arc<View>, me: RootId| {
             let member = view.member(me);

@@ -135,7 +135,7 @@ impl Node {
 
     lock_constructors!(" let locks = rm_net::Node::standalone();");
 
-    /// Its resources of all types.
+    /// The node's domain: its resources of all types.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain
@@ -194,7 +194,7 @@ impl Node {
         self.address
     }
 
-    /// Returns whether it can lend: a root can always, a node in the middle while it has a session with its creditor.
+    /// Returns whether the node can lend: a root can always, a node in the middle while it has a session with its creditor.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         let phase = self.phase.as_ref();

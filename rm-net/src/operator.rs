@@ -86,7 +86,7 @@ impl Operator {
         Self::connect_over(&Transport::default(), address, patience).await
     }
 
-    /// The same by TLS, or where plain text is allowed beyond this machine. Cancel safe.
+    /// Connects to the server at `address` by TLS, or where plain text is allowed beyond this machine. Cancel safe.
     ///
     /// # Errors
     /// Where it does not answer in time, or refuses, or what is known of it does not suffice.

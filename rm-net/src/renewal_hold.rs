@@ -32,7 +32,7 @@ impl RenewalHold {
         }
     }
 
-    /// It has no objection any more. If nobody has, what waited for that is answered.
+    /// Withdraws this hold's objection to renewals. If nobody else has one, what waited for that is answered.
     pub(crate) fn allow(&self) {
         let was_last = self.withholds.swap(false, Ordering::AcqRel)
             && self

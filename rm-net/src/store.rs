@@ -341,7 +341,7 @@ impl LoanNotes {
         }
     }
 
-    /// That run has claimed what it had of the life before.
+    /// Notes that a run has claimed what it had of the life before.
     pub(crate) fn on_claims_said(&mut self, party: Party) {
         if let Self::Disk(store) = self {
             store.borrowers.on_claims_said(party);

@@ -276,7 +276,7 @@ impl Supervisor {
         Peer::new(&context.standing, id, Party::default(), known, session)
     }
 
-    /// Returns whether it is that of a member that is one no more: nothing rests on its sessions.
+    /// Returns whether this supervisor works for a member that has left the cluster: nothing rests on its sessions.
     fn has_left(&self) -> bool {
         let left = self.member.as_ref().map(|member| &member.left);
         left.is_some_and(CancellationToken::is_cancelled)
@@ -457,7 +457,7 @@ fn set(
     own.send_replace(phase)
 }
 
-/// Returns how the sessions with one member stand.
+/// Makes the channel that tells how the sessions with one member stand. It begins as `Connecting`.
 fn own_phase() -> watch::Sender<ClientPhase> {
     let last = "no connection yet".into();
     let refused = None;

@@ -216,7 +216,7 @@ impl RequestLock {
         self.0.mode()
     }
 
-    /// Returns whether it may still be used, by this node's clock at this moment.
+    /// Returns whether the lock may still be used, by this node's clock at this moment.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.0.is_valid()

@@ -69,7 +69,7 @@ impl TypeList {
 }
 
 impl Default for TypeList {
-    /// Those that this project brings.
+    /// The types that this project brings.
     fn default() -> Self {
         let own: &[(TypeId, &str, Own)] = &[
             (RwLockType::ID, RwLockType::NAME, RwLockType::register),

@@ -335,7 +335,7 @@ macro_rules! with_guard {
 }
 
 impl AnyGuard {
-    /// Its mode.
+    /// The mode in which the lock is held.
     #[must_use]
     pub const fn mode(&self) -> LockMode {
         match self {
@@ -360,7 +360,7 @@ impl AnyGuard {
         with_guard!(self, guard => guard.fence())
     }
 
-    /// Returns whether it may still be used: see [`Guard::is_valid`](crate::Guard::is_valid).
+    /// Returns whether the guard may still be used: see [`Guard::is_valid`](crate::Guard::is_valid).
     #[must_use]
     pub fn is_valid(&self) -> bool {
         with_guard!(self, guard => guard.is_valid())
@@ -372,7 +372,7 @@ impl AnyGuard {
         with_guard!(self, guard => guard.valid_for())
     }
 
-    /// Returns whether it is lost; if not, the task is woken when it is. The future is one of [`AllGuards::lost`].
+    /// Returns whether the guard is lost; if not, the task is woken when it is. The future is one of [`AllGuards::lost`].
     fn watch(&self) -> crate::guard::Loss<'_, Handle<RwLockType>> {
         with_guard!(self, guard => guard.loss())
     }

@@ -200,7 +200,7 @@ impl ResourceType for RwLockType {
         self.write()
     }
 
-    /// Whoever has the intent or every share can have served a writer or an upgradable reader.
+    /// A debtor that has the intent or every share can have served a writer or an upgradable reader.
     fn may_tick(loan: &RwCredit, capital: &RwCredit) -> bool {
         loan.intent > 0 || loan.shares >= capital.shares
     }

@@ -53,7 +53,7 @@ impl LockMode {
         }
     }
 
-    /// Its name, as people see it where they ask who holds.
+    /// The mode's name, as people see it where they ask who holds.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -189,7 +189,7 @@ mod imp {
             Reader(Some((read, self.location)))
         }
 
-        /// It waits: warns once if that is for ever.
+        /// The request waits: warns once if that is for ever.
         pub(crate) fn waits(
             &mut self,
             mode: LockMode,

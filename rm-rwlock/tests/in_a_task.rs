@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use rm_rwlock::RwLock;
 
-/// It is alone in its program: it listens to all panics.
+/// The test is alone in its program: it listens to all panics.
 #[test]
 fn it_is_told_so_once_and_other_threads_may_block() {
     let told = Arc::new(Mutex::new(Vec::new()));

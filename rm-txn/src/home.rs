@@ -120,7 +120,7 @@ pub enum Reminder {
     Ask(PartId, Attempt),
 }
 
-/// Whoever locks objects.
+/// The owner of locks on objects: a part of a transaction, or a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Locker {
     Part(PartId),

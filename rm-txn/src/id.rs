@@ -82,7 +82,7 @@ impl Key {
         }
     }
 
-    /// Its bytes.
+    /// The key's bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

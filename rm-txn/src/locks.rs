@@ -44,7 +44,7 @@ struct LockRequest {
     missing: usize,
 }
 
-/// Whoever is in the way of a request.
+/// The holders and waiters that are in the way of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ObjectBlockers<O> {
     /// Those that have an object of it.

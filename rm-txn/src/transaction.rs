@@ -38,7 +38,7 @@ pub const fn is_writer(token: u64) -> bool {
 }
 
 impl Operation {
-    /// Returns whether it may change the object.
+    /// Returns whether the operation may change the object.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -48,7 +48,7 @@ impl Operation {
         }
     }
 
-    /// Returns whether it changes the object, which has `version` now.
+    /// Returns whether the operation changes the object, which has `version` now.
     const fn changes(&self, version: Version) -> bool {
         match self {
             Self::Read | Self::Expect(_) => false,

@@ -87,7 +87,7 @@ impl Homes {
         }
     }
 
-    /// Whoever was away hears all that was said to it.
+    /// Brings back the home that was away: it hears all that was said to it.
     fn come_back(&mut self) {
         self.away = None;
         let held = std::mem::take(&mut self.held);

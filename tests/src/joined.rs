@@ -181,7 +181,7 @@ impl<F: Future> Asking<F> {
         self.look().is_none()
     }
 
-    /// Its outcome.
+    /// The request's outcome.
     ///
     /// # Panics
     /// If it waits.

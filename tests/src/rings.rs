@@ -63,7 +63,7 @@ impl Rings {
         shares: 0,
     };
 
-    /// These and no others: one bit for each.
+    /// The credit of exactly these rings, with one bit for each, and so many shares.
     #[must_use]
     pub const fn new(named: u32, shares: u64) -> Self {
         Self { named, shares }

@@ -74,7 +74,7 @@ impl Identity {
         &self.0
     }
 
-    /// Returns whether it is the process itself.
+    /// Returns whether this identity is that of the process itself.
     #[must_use]
     pub fn is_own_process(&self) -> bool {
         &*self.0 == OWN

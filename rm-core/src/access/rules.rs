@@ -141,7 +141,7 @@ impl Pattern {
         }
     }
 
-    /// Returns whether it matches whatever `other` matches.
+    /// Returns whether this pattern matches whatever `other` matches.
     fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (_, Self::Exact(text)) => self.matches(text),
@@ -195,7 +195,7 @@ impl Rule {
         })
     }
 
-    /// The same about resources whose names start with one of `prefixes` only.
+    /// Limits the rule to resources whose names start with one of `prefixes` only.
     ///
     /// # Errors
     /// [`BadRule`] where there are none, too many, or one that is empty or longer than a name.
@@ -216,7 +216,7 @@ impl Rule {
         }
     }
 
-    /// The same about resources of these types only.
+    /// Limits the rule to resources of these types only.
     ///
     /// # Errors
     /// [`BadRule`] where there are none or too many.
@@ -327,7 +327,7 @@ impl Rules {
         Self::default()
     }
 
-    /// These rules. If there are none at all, that is [`open`](Self::open).
+    /// Makes a set of allow and deny rules. If there are none at all, that is [`open`](Self::open).
     ///
     /// # Errors
     /// [`BadRules`] where there are too many, deny rules with nothing that is allowed, or an allow rule that allows nothing.
@@ -514,7 +514,7 @@ impl Forbidden {
         }
     }
 
-    /// It, in the way of a request.
+    /// The refusal as a blocker in the way of a request.
     pub(crate) fn blocker(&self) -> Blocker {
         Blocker {
             party: Party::default(),

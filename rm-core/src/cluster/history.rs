@@ -338,7 +338,7 @@ impl MemberHistory {
         Self { by, past }
     }
 
-    /// Its word on one resource, if it was ever active as its root.
+    /// The member's testimony on one resource, if it was ever active as its root.
     fn word(&self, type_id: TypeId, key: &ResourceKey) -> Option<Testimony> {
         let mut word: Option<Testimony> = None;
         let mut is_active = false;

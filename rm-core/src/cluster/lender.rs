@@ -135,7 +135,7 @@ impl Lender {
         }
     }
 
-    /// The same, where something may be trusted that was lent under a lease of that length, before its first view: a
+    /// Tells the lender that something may be trusted that was lent under a lease of that length, before its first view: a
     /// shorter one must not shorten the wait.
     #[must_use]
     pub const fn after_lease(mut self, former: Duration) -> Self {
@@ -438,12 +438,12 @@ impl Lender {
         self.lists.open(party);
     }
 
-    /// It has one less, and what was lent over it is back.
+    /// A run has one session less, and what was lent over that session is back.
     pub fn on_session_over(&mut self, party: Party) {
         self.lists.close(party);
     }
 
-    /// It got no session.
+    /// A run that asked for a session got none.
     pub fn on_borrower_refused(&mut self, party: Party) {
         self.lists.leave(party);
     }

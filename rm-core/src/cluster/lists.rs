@@ -165,18 +165,18 @@ impl Lists {
         self.is_listed(party)
     }
 
-    /// Returns whether it may be lent to: nobody has been told of a list without it.
+    /// Returns whether a run may be lent to: nobody has been told of a list without it.
     pub(super) fn is_listed(&self, party: Party) -> bool {
         let told = self.told.as_ref();
         told.is_none_or(|told| !told.open.contains_key(&party))
     }
 
-    /// It has a session more.
+    /// Counts one more session of a run.
     pub(super) fn open(&mut self, party: Party) {
         *self.present.entry(party).or_insert(0) += 1;
     }
 
-    /// It has a session less, and what was lent over that is back.
+    /// Counts one session less of a run: what was lent over that session is back.
     pub(super) fn close(&mut self, party: Party) {
         if let Some(sessions) = self.present.get_mut(&party) {
             *sessions = sessions.saturating_sub(1);

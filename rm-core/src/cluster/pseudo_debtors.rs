@@ -70,7 +70,7 @@ impl PseudoDebtors {
         self.all.get(&peer).copied()
     }
 
-    /// Those that are over by now, which it forgets.
+    /// Removes and returns the pseudo debtors whose time is over by now.
     pub(crate) fn take_over(&mut self, now: Time) -> Vec<PeerId> {
         let mut over = Vec::new();
         while let Some(&(until, peer)) = self.ends.first()

@@ -242,7 +242,7 @@ impl Coordination {
         self.view.as_ref()
     }
 
-    /// Returns whether it has left: no view has it, and it will not register again.
+    /// Returns whether this member has left: no view has it, and it will not register again.
     #[must_use]
     pub fn has_left(&self) -> bool {
         self.standing == MembershipPhase::Left
@@ -587,7 +587,7 @@ impl Coordination {
         true
     }
 
-    /// Its life is over: a view without it, or no record any more. Who was about to go has nothing left to hand over.
+    /// Ends the member's registration: a view without it, or no record any more. Who was about to go has nothing left to hand over.
     fn fall_out(&mut self, now: Time) {
         self.standing = match self.record.state {
             RecordState::Full => MembershipPhase::Out { register_at: now },

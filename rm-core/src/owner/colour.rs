@@ -137,7 +137,7 @@ impl<T: ResourceType> Owner<T> {
         self.colour.filter(|_| self.is_coloured(delta))
     }
 
-    /// That credit which arrives has the colour of what is here.
+    /// Checks that arriving credit has the colour of what is here.
     pub(super) fn check_arriving(
         &self,
         delta: &T::Credit,

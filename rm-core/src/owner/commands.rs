@@ -401,13 +401,13 @@ impl<T: ResourceType> Owner<T> {
         self.forget_strangers();
     }
 
-    /// Returns whether it was shut down.
+    /// Returns whether the owner was shut down.
     #[must_use]
     pub const fn is_shut(&self) -> bool {
         self.is_shut
     }
 
-    /// Returns whether it takes no new requests.
+    /// Returns whether the owner takes no new requests.
     const fn is_closing(&self) -> bool {
         self.is_shut || self.is_winding_up()
     }

@@ -164,7 +164,7 @@ impl<C: Credit> CompactOwner<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns whether it may vanish: nothing held, waiting, lent, wanted or (at a debtor) borrowed, and no value known only
+    /// Returns whether the owner may vanish: nothing held, waiting, lent, wanted or (at a debtor) borrowed, and no value known only
     /// here.
     ///
     /// A root whose credit is used up must remember what is: it stays once it has given any.
@@ -348,7 +348,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Its loans get names above this one: those up to it were given by owners of this resource that vanished here.
+    /// Makes the owner give its loans names above this one: those up to it were given by owners of this resource that vanished here.
     ///
     /// A debtor below that still has a later one would send back what comes under an earlier name.
     pub(crate) fn lend_above(&mut self, last: LoanId) {

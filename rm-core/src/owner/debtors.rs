@@ -57,7 +57,7 @@ impl<C: Credit> Debtors<C> {
         self.owed.get_or_insert_default().insert(peer);
     }
 
-    /// It got one. Under its next loan a debtor asks anew.
+    /// A debtor got the higher limit that it waited for. Under its next loan a debtor asks anew.
     pub(super) fn pay_limit(&mut self, peer: PeerId) {
         if let Some(owed) = &mut self.owed {
             owed.remove(&peer);
@@ -75,7 +75,7 @@ impl<C: Credit> Debtors<C> {
         self.owed.as_ref().is_some_and(|owed| owed.contains(&peer))
     }
 
-    /// Those that wait for a higher limit.
+    /// The debtors that wait for a higher limit.
     pub(super) fn owed(&self) -> Vec<PeerId> {
         self.owed
             .iter()
@@ -195,7 +195,7 @@ impl<C: Credit> Debtors<C> {
         }
     }
 
-    /// Those with a loan.
+    /// The debtors with a loan.
     pub(super) fn lessees(&self) -> impl ExactSizeIterator<Item = (PeerId, &Debtor<C>)> {
         self.lessees.iter().map(|(&peer, debtor)| (peer, &**debtor))
     }

@@ -56,7 +56,7 @@ impl<C: Credit> Ties<C> {
 }
 
 impl<C: Credit> Ties<C> {
-    /// Those of a part that is split off.
+    /// The ties of a part that is split off.
     fn of_part(&self, part: &C) -> Self {
         let Self {
             group,
@@ -72,7 +72,7 @@ impl<C: Credit> Ties<C> {
         }
     }
 
-    /// Those of two holds that become one. Both have promised the same.
+    /// Merges the ties of two holds that become one. Both have promised the same.
     fn merge(&mut self, other: Self) {
         self.told = sum(&self.told, &other.told);
         let due = self.overdue_at.into_iter().chain(other.overdue_at);
@@ -81,7 +81,7 @@ impl<C: Credit> Ties<C> {
 }
 
 impl<C> Hold<C> {
-    /// Its token, whose index is this one.
+    /// The hold's token, with that index.
     const fn token(&self, index: u32) -> Token {
         Token {
             index,

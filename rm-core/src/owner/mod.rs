@@ -352,7 +352,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The same with another policy than its settings have.
+    /// Gives the owner another policy than its settings have.
     #[must_use]
     pub const fn with_policy(mut self, policy: Policy) -> Self {
         self.policy = policy;

@@ -24,7 +24,7 @@ impl<T: ResourceType> Owner<T> {
                 .is_some_and(|credit| !self.ticks(&credit) || self.numbers_end() > self.fence.now())
     }
 
-    /// Whoever takes a number by itself finds the clock below this one before.
+    /// The bound below which a caller must find the fencing clock before it takes a number by itself.
     #[must_use]
     pub fn numbers_end(&self) -> u64 {
         self.fence.quiet_end()

@@ -48,7 +48,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The same, kept by another party, whose node has that name.
+    /// Sets the party that keeps the resource, and the name of its node.
     #[must_use]
     pub fn with_party(mut self, party: Party, name: &str) -> Self {
         self.party = party;
@@ -56,20 +56,20 @@ impl Settings {
         self
     }
 
-    /// The same with another policy.
+    /// Sets the policy.
     #[must_use]
     pub const fn with_policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
         self
     }
 
-    /// The same with another limit for `try`.
+    /// Sets the limit for `try`.
     #[must_use]
     pub const fn with_try_limit(mut self, try_limit: Duration) -> Self {
         self.try_limit = try_limit;
         self
     }
-    /// The same with another limit for what a creditor says of a request whose time is over.
+    /// Sets the limit for what a creditor says of a request whose time is over.
     #[must_use]
     pub const fn with_answer_limit(mut self, answer_limit: Duration) -> Self {
         self.answer_limit = answer_limit;

@@ -225,19 +225,19 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether it is a root whose membership is not known to be good.
+    /// Returns whether the owner is a root whose membership is not known to be good.
     #[must_use]
     pub const fn is_suspended(&self) -> bool {
         matches!(self.upstream, Upstream::Root(tenure) if tenure.is_suspended)
     }
 
-    /// Returns whether it is a root that has no book yet.
+    /// Returns whether the owner is a root that has no book yet.
     #[must_use]
     pub const fn is_gathering(&self) -> bool {
         matches!(self.upstream, Upstream::Root(tenure) if matches!(tenure.stage, TenureStage::Gathering))
     }
 
-    /// Returns whether it is a root that may say nothing which anybody could trust: it gathers, or is suspended.
+    /// Returns whether the owner is a root that may say nothing which anybody could trust: it gathers, or is suspended.
     #[must_use]
     pub const fn is_silent(&self) -> bool {
         match self.upstream {
@@ -248,7 +248,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// It may say what it could not: claims first.
+    /// Says what the owner could not while it was silent: answers to claims first.
     fn speak(&mut self, now: Time, fx: &mut Effects<T>) {
         if !self.is_silent() {
             let claims = self

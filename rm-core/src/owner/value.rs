@@ -198,7 +198,7 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// That a peer's value has no more bytes than it may have.
+/// Checks that a peer's value has no more bytes than it may have.
 pub(super) fn check_size(value: Option<&Arc<Value>>, max: usize) -> Result<(), PeerMisbehaved> {
     match value {
         Some(value) if value.bytes.len() > max.min(VALUE_BYTES_MAX) => {

@@ -45,13 +45,13 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Return, fx);
     }
 
-    /// Returns whether it was told to wind up.
+    /// Returns whether the owner was told to wind up.
     #[must_use]
     pub const fn is_winding_up(&self) -> bool {
         self.winding_up.is_some()
     }
 
-    /// Returns whether it was told to wind up and has: nothing is held, lent or wanted here, and (but at a root) nothing
+    /// Returns whether the owner was told to wind up and has: nothing is held, lent or wanted here, and (but at a root) nothing
     /// borrowed. It stays so.
     #[must_use]
     pub fn is_wound_up(&self) -> bool {

@@ -381,7 +381,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         &self.resource
     }
 
-    /// Returns whether it may still be used, by this node's clock at this moment. Once it may not, it never may again.
+    /// Returns whether the hold may still be used, by this node's clock at this moment. Once it may not, it never may again.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.resource.lost(self.claim).is_none()

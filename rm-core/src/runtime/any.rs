@@ -47,7 +47,7 @@ pub(super) trait AnyTable:
     fn type_name(&self) -> &'static str;
     /// The capital of a resource, as this node goes by it.
     fn capital_of(&self, key: &ResourceKey) -> Opaque;
-    /// Returns whether it is another than that of the resource `any`, and a debtor that goes by the same says so.
+    /// Returns whether the capital of a resource is another than that of the resource `any`, and a debtor that goes by the same says so.
     fn has_own_capital(&self, key: &ResourceKey) -> bool;
     /// The capital of a resource for people.
     fn capital_in_words(&self, key: &ResourceKey) -> String;
@@ -129,7 +129,7 @@ pub(super) trait AnyPermit {
     /// Takes back what debtors may not have of the resources of one shard. Returns how many it looked at, and adds those to
     /// `late` whose debtors cannot be told yet.
     fn enforce(&self, shard: usize, late: &mut Vec<ResourceKey>) -> usize;
-    /// The same for one that was late. Returns whether it still is.
+    /// Enforces the rules for one resource that was late. Returns whether it still is.
     fn enforce_one(&self, key: &ResourceKey) -> bool;
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>);
 }

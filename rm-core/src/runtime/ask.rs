@@ -81,7 +81,7 @@ impl<L> Ask<L> {
         self.fast_path(path)
     }
 
-    /// Its options, to be set.
+    /// The request's options, to be set.
     pub fn options(&mut self) -> &mut Options {
         self.options.get_or_insert_default()
     }

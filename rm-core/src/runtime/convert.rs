@@ -145,7 +145,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         Ok(())
     }
 
-    /// Its token, if nobody shares its hold. One that came by the gate has a slot from here on.
+    /// The guard's token, if nobody shares its hold. One that came by the gate has a slot from here on.
     fn own(&mut self) -> Option<Token> {
         let token = self.resource.own(self.claim)?;
         self.claim = HoldKey::Slot(token);

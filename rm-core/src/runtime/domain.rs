@@ -184,7 +184,7 @@ impl Domain {
         Self(Reference::User(Arc::new(User { types })))
     }
 
-    /// The same with one more type.
+    /// Adds a resource type to the domain.
     ///
     /// # Panics
     /// If another type has its number, or the domain is already shared: types are registered at the start.
@@ -248,7 +248,8 @@ impl Domain {
         self.deliver_at(None, from, item)
     }
 
-    /// The same with the time at which its packet came, where that is known: a lone server needs no other.
+    /// Delivers a message as [`deliver`](Self::deliver) does, with the time at which its packet came, where that is known:
+    /// a lone server needs no other.
     ///
     /// # Errors
     /// As [`deliver`](Self::deliver).
@@ -410,7 +411,7 @@ impl Domain {
         self.take_back(peer);
     }
 
-    /// The same. Returns how many resources the debtor had anything of.
+    /// Takes back the loans of a debtor whose session and lease are over. Returns how many resources the debtor had anything of.
     #[doc(hidden)]
     pub fn take_back(&self, peer: PeerId) -> usize {
         self.context().silent.remove(peer);

@@ -232,7 +232,7 @@ impl Gate {
         Ok((Pass::Alone, clock + 1))
     }
 
-    /// Returns whether it rests on a lease that is over.
+    /// Returns whether the gate rests on a lease that is over.
     #[inline]
     fn is_over(&self, lease: &impl Lease) -> bool {
         // Relaxed: the entry has acquired them. What was written since bounds this one as well.
@@ -285,7 +285,7 @@ impl Gate {
         }
     }
 
-    /// Returns whether it is open, and its lease good: then nothing that came by it is lost.
+    /// Returns whether the gate is open, and its lease good: then nothing that came by it is lost.
     #[inline]
     pub(super) fn is_good(&self, lease: &impl Lease) -> bool {
         // Relaxed: whoever was told of a loss was told after the closing, and a later look at one word sees no earlier value.
@@ -394,7 +394,7 @@ impl Gate {
         pass
     }
 
-    /// Whoever was inside alone has a hold of its own now, and does not leave by the gate. Of a closed one.
+    /// Forgets the exclusive entrant of a closed gate: it has a hold of its own now, and does not leave by the gate.
     pub(super) fn forget_alone(&self) {
         // Relaxed: it has not left, so there is nothing of it to see.
         self.word.fetch_and(!INSIDE_ALONE, Ordering::Relaxed);

@@ -5,7 +5,7 @@
 #[macro_export]
 macro_rules! guard_methods {
     () => {
-        /// Returns whether it may still be used, by this node's clock at this moment. Once it may not, it never may again.
+        /// Returns whether the guard may still be used, by this node's clock at this moment. Once it may not, it never may again.
         #[must_use]
         pub fn is_valid(&self) -> bool {
             self.held.is_valid()

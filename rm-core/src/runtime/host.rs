@@ -40,7 +40,7 @@ pub trait Host: Send + Sync + 'static {
         true
     }
 
-    /// Whatever this node had of that creditor's resources by the view of `epoch`, it has claimed, and each claim was answered: say
+    /// This node has claimed all it had of that creditor's resources by the view of `epoch`, and each claim was answered: say
     /// so behind what is queued. Then the creditor need not wait for the leases of those who might have more.
     fn on_claims_said(&self, creditor: PeerId, epoch: u32) {
         let _ = (creditor, epoch);

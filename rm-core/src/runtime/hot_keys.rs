@@ -63,7 +63,7 @@ impl HotKeys {
         }
     }
 
-    /// Those that move, most first, of those whose name starts with `prefix`.
+    /// The resources that move, most first, of those whose name starts with `prefix`.
     pub(super) fn hottest(&self, prefix: &[u8]) -> Vec<HotResource> {
         let sketch = self
             .0

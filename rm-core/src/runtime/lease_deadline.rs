@@ -138,7 +138,7 @@ impl LeaseDeadline {
         }
     }
 
-    /// Returns whether it is good at `now`. Once it is not, it never is again.
+    /// Returns whether the lease is good at `now`. Once it is not, it never is again.
     pub fn is_good(&self, now: Time) -> bool {
         // The loss sticks before anybody is told of it: an acknowledgement that arrives in between either comes
         // first, and the lease is good, or too late.
@@ -162,7 +162,7 @@ impl LeaseDeadline {
         is_deadline(self.update(|word| (is_deadline(word) && word < wanted).then_some(wanted)))
     }
 
-    /// It is over, because the session is.
+    /// Ends the lease, because the session is over.
     pub fn end(&self) {
         // Held to the end: who begins to listen meanwhile finds it over.
         let dependents = self.dependents.lock();

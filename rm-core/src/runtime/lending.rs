@@ -215,7 +215,7 @@ impl<T: ResourceType> Resource<T> {
         book
     }
 
-    /// Returns whether it waits to be opened. A hibernated one does not.
+    /// Returns whether the resource waits to be opened. A hibernated one does not.
     fn is_gathering(&self) -> bool {
         self.hibernated().is_none() && self.with_owner(|owner| owner.is_gathering())
     }

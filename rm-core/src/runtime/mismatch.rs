@@ -34,7 +34,7 @@ impl ToldCapitals {
                 .is_some_and(|types| types.contains(&type_id))
     }
 
-    /// That debtor has told its capitals, and those of these types are others.
+    /// Notes the types for which a debtor has told other capitals than this node's.
     pub(super) fn add(&self, debtor: PeerId, types: impl Iterator<Item = TypeId>) {
         let types: Vec<_> = types.collect();
         let mut others = self.others.lock();

@@ -34,13 +34,13 @@ impl Quota {
         self.count += 1;
     }
 
-    /// Returns whether it may be counted anew.
+    /// Returns whether the quota may be counted anew.
     #[must_use]
     pub fn is_due(&self, now: Time) -> bool {
         now >= self.again
     }
 
-    /// It was counted anew.
+    /// Replaces the count by one that was taken anew.
     pub fn recount(&mut self, now: Time, count: u64) {
         self.again = now.after(AGAIN);
         self.count = count;

@@ -89,7 +89,7 @@ impl Watched {
         is_watched.then_some(Self { span, mode })
     }
 
-    /// It has to wait, behind so many older requests at this node.
+    /// The request has to wait, behind so many older requests at this node.
     pub(super) fn on_waiting(&self, ahead: usize) {
         shielded(|| {
             self.span.record("cached", false);
@@ -97,7 +97,7 @@ impl Watched {
         });
     }
 
-    /// It was granted out of the cache after all: counted there.
+    /// The request was granted out of the cache after all: counted there.
     pub(super) fn on_cached(self, fence: u64) {
         self.close(|this| {
             this.span.record("cached", true);
@@ -106,7 +106,7 @@ impl Watched {
         });
     }
 
-    /// It was granted, when `released_by` was the last to let go.
+    /// The request was granted, when `released_by` was the last to let go.
     pub(super) fn on_granted<T: ResourceType>(
         self,
         resource: &Resource<T>,
@@ -123,7 +123,7 @@ impl Watched {
         });
     }
 
-    /// It failed.
+    /// The request failed.
     pub(super) fn on_failed<T: ResourceType>(
         self,
         resource: &Resource<T>,
@@ -141,7 +141,7 @@ impl Watched {
         });
     }
 
-    /// Its future was dropped.
+    /// The request's future was dropped.
     pub(super) fn on_cancelled<T: ResourceType>(self, resource: &Resource<T>, waited: Duration) {
         self.close(|this| this.end(resource, Outcome::Cancelled, waited));
     }

@@ -124,7 +124,7 @@ impl<T: ResourceType> Resource<T> {
         })
     }
 
-    /// Its name.
+    /// The resource's name.
     #[must_use]
     pub fn key(&self) -> &ResourceKey {
         &self.key
@@ -373,7 +373,7 @@ impl<T: ResourceType> Resource<T> {
         poll
     }
 
-    /// Whoever asked for the loss no longer waits for it.
+    /// Removes a watcher that no longer waits for the loss of a hold.
     pub(super) fn unwatch(&self, claim: HoldKey, watch: WatcherId) {
         let mut transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);

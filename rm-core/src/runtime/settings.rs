@@ -62,7 +62,7 @@ impl DomainSettings {
         }
     }
 
-    /// The same with a policy for all resources of a type.
+    /// Sets a policy for all resources of a type.
     #[must_use]
     pub fn with_policy_of(mut self, type_id: TypeId, policy: Policy) -> Self {
         self.policies.insert(type_id, policy);

@@ -74,7 +74,7 @@ impl<T: ResourceType> ShardEntry<T> {
         }
     }
 
-    /// Returns whether it concerns that debtor. Wakes nobody, and is no use.
+    /// Returns whether the resource concerns that debtor. Wakes nobody, and is no use.
     pub(super) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match (self, concern) {
             (Self::Live(resource, _), concern) => resource.concerns(debtor, concern),
@@ -118,7 +118,7 @@ impl HighWaterMarks {
         }
     }
 
-    /// Those of a compact debtor whose session is over.
+    /// The marks of a compact debtor whose session is over.
     pub(super) fn of_compact<C: Credit>(owner: &CompactOwner<C>) -> Self {
         Self {
             loan: owner.last_loan(),

@@ -115,7 +115,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// Those of a resource whose former slots gave tokens of the generations before that one.
+    /// The slots of a resource whose former slots gave tokens of the generations before that one.
     pub(super) fn after(generation: u32) -> Self {
         Self {
             generation,
@@ -341,7 +341,7 @@ impl Slots {
         }
     }
 
-    /// It waits, and looks for deadlocks meanwhile.
+    /// Notes the search for deadlocks that a request runs while it waits.
     pub(super) fn search(&mut self, token: Token, search: Arc<DeadlockSearch>) {
         if let Some(member) = self.slot_mut(token).and_then(Slot::member_mut) {
             member.search = Some(search);

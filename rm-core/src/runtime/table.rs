@@ -361,7 +361,7 @@ impl<T: ResourceType> Table<T> {
         &self.shards[shard_of(key)]
     }
 
-    /// That resource has come into its shard, whose lock the caller holds.
+    /// Notes that a resource has come into its shard, whose lock the caller holds.
     fn note_filled(&self, key: &ResourceKey) {
         let bit = 1 << shard_of(key);
         // Relaxed, both: the shard's lock orders the changes of its bit.

@@ -201,7 +201,7 @@ impl DomainCounters {
         add(&self.recalls_received, 1);
     }
 
-    /// Those counts, and nothing else.
+    /// The totals with these counters filled in, and nothing else.
     pub(super) fn totals(&self) -> Totals {
         let mut decisions = Decisions::default();
         for decision in Decision::ALL {

@@ -47,7 +47,7 @@ impl Transaction {
         }))
     }
 
-    /// The same with a label for people: that of each request which has none of its own.
+    /// Gives the transaction a label for people: that of each request which has none of its own.
     #[must_use]
     pub fn label(self, label: impl Into<String>) -> Self {
         Self(Arc::new(LabelledTransaction {

@@ -48,7 +48,7 @@ impl TransactionState {
         (present.given_back, waits.collect())
     }
 
-    /// It has given something back: what was seen of it before says nothing any more.
+    /// The transaction has given something back: what was seen of it before says nothing any more.
     pub(super) fn on_given_back(&self) {
         self.present.lock().given_back += 1;
     }

@@ -144,7 +144,7 @@ impl<'a> NameScan<'a> {
         }
     }
 
-    /// That were all.
+    /// Ends the scan, after all names were seen, and returns the cursor over them.
     pub(super) fn finish(mut self, now: Time) -> ListCursor {
         self.trim();
         self.names.sort_unstable_by(|one, other| other.cmp(one));

@@ -223,7 +223,7 @@ impl<T: ResourceType> Resource<T> {
         self.wind_up(order, None);
     }
 
-    /// Returns whether it was [closed](Self::close), or is winding up with its node.
+    /// Returns whether the resource was [closed](Self::close), or is winding up with its node.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.with_owner(Owner::is_winding_up)
@@ -288,7 +288,7 @@ impl Domain {
         }
     }
 
-    /// Whoever makes a resource of that type from here on finds it wound up; the others are to be told.
+    /// Closes a type: a resource of it that is made from here on is wound up at once; the others are to be told.
     fn close_type(&self, type_id: TypeId, drain: &DrainProgress) {
         let Some(table) = self.table(type_id) else {
             return;

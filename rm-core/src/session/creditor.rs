@@ -333,7 +333,7 @@ impl CreditorSession {
         self.void.as_ref()
     }
 
-    /// Returns whether it can go on over another connection, now or once the present one is gone.
+    /// Returns whether the session can go on over another connection, now or once the present one is gone.
     #[must_use]
     pub const fn can_resume(&self) -> bool {
         !self.link.is_over()

@@ -207,7 +207,7 @@ impl DebtorSession {
         self.link.push(item)
     }
 
-    /// Whatever the debtor had of the creditor's resources by the view of `epoch`, it has claimed by messages that were
+    /// The debtor has claimed all it had of the creditor's resources by the view of `epoch`, by messages that were
     /// pushed before. The creditor is told behind them, over each connection.
     pub fn say_claims(&mut self, epoch: u32) {
         if let DebtorState::Live(live) = &mut self.state {
@@ -388,7 +388,7 @@ impl DebtorSession {
         }
     }
 
-    /// Returns whether it can go on over another connection, now or once the present one is gone.
+    /// Returns whether the session can go on over another connection, now or once the present one is gone.
     #[must_use]
     pub const fn can_resume(&self) -> bool {
         matches!(self.state, DebtorState::Live(_)) && !self.link.is_over()

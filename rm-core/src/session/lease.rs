@@ -154,7 +154,7 @@ impl LeaseTerms {
 }
 
 impl Default for LeaseTerms {
-    /// Those of [`LEASE_DEFAULT`].
+    /// The terms of [`LEASE_DEFAULT`].
     fn default() -> Self {
         Self {
             length: LEASE_DEFAULT,
@@ -214,7 +214,7 @@ impl DebtorLease {
         }
     }
 
-    /// The same, of a debtor that waits for the first answer no longer than `patience`, even if `L` is longer:
+    /// Makes the debtor wait for the first answer no longer than `patience`, even if `L` is longer:
     /// nothing is borrowed yet, and another creditor may be there.
     #[must_use]
     pub fn with_patience(mut self, now: Time, patience: Duration) -> Self {

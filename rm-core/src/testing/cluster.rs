@@ -161,7 +161,7 @@ impl<T: ResourceType> Cluster<T> {
         self.request(node, ask, Options::default())
     }
 
-    /// The same without waiting for holders and older requests.
+    /// Asks for credit at a node, without waiting for holders and older requests.
     pub fn try_acquire(&mut self, node: usize, ask: T::Level) -> Asked {
         let patience = Patience::Try;
         let options = Options {
@@ -171,7 +171,7 @@ impl<T: ResourceType> Cluster<T> {
         self.request(node, ask, options)
     }
 
-    /// The same for so long at most.
+    /// Asks for credit at a node, and waits for so long at most.
     pub fn acquire_within(&mut self, node: usize, ask: T::Level, patience: Duration) -> Asked {
         let patience = Patience::AtMost(patience);
         let options = Options {

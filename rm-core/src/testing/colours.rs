@@ -3,7 +3,7 @@
 use crate::credit::{Colour, Credit, Level};
 use crate::resource::ResourceType;
 
-/// That much, in that colour.
+/// The level that asks for that much credit, in that colour.
 pub(super) fn level<T: ResourceType>(ask: &T::Credit, colour: Option<Colour>) -> T::Level {
     let level = T::Level::of(ask);
     match colour {

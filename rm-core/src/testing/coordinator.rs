@@ -193,7 +193,7 @@ impl<T: Clone> Coordinator<T> {
         &self.store
     }
 
-    /// The same, to do something to it that no client asked for. Tell the clients by [`news`](Self::news).
+    /// The store, to do something to it that no client asked for. Tell the clients by [`news`](Self::news).
     pub const fn store_mut(&mut self) -> &mut Store {
         &mut self.store
     }

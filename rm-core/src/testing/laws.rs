@@ -51,14 +51,14 @@ impl Default for LawSettings {
 }
 
 impl LawSettings {
-    /// The same with another number of samples for each law.
+    /// Sets the number of samples for each law.
     #[must_use]
     pub const fn with_cases(mut self, cases: u32) -> Self {
         self.cases = cases;
         self
     }
 
-    /// The same from another start.
+    /// Sets the seed from which the samples start.
     #[must_use]
     pub const fn with_seed(mut self, seed: u64) -> Self {
         self.seed = seed;

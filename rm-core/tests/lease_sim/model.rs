@@ -105,7 +105,7 @@ impl Process {
         scale(run, 1_000_000, self.rate) + 1 + self.stopped
     }
 
-    /// It does nothing for `span`, unless it is paused already.
+    /// Pauses the process for `span`, unless it is paused already.
     pub(crate) fn pause(&mut self, now: u64, span: u64, clock: InPause) {
         if now < self.paused_until {
             return;

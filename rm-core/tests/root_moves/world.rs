@@ -305,7 +305,7 @@ impl World {
         }
     }
 
-    /// It happens.
+    /// Lets one step happen.
     pub(crate) fn take(&mut self, step: Step) -> Result<(), String> {
         let mut fx = Effects::new();
         match step {

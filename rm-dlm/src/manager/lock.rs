@@ -107,7 +107,7 @@ impl Lock {
         self.tell(|machine| machine.unlock(unlock))
     }
 
-    /// Its owner is gone.
+    /// The lock's owner is gone.
     pub(super) fn leave(&self) -> Left {
         self.state().owner = Weak::new();
         self.tell(LockMachine::leave)
@@ -224,7 +224,7 @@ impl Lock {
         self.notice(|_| Some(Notice::Demoted { lock: self.id }));
     }
 
-    /// It was lost while the driver was at nothing. The outcome of a call that came in that moment says so, too.
+    /// The lock was lost while the driver was at nothing. The outcome of a call that came in that moment says so, too.
     pub(super) fn lost(&self) {
         let mut state = self.state();
         let told = state.machine.lost();
@@ -245,7 +245,7 @@ impl Lock {
         });
     }
 
-    /// It is over: nobody finds it any more.
+    /// Forgets a lock that is over: nobody finds it any more.
     fn forget(&self, owner: Option<&LockOwner>) {
         match owner {
             Some(owner) => owner.forget(self.id),

@@ -101,7 +101,7 @@ impl LockMachine {
         self.callback
     }
 
-    /// Its mode, if it is held and nothing is under way.
+    /// The lock's mode, if it is held and nothing is under way.
     pub(super) const fn held(&self) -> Option<Mode> {
         match self.phase {
             LockPhase::Held(mode) => Some(mode),
@@ -114,7 +114,7 @@ impl LockMachine {
         matches!(self.phase, LockPhase::Held(_) | LockPhase::Converting(_))
     }
 
-    /// Its owner wants another mode.
+    /// The lock's owner wants another mode.
     pub(super) fn convert(
         &mut self,
         request: ValidCall,
@@ -136,7 +136,7 @@ impl LockMachine {
         Ok(())
     }
 
-    /// Its owner wants to be rid of it, or of what it asks for.
+    /// The lock's owner wants to be rid of it, or of what it asks for.
     pub(super) fn unlock(&mut self, unlock: Unlock) -> Result<Follows, CallError> {
         let is_cancel = unlock.flags.contains(Flags::CANCEL);
         let is_forced = unlock.flags.contains(Flags::FORCEUNLOCK);
@@ -171,7 +171,7 @@ impl LockMachine {
         Ok(Follows::Outcome)
     }
 
-    /// Its owner is gone. A conversion that it waited for is withdrawn.
+    /// The lock's owner is gone. A conversion that it waited for is withdrawn.
     pub(super) fn leave(&mut self) -> Left {
         if !self.is_held() || !self.flags.contains(Flags::PERSISTENT) {
             self.abandon();
@@ -192,7 +192,7 @@ impl LockMachine {
         });
     }
 
-    /// It was left behind, and has an owner again.
+    /// The lock was left behind, and has an owner again.
     pub(super) const fn adopt(&mut self, callback: Callback, flags: Flags) {
         self.callback = callback;
         self.flags = flags;
@@ -245,7 +245,7 @@ impl LockMachine {
         Some(status)
     }
 
-    /// It was lost while the driver was at nothing. Returns the outcome of a call that was taken in that moment.
+    /// The lock was lost while the driver was at nothing. Returns the outcome of a call that was taken in that moment.
     pub(super) fn lost(&mut self) -> Option<Status> {
         let call = self.work.take();
         let status = match call {

@@ -158,7 +158,7 @@ impl Session {
         self.owner.find(lock)?.unlock(unlock)
     }
 
-    /// Returns whether it holds a lock.
+    /// Returns whether the session holds a lock.
     #[must_use]
     pub fn holds_any(&self) -> bool {
         self.owner.locks().iter().any(|lock| lock.is_held())

@@ -221,7 +221,7 @@ impl Lockspace {
         session
     }
 
-    /// Its name.
+    /// The lockspace's name.
     #[must_use]
     pub fn name(&self) -> &[u8] {
         &self.space.name

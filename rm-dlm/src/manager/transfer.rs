@@ -14,7 +14,7 @@ pub(super) enum Transfer {
 }
 
 impl Transfer {
-    /// That of a change from one mode to another. A new lock comes from NL.
+    /// The transfer of a change from one mode to another. A new lock comes from NL.
     pub(super) const fn of(from: Mode, to: Mode) -> Self {
         match (from, to) {
             (Mode::Pw, Mode::Ex) => Self::Read,
@@ -27,7 +27,7 @@ impl Transfer {
         }
     }
 
-    /// That of an unlock.
+    /// The transfer of an unlock.
     pub(super) const fn at_release(from: Mode) -> Self {
         match from {
             Mode::Pw | Mode::Ex => Self::Write,

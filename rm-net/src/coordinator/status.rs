@@ -53,7 +53,7 @@ pub(crate) async fn tell(
     }
 }
 
-/// That another member has this node's name, if one has: it cannot join beside that.
+/// The complaint that another member has this node's name, if one has: it cannot join beside that.
 fn namesake(state: &State) -> Option<String> {
     let reg = state.waits_for?;
     let members = state.view.as_ref()?.members();

@@ -184,7 +184,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Its share of the resources beside the other members': 1 to 16, and 1 by default.
+    /// Sets this member's share of the resources beside the other members': 1 to 16, and 1 by default.
     #[must_use]
     pub const fn weight(mut self, weight: u32) -> Self {
         self.weight = Some(weight);
@@ -279,7 +279,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Whoever connects has so long to say hello: 5 s by default. For tests.
+    /// Sets how long a new connection has to say hello: 5 s by default. For tests.
     #[doc(hidden)]
     #[must_use]
     pub const fn hello_patience(mut self, patience: Duration) -> Self {
@@ -352,7 +352,7 @@ impl NodeBuilder {
         })
     }
 
-    /// Returns whether it is one of several servers.
+    /// Returns whether the node is one of several servers.
     const fn is_member(&self) -> bool {
         #[cfg(feature = "etcd")]
         return self.etcd.is_some();

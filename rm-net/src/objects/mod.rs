@@ -116,7 +116,7 @@ impl Object {
         &self.node
     }
 
-    /// Its key there.
+    /// The object's key at its home.
     #[must_use]
     pub fn key(&self) -> &[u8] {
         self.key.as_bytes()

@@ -369,13 +369,13 @@ impl JournalEntry {
 }
 
 impl Operation {
-    /// Its identity, by which others name it.
+    /// The operation's identity, by which others name it.
     #[must_use]
     pub const fn id(&self) -> OperationId {
         self.id
     }
 
-    /// Returns whether it may still work on its entities.
+    /// Returns whether the operation may still work on its entities.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         let is_in_time = self

@@ -170,7 +170,7 @@ impl Transaction {
         self
     }
 
-    /// Its identity, by which [`Client::outcome`](crate::Client::outcome) knows it.
+    /// The transaction's identity, by which [`Client::outcome`](crate::Client::outcome) knows it.
     #[must_use]
     pub const fn id(&self) -> TransactionId {
         self.id

@@ -318,7 +318,7 @@ fn gone() -> Body {
     }
 }
 
-/// It takes no session at the moment.
+/// The refusal of a server that takes no session at the moment.
 fn stopping(text: &str) -> Body {
     Body::Refuse {
         code: RefuseCode::Stopping,

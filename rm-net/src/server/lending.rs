@@ -206,7 +206,7 @@ impl Server {
         }
     }
 
-    /// It has one less, and what was lent over that is back.
+    /// A run has one session less, and what was lent over that session is back.
     pub(super) fn on_session_over(&self, party: Party) {
         if let Some(mut lender) = self.lender().filter(|_| self.is_counted(party)) {
             lender.on_session_over(party);
@@ -214,7 +214,7 @@ impl Server {
         }
     }
 
-    /// It got none.
+    /// A run that was announced got no session.
     pub(super) fn on_no_session(&self, party: Party) {
         if let Some(mut lender) = self.lender().filter(|_| self.is_counted(party)) {
             lender.on_borrower_refused(party);
@@ -276,7 +276,7 @@ impl Server {
         self.lender().is_some_and(|lender| lender.is_relieved())
     }
 
-    /// It is a member no more: its sessions and tasks end, without a word to anybody.
+    /// Ends a server that is a member no more: its sessions and tasks end, without a word to anybody.
     #[cfg(feature = "etcd")]
     pub(crate) fn end(&self) {
         self.context.stopping.cancel();

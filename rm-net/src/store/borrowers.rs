@@ -116,7 +116,7 @@ impl BorrowerList {
         }
     }
 
-    /// That run has claimed what it had of the former life.
+    /// Notes that a run has claimed what it had of the former life.
     pub(super) fn on_claims_said(&mut self, party: Party) {
         self.borrowers.on_claims_said(party);
     }

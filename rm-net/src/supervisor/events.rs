@@ -51,7 +51,7 @@ pub(super) struct ClientHandler {
 }
 
 impl ClientHandler {
-    /// Those of a session that is about to begin.
+    /// The handler of a session that is about to begin.
     pub(super) fn new(supervisor: &mut Supervisor, peer: &Arc<Peer>, endpoint: &str) -> Self {
         let left = (supervisor.member.as_ref()).map(|member| member.left.clone());
         Self {

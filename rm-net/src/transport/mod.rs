@@ -161,7 +161,7 @@ impl Transport {
         self
     }
 
-    /// Its certificates and authorities.
+    /// The transport's certificates and authorities.
     #[cfg(feature = "tls")]
     #[must_use]
     pub const fn tls_config(&self) -> Option<&TlsConfig> {
@@ -210,7 +210,7 @@ impl Transport {
             .into())
     }
 
-    /// Returns whether it speaks TLS with whoever calls over TCP.
+    /// Returns whether the transport speaks TLS with whoever calls over TCP.
     #[cfg(feature = "tls")]
     fn answers_by_tls(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.server().is_some())
@@ -250,7 +250,7 @@ impl Transport {
         false
     }
 
-    /// Returns whether it may be listened beyond this machine.
+    /// Returns whether a server may listen beyond this machine.
     #[cfg(feature = "cli")]
     pub(crate) fn is_open_to_strangers(&self) -> bool {
         self.knows_callers() || self.trusts_network()

@@ -94,7 +94,7 @@ pub(super) fn lease(field: &'static str, lease: Duration) -> Result<(), WireErro
     span(field, lease, Duration::from_nanos(1), LEASE_MAX)
 }
 
-/// That the items from number `first` on have numbers.
+/// Checks that the items from number `first` on have numbers.
 pub(super) const fn sequence(first: u64, items: usize) -> Result<(), WireError> {
     match first.checked_add(items as u64) {
         Some(_) => Ok(()),

@@ -137,7 +137,7 @@ pub(crate) fn parts(packet: &Packet, bytes_max: usize) -> Result<Parts, WireErro
     })
 }
 
-/// Returns whether it takes no more than that, by an estimate that is quicker than a count.
+/// Returns whether a packet takes no more than `bytes_max`, by an estimate that is quicker than a count.
 fn is_surely_short(packet: &Packet, bytes_max: usize) -> bool {
     let Body::Data { items, .. } = &packet.body else {
         return false;

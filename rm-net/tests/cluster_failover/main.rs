@@ -51,7 +51,7 @@ async fn granted(waiting: JoinHandle<(OwnedWriteGuard, Time)>) -> (OwnedWriteGua
     within("it is granted", waiting).await.expect("no panic")
 }
 
-/// Those who wait are served one after the other, with tokens that rise from the last one.
+/// Asserts that the waiting requests are served one after the other, with tokens that rise from the last one.
 async fn assert_granted_in_order(
     mut last: u64,
     waiting: impl IntoIterator<Item = JoinHandle<(OwnedWriteGuard, Time)>>,

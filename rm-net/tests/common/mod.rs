@@ -224,7 +224,7 @@ impl Bystanders {
         bystanders
     }
 
-    /// They still take turns.
+    /// Asserts that the bystanders still take turns.
     pub(crate) async fn assert_progress(&self) {
         let before = self.turns.load(Ordering::SeqCst);
         let enough = async {
@@ -258,7 +258,7 @@ impl Bystanders {
         state
     }
 
-    /// They took turns to the end, and say goodbye.
+    /// Asserts that the bystanders took turns to the end, and lets them say goodbye.
     pub(crate) async fn end(mut self) {
         self.assert_progress().await;
         self.is_over.store(true, Ordering::SeqCst);

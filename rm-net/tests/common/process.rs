@@ -37,13 +37,13 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// It takes the lock `x` to write, writes its value, says `held` with the token, uses it for as long as it is valid, and says
-    /// `lost` with the time of its last use.
+    /// A process that takes the lock `x` to write, writes its value, says `held` with the token, uses it for as long as it is valid,
+    /// and says `lost` with the time of its last use.
     pub(crate) fn holder(endpoint: &str) -> Self {
         Self::start("holder", |command| command.env(ENDPOINT, endpoint))
     }
 
-    /// It takes turns with the lock `x` for as long as it lives, and says `goes` once it had the first.
+    /// A process that takes turns with the lock `x` for as long as it lives, and says `goes` once it had the first.
     pub(crate) fn flood(endpoint: &str, turns: Turns) -> Self {
         Self::start("flood", |command| {
             command
@@ -52,7 +52,7 @@ impl Process {
         })
     }
 
-    /// It writes the values of so many locks, drops its client, and ends. `closes` says whether it closes it before.
+    /// A process that writes the values of so many locks, drops its client, and ends. `closes` says whether it closes it before.
     pub(crate) fn writer(endpoint: &str, count: usize, closes: bool) -> Self {
         let part = if closes { "writer" } else { "hasty writer" };
         Self::start(part, |command| {
@@ -62,12 +62,12 @@ impl Process {
         })
     }
 
-    /// It takes the lock `x` to write, lets go of it and of its client, and ends.
+    /// A process that takes the lock `x` to write, lets go of it and of its client, and ends.
     pub(crate) fn passer_by(endpoint: &str) -> Self {
         Self::start("passer-by", |command| command.env(ENDPOINT, endpoint))
     }
 
-    /// It serves, and says `listens` with its address, and `grace` with milliseconds.
+    /// A process that serves, and says `listens` with its address, and `grace` with milliseconds.
     pub(crate) fn server(dir: &Path, lease: Duration) -> Self {
         let lease = lease.as_millis().to_string();
         Self::start("server", |command| {

@@ -20,7 +20,7 @@ pub(super) type Whole<T, M> = <M as Opens>::Borrow<T>;
     note = "parts of it are had by `Opened::map_mut` and `Opened::filter_map_mut`"
 )]
 pub trait Looks: Deref + Sized {
-    /// The same of a part.
+    /// The borrow of a part of the data.
     type Part<U: ?Sized>: Deref<Target = U>;
 
     /// Opens a part of the data alone. Where there is no such part, all stays open.
@@ -37,7 +37,7 @@ pub trait Looks: Deref + Sized {
     note = "where it is a part of an `Exclusive`, it has no parts of its own: take the inner part at once"
 )]
 pub trait Changes: DerefMut + Sized {
-    /// The same of a part.
+    /// The borrow of a part of the data.
     type Part<U: ?Sized>: DerefMut<Target = U>;
 
     /// Opens a part of the data alone. Where there is no such part, all stays open.

@@ -65,7 +65,7 @@ pub trait Open: Sized {
         guard: Guard<Self::Mode, Self::Refers>,
     ) -> Result<Self, OpenError<Self::Mode, Self::Refers>>;
 
-    /// The same with any guard.
+    /// Opens the data with any guard, unless that is of another lock, was lost, or another has the data open.
     fn open_by(
         lock: &RwLock,
         place: &Place<Self::Cell>,

@@ -210,7 +210,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         self.ask(Locker::Part(id), wanted);
     }
 
-    /// Its own objects are locked.
+    /// The coordinator's own objects are locked.
     pub(super) fn on_own_locks(&mut self, id: PartId) {
         let Some(running) = self.home.running.get(&id.transaction) else {
             return;

@@ -119,7 +119,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         self.ask(Locker::Part(id), wanted);
     }
 
-    /// Whoever is in the way of a part that comes now; and whether it may wait, though it has locks elsewhere: if all of them only
+    /// The first blocker of a part that comes now; and whether the part may wait, though it has locks elsewhere: if all blockers only
     /// wait for their changes to be made, and nobody else waits.
     fn obstacle(&self, wanted: &Wanted) -> Option<(Option<TransactionId>, bool)> {
         let obstacles = self.home.locks.obstacles(wanted);

@@ -228,7 +228,7 @@ fn two_in_each_others_way_whose_changes_take_time() {
     });
 }
 
-/// Whoever waits for the changes of the third may hold the other object only where nobody else waits.
+/// A transaction that waits for the changes of the third may hold the other object only where nobody else waits.
 #[test]
 fn two_in_each_others_way_behind_a_third_whose_changes_take_time() {
     explore(&Scenario {

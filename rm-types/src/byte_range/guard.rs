@@ -64,14 +64,14 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         Self { held, credit }
     }
 
-    /// Its bytes.
+    /// The range of bytes that the guard holds.
     #[must_use]
     pub fn range(&self) -> RangeInclusive<u64> {
         let ByteSpan { first, last } = self.span();
         first..=last
     }
 
-    /// Its bytes by how it holds them, in order.
+    /// The guard's bytes by how it holds them, in order.
     pub fn pieces(&self) -> impl Iterator<Item = (RangeInclusive<u64>, Mode)> {
         let write = self.shares(Mode::Write);
         self.credit.pieces().map(move |(range, shares)| {

@@ -90,7 +90,7 @@ async fn grow(State(service): State<Service>, Path(name): Path<String>) -> Resul
     }
 }
 
-/// Whoever waited for too long tries once more without waiting. That costs a round trip, and the answer names those in the
+/// A request that waited for too long tries once more without waiting. That costs a round trip, and the answer names those in the
 /// way; one that waits is not told who they are while they are at another node.
 const fn is_timeout<G>(outcome: &Result<G, AcquireError>) -> bool {
     matches!(outcome, Err(AcquireError::Timeout { .. }))
@@ -229,7 +229,7 @@ pub(crate) async fn main() -> Outcome {
     Ok(())
 }
 
-/// Whoever reads and writes under the lock loses no update.
+/// A request that reads and writes under the lock loses no update.
 async fn many_at_once(instances: &[String]) -> Outcome {
     let mut requests = JoinSet::new();
     for turn in 0..20 {
@@ -248,7 +248,7 @@ async fn many_at_once(instances: &[String]) -> Outcome {
     expect(body(&size) == grown.to_string(), "no update was lost")
 }
 
-/// Whoever waits for too long is told who is in the way.
+/// A request that waits for too long is told who is in the way.
 async fn held_for_too_long(one: &str, other: &str, store: &Store) -> Outcome {
     let slow = start(one, "POST /volumes/slow/grow");
     let answer = poll_until(other, "GET /volumes/slow", |it| it.contains(" 503 ")).await?;
@@ -267,7 +267,7 @@ async fn held_for_too_long(one: &str, other: &str, store: &Store) -> Outcome {
     expect(body(&answer) == "1", "it was served")
 }
 
-/// Whoever loses the lock stops.
+/// A request that loses the lock stops.
 async fn taken_away(one: &str, endpoint: &str) -> Outcome {
     let slow = start(one, "POST /volumes/slow/grow");
     poll_until(one, "GET /volumes/slow", |it| it.contains(" 503 ")).await?;

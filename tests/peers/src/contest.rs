@@ -60,7 +60,7 @@ impl Recipe {
         }
     }
 
-    /// Its column.
+    /// The title of the recipe's column.
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::Ours => "ours",

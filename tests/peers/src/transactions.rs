@@ -226,7 +226,7 @@ impl Ours {
         Self::connect_to([last, first], number).await
     }
 
-    /// Its values are at these two, and the first one coordinates.
+    /// Connects a client whose values are at these two servers, of which the first coordinates.
     async fn connect_to(servers: [&Server; 2], number: usize) -> Result<Self, String> {
         let client = Client::connect(&servers[0].address()).await;
         let object = |place: usize| {

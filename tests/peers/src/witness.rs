@@ -47,7 +47,7 @@ impl Witness {
         ))
     }
 
-    /// It is about to give it back.
+    /// Notes that a holder is about to give the lock back.
     pub(crate) fn leave(&self, lock: usize, mode: Mode) {
         match mode {
             Mode::Read => self.words[lock].fetch_sub(1, Ordering::SeqCst),

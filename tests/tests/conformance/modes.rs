@@ -73,7 +73,7 @@ fn dlm_a2_a_request_that_does_not_go_with_a_holder_is_granted_once_when_the_hold
     }
 }
 
-/// That no two holds conflict is asserted after every message.
+/// After every message it is asserted that no two holds conflict.
 #[test]
 fn dlm_a3_of_three_requests_in_any_modes_at_any_nodes_all_are_granted_in_the_end() {
     let modes = [NONE, READ, ALL];

@@ -145,7 +145,7 @@ fn d7_d8_a_recall_takes_what_it_asks_for_and_leaves_the_rest() {
     );
 }
 
-/// Whoever is recalled from has what it is recalled for: nobody else is asked.
+/// A debtor that is recalled from has what it is recalled for: nobody else is asked.
 #[test]
 fn d9_nobody_is_asked_for_a_ring_that_somebody_else_has() {
     by_name().play(

@@ -190,7 +190,7 @@ impl Lender {
         self.pending = Some(pending);
     }
 
-    /// It is no member any more.
+    /// Ends the lender, which is no member any more, and shuts its domain down.
     pub(super) fn end(&mut self) {
         self.is_over = true;
         self.copies.clear();

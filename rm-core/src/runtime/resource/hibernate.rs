@@ -225,7 +225,7 @@ impl<T: ResourceType> Resource<T> {
         None
     }
 
-    /// Returns whether it concerns that debtor. Wakes nobody, and is no use.
+    /// Returns whether the resource concerns that debtor. Wakes nobody, and is no use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {

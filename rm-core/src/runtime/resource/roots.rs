@@ -20,7 +20,7 @@ use crate::sync::Ordering;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// It has just come to be: it goes by the present routes.
+    /// The resource has just come to be: it goes by the present routes.
     pub(in crate::runtime) fn on_new(&self) {
         let (link, seen) = {
             let routes = self.context.routes();
@@ -127,7 +127,7 @@ impl<T: ResourceType> Connect for Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// Returns whether it has no session with its root.
+    /// Returns whether the resource has no session with its root.
     pub(super) fn is_cut_off(&self) -> bool {
         !self.owner.is_root() && self.owner.creditor().is_none()
     }

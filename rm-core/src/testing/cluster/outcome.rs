@@ -44,13 +44,13 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// Returns whether it was granted and is neither released nor lost.
+    /// Returns whether a request was granted and is neither released nor lost.
     #[must_use]
     pub fn holds(&self, asked: Asked) -> bool {
         *self.outcome(asked) == Outcome::Holds
     }
 
-    /// Returns whether it, or its conversion, waits.
+    /// Returns whether a request, or its conversion, waits.
     #[must_use]
     pub fn waits(&self, asked: Asked) -> bool {
         *self.outcome(asked) == Outcome::Waits || self.converts(asked)

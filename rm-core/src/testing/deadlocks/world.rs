@@ -369,7 +369,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         is_busy
     }
 
-    /// Those that are each the youngest in a deadlock.
+    /// The nodes that are each the youngest in a deadlock.
     pub(super) fn stuck(&self, scenario: &Scenario<A, B>) -> Vec<usize> {
         let nodes = 0..self.doers.len();
         nodes

@@ -158,7 +158,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Whoever holds reads what was written last in the world: nobody else can have written since it began.
+    /// Checks that each holder reads what was written last in the world: nobody else can have written since it began.
     fn check_values(&self) -> Result<(), Fault> {
         let Self {
             world, plan, store, ..

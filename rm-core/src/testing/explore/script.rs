@@ -57,7 +57,7 @@ impl Tree {
         })
     }
 
-    /// The same with one more node, of the next number, that borrows from node `creditor`.
+    /// Adds one more node, of the next number, that borrows from node `creditor`.
     ///
     /// # Panics
     /// If there is no node of that number, or there are [`NODES_MAX`] already.

@@ -95,14 +95,14 @@ impl<T: ResourceType> Caller<T> {
         matches!(self, Self::Idle(_))
     }
 
-    /// It holds no longer than a moment from now.
+    /// Makes the caller hold no longer than a moment from now.
     pub(super) fn hurry(&mut self, now: Time) {
         if let Self::Holding(holding) = self {
             holding.until = holding.until.min(now.after(Duration::from_millis(10)));
         }
     }
 
-    /// It does what is due, and looks for an outcome.
+    /// Does what is due, and looks for an outcome.
     pub(super) fn step(
         &mut self,
         name: (usize, usize),

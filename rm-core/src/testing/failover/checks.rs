@@ -44,7 +44,7 @@ impl<T: ResourceType> Oracle<T> {
         &self.resources[resource].capital
     }
 
-    /// It was taken away from whoever has it: until then they may not know.
+    /// Notes that a resource was taken away from its holders: until then they may not know.
     pub(super) fn excuse(&mut self, resource: usize, until: Time) {
         let known = &mut self.resources[resource];
         known.excused = until;

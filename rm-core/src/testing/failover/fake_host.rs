@@ -57,7 +57,7 @@ impl DriftingHost {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Its clock shows the true time `at`.
+    /// Sets the host's clock to what it shows at the true time `at`.
     pub(super) fn set(&self, clock: Clock, at: Time) {
         // Relaxed: one thread.
         self.now.store(clock.read(at).as_nanos(), Ordering::Relaxed);

@@ -217,7 +217,7 @@ impl<T: ResourceType> Process<T> {
         live.learn(local, &view, out)
     }
 
-    /// It is registered: from now on it may become a root.
+    /// Starts the lender of a process that is registered: from now on it may become a root.
     fn lend(&mut self, now: Time, plan: &Plan<T>, reg: u64, leases: (Duration, Duration)) {
         let Some(boot) = self.live.as_ref().map(|live| live.boot) else {
             return;
@@ -252,7 +252,7 @@ impl<T: ResourceType> Process<T> {
         }
     }
 
-    /// It does all that is due: reads what has come, runs its timers, says what there is to say.
+    /// Does all that is due: reads what has come, runs its timers, says what there is to say.
     pub(super) fn work(
         &mut self,
         stage: &mut Stage<'_, T>,
@@ -584,7 +584,7 @@ impl<T: ResourceType> Live<T> {
         self.borrower.transmit(local, out);
     }
 
-    /// It has left in good order.
+    /// Returns whether the process has left in good order.
     pub(super) fn has_left(&self) -> bool {
         matches!(&self.seat, Seat::Coordinated(machine) if machine.has_left())
     }

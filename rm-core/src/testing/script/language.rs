@@ -64,7 +64,7 @@ impl<T: ResourceType> Language<T> {
         }
     }
 
-    /// The same with one more word, which means that much: `read`, or with a count `3 read`.
+    /// Adds one more word, which means that much: `read`, or with a count `3 read`.
     ///
     /// # Panics
     /// If it is no word, or means something already.
@@ -73,7 +73,7 @@ impl<T: ResourceType> Language<T> {
         self.with(name, Meaning::Amount(credit))
     }
 
-    /// The same with one more word, which has one argument: `units 3`. `read` makes credit of the argument, or says
+    /// Adds one more word, which has one argument: `units 3`. `read` makes credit of the argument, or says
     /// that it is none; `example` is one that it takes.
     ///
     /// # Panics
@@ -88,7 +88,7 @@ impl<T: ResourceType> Language<T> {
         self.with(name, Meaning::Argument { example, read })
     }
 
-    /// The same with one more word for what can be asked for, but is no credit: `any 3`. Like
+    /// Adds one more word for what can be asked for, but is no credit: `any 3`. Like
     /// [`word_with`](Self::word_with).
     ///
     /// # Panics

@@ -299,7 +299,7 @@ impl<T: ResourceType> Play<'_, T> {
         same(what, &self.names(requests), &self.names(&found))
     }
 
-    /// Those of them that have names.
+    /// The numbers of those of the requests that have names.
     fn numbers(&self, asked: &[Asked]) -> Vec<usize> {
         let number = |one: &Asked| self.asked.iter().position(|known| known == one);
         asked.iter().filter_map(number).collect()

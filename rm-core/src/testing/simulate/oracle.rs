@@ -125,7 +125,7 @@ impl<T: ResourceType> Oracle<T> {
         }
     }
 
-    /// It waits no more.
+    /// A request has its outcome, and waits no more.
     pub(super) fn on_outcome(&mut self, ask: &T::Level, order: Order) {
         self.has_changed = true;
         self.queue.remove(&order);

@@ -42,7 +42,7 @@ impl Tree {
         (1..nodes).fold(Self::root(), |tree, node| tree.with((node - 1) / arity))
     }
 
-    /// The same with one more node, of the next number, that borrows from `creditor`.
+    /// Adds one more node, of the next number, that borrows from `creditor`.
     ///
     /// # Panics
     /// If there is no node of that number.

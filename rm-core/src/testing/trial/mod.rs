@@ -181,7 +181,7 @@ impl Trial {
         self
     }
 
-    /// These faults only; without any, nodes do not fail.
+    /// Limits the trial to these faults; without any, nodes do not fail.
     #[must_use]
     pub fn faults(mut self, faults: impl IntoIterator<Item = Fault>) -> Self {
         self.faults = faults.into_iter().collect();

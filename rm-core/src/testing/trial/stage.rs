@@ -55,13 +55,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Its name.
+    /// The node's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its resources: where handles to locks come from.
+    /// The node's resources: where handles to locks come from.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain

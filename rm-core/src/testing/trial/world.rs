@@ -279,7 +279,7 @@ impl World {
         self.nodes.iter().position(|it| it.state == State::Stands)
     }
 
-    /// It goes on where it stood, and has noticed nothing.
+    /// Wakes a node up: it goes on where it stood, and has noticed nothing.
     pub(super) fn wake_up(&mut self, node: usize) {
         self.nodes[node].state = State::Runs;
         let line = format!("{} wakes up", self.nodes[node].name);

@@ -127,7 +127,7 @@ impl<C: Credit> Samples<C> {
         }
     }
 
-    /// The same with another budget. [`Budget::Quick`] unless set.
+    /// Sets the budget. [`Budget::Quick`] unless set.
     #[must_use]
     pub fn with_budget(mut self, budget: Budget) -> Self {
         self.budget = budget;

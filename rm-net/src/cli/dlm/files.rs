@@ -79,7 +79,7 @@ impl Files {
     }
 }
 
-/// Returns whether it was so before.
+/// Returns whether the error says that there was nothing to do: the file was gone, or there, already.
 fn is_done(error: &io::Error) -> bool {
     matches!(
         error.kind(),

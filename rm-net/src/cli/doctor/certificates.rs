@@ -21,7 +21,7 @@ pub(super) struct Certificate {
     pub(super) not_after: SystemTime,
 }
 
-/// Those that this process was given.
+/// The certificates that this process was given.
 #[cfg(feature = "tls")]
 pub(super) fn configured() -> Vec<Certificate> {
     use crate::cli::endpoints::transport;

@@ -95,7 +95,7 @@ pub(super) struct ServerFacts {
     pub(super) clocks: Option<ClockComparison>,
 }
 
-/// Its clocks beside those of this machine.
+/// A server's clocks beside those of this machine.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct ClockComparison {
     /// By how much its wall clock is ahead, in seconds.

@@ -19,7 +19,7 @@ pub(super) fn reloading() {
     }
 }
 
-/// It stops, and may take so long.
+/// Tells the service manager that the server stops, and may take so long.
 pub(super) fn stopping(within: Duration) {
     let within = u32::try_from(within.as_micros()).unwrap_or(u32::MAX);
     tell(&[
@@ -28,7 +28,7 @@ pub(super) fn stopping(within: Duration) {
     ]);
 }
 
-/// It is alive.
+/// Tells the service manager that the server is alive.
 pub(super) fn alive() {
     tell(&[NotifyState::Watchdog]);
 }

@@ -35,7 +35,7 @@ impl Pulse {
         }
     }
 
-    /// Returns whether it is. Cancel safe: a look that has begun goes on.
+    /// Returns whether the server is healthy. Cancel safe: a look that has begun goes on.
     pub(crate) async fn beats(&self) -> bool {
         let look = async {
             // Relaxed: a look that begins later is seen with the lock, or not counted.

@@ -166,7 +166,7 @@ impl Sampler {
         Servers::open(&self.endpoints, self.output).await
     }
 
-    /// They are still good.
+    /// Keeps the connections to the servers, which are still good.
     #[cfg(feature = "top")]
     pub(super) fn keep(&mut self, servers: Servers) {
         self.servers = Some(servers);

@@ -188,7 +188,7 @@ pub(crate) async fn graphs(
     Ok(graphs)
 }
 
-/// That nothing is called `name`, as far as that is known.
+/// The graph which says that nothing is called `name`, as far as that is known.
 pub(crate) async fn untold(servers: &mut Servers, name: &ResourceKey) -> Result<Graph, Failure> {
     let doubts = servers.doubts(&TYPES, name).await?;
     Ok(Graph::untold(name, doubts))

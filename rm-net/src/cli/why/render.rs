@@ -85,7 +85,7 @@ fn headline(graph: &Graph) -> String {
     }
 }
 
-/// That nobody holds it, as far as that is known.
+/// The words which say that nobody holds the resource, as far as that is known.
 const fn nobody(graph: &Graph) -> &'static str {
     if graph.is_complete() {
         "nobody holds it"
@@ -192,7 +192,7 @@ impl Tree<'_> {
         }
     }
 
-    /// Those that wait behind this one and nobody nearer.
+    /// The requests that wait behind this one and nobody nearer.
     fn behind(&self, index: usize) -> Vec<usize> {
         let is_next = |wait: &usize| self.graph.waits[*wait].behind.first() == Some(&index);
         (index + 1..self.graph.waits.len())

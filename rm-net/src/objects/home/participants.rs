@@ -34,7 +34,7 @@ pub struct Change<'a> {
 #[error("{0}")]
 pub struct Rejected(pub String);
 
-/// Whoever keeps the objects whose keys begin with a certain prefix: a table, files, another service.
+/// The store of the objects whose keys begin with a certain prefix: a table, files, another service.
 ///
 /// Its methods may block: each call has a thread of its own.
 pub trait Participant: Send + Sync + 'static {

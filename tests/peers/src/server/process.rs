@@ -154,7 +154,7 @@ impl Drop for Process {
     }
 }
 
-/// Its part of the memory, in bytes: a page that several have counts for each in proportion.
+/// A process's part of the memory, in bytes: a page that several have counts for each in proportion.
 fn share(process: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{process}/smaps_rollup")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;

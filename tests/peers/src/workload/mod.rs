@@ -79,7 +79,7 @@ pub(crate) struct Round {
 }
 
 impl Workload {
-    /// Its line in the table.
+    /// The title of the workload's line in the table.
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::WriteAgain => "the same write lock again",

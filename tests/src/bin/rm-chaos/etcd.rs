@@ -23,7 +23,7 @@ pub(crate) fn program() -> Result<PathBuf, String> {
     })
 }
 
-/// Its arguments, where it listens at `address` and keeps its data in `dir`.
+/// The arguments of etcd, where it listens at `address` and keeps its data in `dir`.
 pub(crate) fn arguments(address: &str, dir: &Path) -> Vec<String> {
     let client = format!("http://{address}");
     // It has no peers. It wants an address for them all the same.

@@ -392,7 +392,7 @@ impl Borrower {
         next
     }
 
-    /// It goes in good order.
+    /// Says goodbye to every root, so that the borrower goes in good order.
     pub(in super::super) fn bye(&mut self, out: &mut Outbox) -> Result<(), Fault> {
         let now = self.fake_host.now();
         let roots: Vec<_> = self.upward.keys().copied().collect();

@@ -246,7 +246,7 @@ impl Lending {
         self.uses_nothing && self.is_own(party)
     }
 
-    /// Those whose entry in the list of borrowers has been acknowledged get their sessions.
+    /// Gives sessions to the runs whose entry in the list of borrowers has been acknowledged.
     fn admit_listed(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
         let is_listed = |hello: &Hello| self.lender.is_listed(party_of(hello));
         let listed = self.hellos.iter().filter(|(_, hello)| is_listed(hello));
@@ -506,7 +506,7 @@ impl Lending {
         ticks.chain(own).min().unwrap_or(Time::MAX)
     }
 
-    /// Its connections are over with it.
+    /// Ends the connections of a lender that is over.
     pub(in super::super) fn hang_up(&mut self, out: &mut Outbox) {
         let lines = self.downward.values().filter_map(|it| it.line);
         for line in lines.chain(self.pending.values().copied()) {
