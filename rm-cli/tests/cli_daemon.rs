@@ -95,6 +95,18 @@ fn the_service_manager_hears_that_it_is_ready_when_it_listens() {
 }
 
 #[test]
+fn busy_polling_is_turned_off_by_its_setting() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let settings = "no-busy-poll = true\nlog = \"rm_net::busy_poll=debug\"\n";
+    let mut running = Running::start(configured(dir.path(), settings));
+    address(&running);
+    running.signal(Signal::TERM);
+    let line = running.errors.find("busy polling is set");
+    assert!(line.expect("it is logged").contains("false"));
+    assert!(running.end().success());
+}
+
+#[test]
 fn a_server_that_cannot_listen_never_says_that_it_is_ready() {
     let manager = Manager::new();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -10,11 +10,12 @@
 //! ```
 //!
 //! **Cost.** A poll that ends within the window earns a quarter of the window; any other is paid for in full, from a
-//! [`PollBudget`] that also earns a hundredth of all time. So a thread polls while four polls in five succeed, and otherwise for
-//! 1 % of its time: behind a slow network, among many clients, on processors that others keep busy.
+//! [`PollBudget`] that also earns a hundredth of all time. So a thread polls while four polls in five succeed. Otherwise it does
+//! for a small part of its time, 1 % where all fail: behind a slow network, among many clients, on processors that others keep busy.
 //!
 //! **Invariant.** Nothing is read here. The runtime finds the same sockets ready afterwards, so polling changes when a thread
-//! sleeps and nothing else. Timers and other sockets wait for one poll at most.
+//! sleeps and nothing else. Timers, other sockets and tasks that other threads wake wait for one poll at most: for the window, or
+//! for the time slice of a thread to which the processor was yielded.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -30,7 +31,7 @@ use smallvec::SmallVec;
 
 use crate::clock::look_at_clock;
 
-/// The longest poll.
+/// The time after which a poll has failed.
 const WINDOW: Duration = Duration::from_micros(100);
 /// The most credit messages since the last sleep after which a thread polls.
 const MESSAGES_MAX: usize = 4;
@@ -51,11 +52,12 @@ thread_local! {
 ///
 /// After a message about a lock, a thread of the library polls for the next one for up to 100 µs before it sleeps. That
 /// shortens requests that are not cached, and keeps a processor busy for as long as they follow each other so closely. A thread
-/// whose polls fail spends 1 % of its time on them. There is no polling in a process that has one processor, nor for clients
+/// whose polls all fail spends 1 % of its time on them. There is no polling in a process that has one processor, nor for clients
 /// and nodes `without_thread`.
 pub fn set_busy_poll(is_on: bool) {
     // Relaxed: one poll more or less does no harm.
     IS_ON.store(is_on, Ordering::Relaxed);
+    tracing::debug!(is_on, "busy polling is set");
 }
 
 /// Notes that this thread has read so many credit messages from `socket`.
@@ -91,11 +93,12 @@ impl Poller {
     }
 
     fn note(&mut self, socket: &Arc<impl AsFd + 'static>, count: usize) {
-        self.messages = self.messages.saturating_add(count);
-        let is_same = |known: &Weak<dyn AsFd>| ptr::addr_eq(known.as_ptr(), Arc::as_ptr(socket));
-        if count == 0 || self.sockets.iter().any(is_same) {
+        if count == 0 {
             return;
         }
+        self.messages = self.messages.saturating_add(count);
+        self.sockets
+            .retain(|known| !ptr::addr_eq(known.as_ptr(), Arc::as_ptr(socket)));
         if self.sockets.len() == SOCKETS_MAX {
             self.sockets.pop_front();
         }
@@ -116,15 +119,15 @@ impl Poller {
         let open: SmallVec<[_; SOCKETS_MAX]> = open.collect();
         let watched = open.iter().map(|socket| PollFd::new(socket, PollFlags::IN));
         let mut watched: SmallVec<[_; SOCKETS_MAX]> = watched.collect();
-        loop {
-            // First: a thread that was just woken may be waiting for this processor.
-            thread::yield_now();
+        while !watched.is_empty() {
             // After an error the runtime has its turn as well.
             let is_ready = poll(&mut watched, Some(&Timespec::default())) != Ok(0);
             let spent = clock().since(start);
             if is_ready || spent >= WINDOW {
                 return self.budget.settle(spent);
             }
+            // A thread that was just woken may be waiting for this processor.
+            thread::yield_now();
         }
     }
 }
@@ -147,7 +150,7 @@ impl PollBudget {
         }
     }
 
-    /// Returns whether a poll may begin now. If so, [`settle`](Self::settle) follows.
+    /// Returns whether a poll may begin now.
     fn allows(&mut self, now: Time) -> bool {
         if now < self.allowed_from {
             return false;

@@ -2,6 +2,9 @@
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
+use std::sync::Mutex;
+
+use rm_core::runtime::block_on;
 
 use super::*;
 use crate::executor::{Executor, Threads};
@@ -10,6 +13,14 @@ use crate::{Client, Node};
 const START: Time = Time::ZERO.after(Duration::from_secs(3_600));
 /// The time between two readings of the clock.
 const STEP: Duration = Duration::from_micros(10);
+
+/// Held by the tests that depend on [`set_busy_poll`], which is for the whole process.
+static SWITCH: Mutex<()> = Mutex::new(());
+
+/// Returns whether this thread has ever polled.
+fn has_polled() -> bool {
+    POLLER.with_borrow(|poller| poller.budget.polled_at > Time::ZERO)
+}
 
 /// A socket, and its other end.
 fn socket() -> (Arc<UnixStream>, UnixStream) {
@@ -89,16 +100,25 @@ fn a_thread_without_budget_sleeps_at_once() {
 }
 
 #[test]
-fn a_thread_keeps_few_sockets_and_none_open() {
+fn a_thread_keeps_few_sockets_and_does_not_poll_closed_ones() {
     let mut poller = Poller::new();
     for _ in 0..10 * SOCKETS_MAX {
-        let (here, mut there) = socket();
-        poller.note(&here, 1);
-        drop(here);
-        there.set_nonblocking(true).expect("a socket");
-        assert_eq!(there.read(&mut [0]).expect("closed"), 0);
+        poller.messages = 0;
+        poller.note(&socket().0, 1);
     }
     assert_eq!(poller.sockets.len(), SOCKETS_MAX);
+    assert_eq!(polled(&mut poller, START), Duration::ZERO);
+}
+
+#[test]
+fn a_socket_that_brings_much_is_not_pushed_out_by_many_that_bring_little() {
+    let (mut poller, (busy, mut there)) = (Poller::new(), socket());
+    there.write_all(b"x").expect("room");
+    for (other, _open) in (0..2 * SOCKETS_MAX).map(|_| socket()) {
+        poller.note(&busy, 1);
+        poller.note(&other, 1);
+        assert_eq!(polled(&mut poller, START), STEP);
+    }
 }
 
 #[test]
@@ -125,22 +145,35 @@ fn a_process_that_was_stopped_in_a_poll_polls_again_at_once() {
     assert!(budget.allows(START.after(stop)));
 }
 
-#[tokio::test]
-async fn the_threads_of_clients_and_servers_poll_where_there_are_several_processors() {
+#[test]
+fn no_thread_polls_while_it_is_turned_off() {
+    let _alone = SWITCH.lock();
+    let (here, _there) = socket();
+    let have_polled = [false, true].map(|is_on| {
+        set_busy_poll(is_on);
+        note_messages(&here, 1);
+        before_sleep();
+        has_polled()
+    });
+    assert_eq!(have_polled, [false, true]);
+}
+
+#[test]
+fn the_threads_of_clients_and_servers_poll_where_there_are_several_processors() {
+    let _alone = SWITCH.lock();
     let dir = tempfile::tempdir().expect("a directory");
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
-    let server = server.start().await.expect("it starts");
+    let server = block_on(server.start()).expect("it starts");
     let address = server.addresses()[0].to_string();
-    let client = Client::connect(&address).await.expect("it listens");
+    let client = block_on(Client::connect(&address)).expect("it listens");
     let executors = [Executor::for_client, Executor::for_server];
     let mut have_polled = [false; 2];
     for name in 0..1_000 {
-        let lock = client.rw_lock(&format!("lock-{name}"));
-        drop(lock.write().await.expect("free"));
-        for (executor, has_polled) in executors.iter().zip(&mut have_polled) {
+        let lock = client.rw_lock(format!("lock-{name}"));
+        drop(lock.write().blocking().expect("free"));
+        for (executor, has) in executors.iter().zip(&mut have_polled) {
             let executor = executor(Threads::Own).expect("it runs");
-            let asked = async { POLLER.with_borrow(|poller| poller.budget.polled_at) };
-            *has_polled |= executor.run(asked).await.expect("it runs") > Time::ZERO;
+            *has |= block_on(executor.run(async { has_polled() })).expect("it runs");
         }
         if have_polled == [true; 2] {
             break;
