@@ -47,7 +47,7 @@ pub(crate) fn all(workspace: &Workspace) -> Result<Vec<Package>, String> {
 
 /// Runs `packaging/check`. Without `dpkg-deb` the Debian package is left out, but not in CI.
 pub(crate) fn check(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    let mut parts = vec!["path", "git", "crates"];
+    let mut parts = vec!["readme", "path", "git", "crates"];
     let asked = Command::new("dpkg-deb").arg("--version").output();
     if asked.is_ok() || env::var_os("CI").is_some() {
         parts.push("debian");

@@ -18,8 +18,9 @@ fn documented() -> BTreeSet<Vec<String>> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let mut tasks = BTreeSet::new();
     for file in fs::read_dir(docs).expect("there are documents") {
-        let text = fs::read_to_string(file.expect("it has a name").path()).expect("it is text");
-        for rest in text.split("cargo xtask ").skip(1) {
+        let text = fs::read_to_string(file.expect("it has a name").path());
+        // Folders and images have no commands.
+        for rest in text.unwrap_or_default().split("cargo xtask ").skip(1) {
             let is_in_word = |letter: char| letter.is_ascii_lowercase() || letter == ' ';
             let words = rest.split(|letter| !is_in_word(letter)).next();
             let words: Vec<&str> = words.unwrap_or_default().split_whitespace().collect();
