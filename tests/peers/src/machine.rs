@@ -3,18 +3,16 @@
 
 use std::fmt;
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::baseline;
 use crate::peer::failed;
 
 /// Files are synchronised so often.
 const WRITES: usize = 50;
-/// So many round trips are timed.
-const ROUND_TRIPS: usize = 2_000;
 
 #[derive(Debug)]
 pub(crate) struct Machine {
@@ -38,7 +36,7 @@ impl Machine {
             processors: std::thread::available_parallelism().map_or(1, Into::into),
             kernel: release.unwrap_or_default().trim().to_owned(),
             sync: sync()?,
-            echo: echo()?,
+            echo: baseline::echo().map_err(failed("no round trip"))?,
             ping: None,
             load: (load, load),
         })
@@ -46,7 +44,7 @@ impl Machine {
 
     /// Times the raw round trip of a Redis that listens there.
     pub(crate) fn look_at_redis(&mut self, address: &str) -> Result<(), String> {
-        self.ping = Some(round_trip(address, b"PING\r\n")?);
+        self.ping = Some(baseline::ping(address).map_err(failed("no round trip"))?);
         Ok(())
     }
 
@@ -85,49 +83,7 @@ impl fmt::Display for Machine {
 }
 
 fn load() -> Result<f64, String> {
-    let text = fs::read_to_string("/proc/loadavg").map_err(failed("the load is not known"))?;
-    let first = text.split_whitespace().next().unwrap_or_default();
-    first.parse().map_err(failed("the load is not known"))
-}
-
-/// A round trip to one thread, which does nothing but that.
-fn echo() -> Result<Duration, String> {
-    let listener = TcpListener::bind("127.0.0.1:0").map_err(failed("nothing can listen"))?;
-    let address = listener
-        .local_addr()
-        .map_err(failed("nothing can listen"))?;
-    std::thread::spawn(move || {
-        let Ok((mut stream, _)) = listener.accept() else {
-            return;
-        };
-        let _ = stream.set_nodelay(true);
-        let mut bytes = [0; 64];
-        while let Ok(count @ 1..) = stream.read(&mut bytes) {
-            if stream.write_all(&bytes[..count]).is_err() {
-                return;
-            }
-        }
-    });
-    round_trip(&address.to_string(), b"hello")
-}
-
-/// The median time from a message to the answer.
-fn round_trip(address: &str, message: &[u8]) -> Result<Duration, String> {
-    let failed = || failed("no round trip");
-    let mut stream = TcpStream::connect(address).map_err(failed())?;
-    stream.set_nodelay(true).map_err(failed())?;
-    let mut took = Vec::with_capacity(ROUND_TRIPS);
-    let mut answer = [0; 64];
-    for _ in 0..ROUND_TRIPS {
-        let began = Instant::now();
-        stream.write_all(message).map_err(failed())?;
-        if stream.read(&mut answer).map_err(failed())? == 0 {
-            return Err(format!("{address} ended a round trip"));
-        }
-        took.push(began.elapsed());
-    }
-    took.sort();
-    Ok(took[ROUND_TRIPS / 2])
+    baseline::load().map_err(failed("the load is not known"))
 }
 
 fn sync() -> Result<Duration, String> {

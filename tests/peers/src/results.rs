@@ -167,6 +167,7 @@ impl Results {
                 "ratio": self.ratio(series),
                 "rounds_ns": rounds,
                 "operations": operations,
+                "processor_ns": series.processor_nanos(),
                 "longest_wait_ns": series.longest(),
                 "starved": series.starved(),
             })

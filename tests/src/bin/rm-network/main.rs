@@ -7,11 +7,15 @@
 //! cargo xtask bench network
 //! ```
 
+#[path = "../../../peers/src/baseline.rs"]
+mod baseline;
 mod cached;
+mod machine;
 mod network;
 mod rounds;
 
 fn main() {
+    println!("{}", machine::line());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

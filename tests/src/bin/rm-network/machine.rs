@@ -1,0 +1,40 @@
+//! The line about the machine that stands above the figures: its load, a bare round trip, and `PING` of Redis.
+
+use std::io::{self, BufRead as _, BufReader};
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::baseline;
+
+pub(crate) fn line() -> String {
+    let told = |time: io::Result<Duration>| match time {
+        Ok(time) => format!("{time:.1?}"),
+        Err(error) => format!("not measured ({error})"),
+    };
+    let load = baseline::load().map_or("unknown".into(), |load| load.to_string());
+    let (echo, ping) = (told(baseline::echo()), told(ping()));
+    format!("load {load}; a bare round trip: {echo}; PING of redis-server: {ping}")
+}
+
+/// Starts a Redis on loopback, and times its `PING`.
+fn ping() -> io::Result<Duration> {
+    let dir = tempfile::tempdir()?;
+    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let mut redis = Command::new("redis-server")
+        .args(["--bind", "127.0.0.1", "--save", "", "--port"])
+        .arg(address.port().to_string())
+        .current_dir(dir.path())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let log = BufReader::new(redis.stdout.take().expect("it is piped"));
+    let mut lines = log.lines().map_while(Result::ok);
+    // Only once it has the port: where it has not, somebody else may.
+    let time = match lines.any(|line| line.contains("Ready to accept")) {
+        true => baseline::ping(&address.to_string()),
+        false => Err(io::Error::other("it did not start")),
+    };
+    redis.kill()?;
+    redis.wait()?;
+    time
+}
