@@ -200,11 +200,14 @@ fn while_the_coordinator_is_away_lock_and_why_say_that_the_servers_are_suspended
         return;
     };
     cluster.etcd.kill();
-    let server = &cluster.servers[0];
     let start = Instant::now();
-    while objects(&server.run(&["--json", "members"]))[0]["standing"] != "suspended" {
-        assert!(start.elapsed() < PATIENCE, "never suspended");
+    // Each lends until its own membership ends, and any of them may be the root of the lock.
+    for server in &cluster.servers {
+        while objects(&server.run(&["--json", "members"]))[0]["standing"] != "suspended" {
+            assert!(start.elapsed() < PATIENCE, "never suspended");
+        }
     }
+    let server = &cluster.servers[0];
     let output = server.run(&["lock", "-w", "3", "x", "--", "true"]);
     assert_eq!(code(&output), Some(75));
     let told = stderr(&output);
