@@ -130,7 +130,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
     }
 
-    /// Leaves the hold to the node: it stays until [`Resource::give_back`], or until it is lost with the lease.
+    /// Leaves the hold to the node: it stays until [`Resource::give_back`](super::Resource::give_back), or until it is lost with the lease.
     /// All that one node keeps of a resource adds up.
     ///
     /// # Errors
