@@ -62,7 +62,7 @@ pub(crate) struct Sample {
     /// Nanoseconds: of an acquire and a release on average, or the median of waits.
     pub(crate) nanos: f64,
     pub(crate) operations: u64,
-    /// What the round took of all processors, at the server and at the clients.
+    /// The processor time of the round, at the server and at the clients.
     pub(crate) processor_time: Duration,
     /// Each wait, where they are timed one by one.
     pub(crate) waits: Vec<Duration>,
