@@ -103,7 +103,7 @@ pub(super) struct Routes {
     links: SmallVec<[Arc<CreditorLink>; 1]>,
     /// Links whose root left the view, while their resources are told.
     leaving: Vec<Arc<CreditorLink>>,
-    /// The lease deadlines of orphans, by the session they had and their new root.
+    /// The links that orphans rest on, by the session they had and their new root.
     orphans: Vec<(u64, RootId, Arc<CreditorLink>)>,
     numbers: SessionNumbers,
     /// Resources are being told of the view.
