@@ -9,12 +9,18 @@
 //! gives something back stays noted until its notes fill their room. Then they are compared with the resources, and get twice
 //! the room if more than half of them are true. So a note costs a few looks at a resource at most, and there are never many
 //! more notes than what they stand for.
+//!
+//! **Cost.** Each look is a cache miss. So many notes get their room without the comparison if a sample of them is true, as long
+//! as they are no more than the shard has resources.
 
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
 use crate::id::PeerId;
+
+/// So many notes are a sample.
+const SAMPLE: usize = 8;
 
 /// The relation of a debtor to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,16 +47,17 @@ pub(super) struct DebtorIndex {
 struct DebtorResources(SmallVec<[ShortName; 5]>);
 
 impl DebtorIndex {
-    /// Notes that a debtor is concerned with a resource. `is_true` is asked of earlier notes.
+    /// Notes that a debtor is concerned with one of so many resources. `is_true` is asked of earlier notes.
     pub(super) fn note(
         &mut self,
         debtor: PeerId,
         concern: Concern,
         name: ShortName,
+        resources: usize,
         is_true: impl FnMut(ShortName) -> bool,
     ) {
         let notes = self.of(concern).entry(debtor).or_default();
-        notes.add(name, is_true);
+        notes.add(name, resources, is_true);
     }
 
     /// The resources with which a debtor is concerned, as `is_true` says; the others are forgotten.
@@ -86,13 +93,18 @@ impl DebtorIndex {
 }
 
 impl DebtorResources {
-    fn add(&mut self, name: ShortName, is_true: impl FnMut(ShortName) -> bool) {
+    fn add(
+        &mut self,
+        name: ShortName,
+        resources: usize,
+        mut is_true: impl FnMut(ShortName) -> bool,
+    ) {
         if self.0.last() == Some(&name) {
             return;
         }
         if self.0.len() == self.0.capacity() {
             self.drop_doubles();
-            if self.is_half_full() {
+            if self.is_half_full() && !self.has_true_sample(resources, &mut is_true) {
                 self.look_through(is_true);
             }
             if self.is_half_full() {
@@ -104,6 +116,13 @@ impl DebtorResources {
 
     fn is_half_full(&self) -> bool {
         2 * self.0.len() > self.0.capacity()
+    }
+
+    /// Returns whether the notes are worth a sample, and all of it is true. They are sorted by hash, which is a random order.
+    fn has_true_sample(&self, resources: usize, is_true: impl FnMut(ShortName) -> bool) -> bool {
+        let count = self.0.len();
+        let mut sample = (0..SAMPLE).map(|part| self.0[part * count / SAMPLE]);
+        (2 * SAMPLE..=resources).contains(&count) && sample.all(is_true)
     }
 
     /// Keeps those that are true, each once.
@@ -131,7 +150,7 @@ mod tests {
         for name in 0..10_000 {
             // Of ten, it keeps one.
             let is_true = |earlier: ShortName| earlier.0.is_multiple_of(10);
-            debtors.note(DEBTOR, Concern::Known, ShortName(name), |earlier| {
+            debtors.note(DEBTOR, Concern::Known, ShortName(name), 10_000, |earlier| {
                 looks += 1;
                 is_true(earlier)
             });
@@ -143,11 +162,37 @@ mod tests {
         assert_eq!(known.len(), 1_000);
     }
 
+    /// The number of looks that 10,000 true notes take in a shard of so many resources.
+    fn looks_among(resources: usize) -> usize {
+        let mut debtors = DebtorIndex::default();
+        let mut looks = 0;
+        for name in 0..10_000 {
+            debtors.note(DEBTOR, Concern::Known, ShortName(name), resources, |_| {
+                looks += 1;
+                true
+            });
+        }
+        assert_eq!(debtors.remove(DEBTOR).len(), 10_000);
+        looks
+    }
+
+    #[test]
+    fn a_debtor_that_keeps_everything_costs_a_sample_for_each_doubling() {
+        let looks = looks_among(10_000);
+        assert!(looks <= 100, "{looks}");
+    }
+
+    #[test]
+    fn a_sample_does_not_vouch_for_more_notes_than_there_are_resources() {
+        let looks = looks_among(1_000);
+        assert!(looks >= 5_000, "{looks}");
+    }
+
     #[test]
     fn who_asks_for_the_same_again_and_again_is_noted_once() {
         let mut debtors = DebtorIndex::default();
         for round in 0..1_000 {
-            debtors.note(DEBTOR, Concern::Waits, ShortName(round % 2), |_| true);
+            debtors.note(DEBTOR, Concern::Waits, ShortName(round % 2), 2, |_| true);
         }
         assert!(!debtors.waits[&DEBTOR].0.spilled());
         assert_eq!(debtors.list(DEBTOR, Concern::Waits, |_| true).len(), 2);

@@ -193,12 +193,13 @@ impl<T: ResourceType> Shard<T> {
     pub(super) fn note(&mut self, debtor: PeerId, concern: Concern, key: &ResourceKey) {
         let name = short_name(key);
         let places = &self.places;
-        self.debtors.note(debtor, concern, name, |other| {
-            // What is noted of a pseudo debtor comes from several threads, and is not true yet everywhere. It goes with it.
-            other == name
-                || is_pseudo_debtor(debtor)
-                || named(places, other).any(|place| place.concerns(debtor, concern))
-        });
+        self.debtors
+            .note(debtor, concern, name, places.len(), |other| {
+                // What is noted of a pseudo debtor comes from several threads, and is not true yet everywhere. It goes with it.
+                other == name
+                    || is_pseudo_debtor(debtor)
+                    || named(places, other).any(|place| place.concerns(debtor, concern))
+            });
     }
 
     /// Forgets a debtor. The resources that know it are among those that are [so named](Self::named).
