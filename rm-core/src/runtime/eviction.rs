@@ -82,6 +82,8 @@ pub(super) enum EvictionVerdict<C> {
 /// One run of the hand.
 pub(super) struct Round {
     pub(super) now: Tick,
+    /// Whether the node is a root, which has borrowed nothing.
+    pub(super) is_root: bool,
     /// `None` at a root, whose credit has nowhere to go.
     pub(super) budget: Option<CacheBudget>,
     /// How many more are to go home for want of room.

@@ -88,6 +88,7 @@ impl<T: ResourceType> Table<T> {
         Round {
             may_vanish: tenure.is_none_or(|tenure| tenure.grace(now).is_zero()),
             now: Tick::at(now),
+            is_root: budget.is_none(),
             budget,
             excess: budget.map_or(0, |budget| self.excess(&budget)),
             is_busy: false,
@@ -241,6 +242,8 @@ impl<T: ResourceType> Table<T> {
     ) -> EvictionVerdict<T::Credit> {
         let resource = match place {
             ShardEntry::Live(resource, _) => resource,
+            // It has a debtor, and no creditor: a look at it would be a cache miss for nothing.
+            ShardEntry::Compact(..) if round.is_root => return EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
                 let former = compact.owner.creditor();
                 return if former.is_some_and(|peer| !creditors.contains(&peer)) {
