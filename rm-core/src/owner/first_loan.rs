@@ -9,7 +9,7 @@
 use super::compact::CompactLoan;
 use super::{CompactOwner, LoanName, Origin, Owner, sum};
 use crate::access::Access;
-use crate::credit::{Credit, Level};
+use crate::credit::{Credit, Level, Opaque};
 use crate::effect::{Effect, Effects};
 use crate::id::PeerId;
 use crate::message::{Grant, Message, Steps, Want};
@@ -18,7 +18,7 @@ use crate::time::Time;
 
 /// The first loan of a resource.
 pub(crate) struct FirstLoan<C> {
-    pub(crate) grant: Grant<C>,
+    pub(crate) grant: Grant<Opaque>,
     /// The policy has added to what was asked.
     pub(crate) has_extra: bool,
     /// The root's book with that loan.
@@ -26,9 +26,10 @@ pub(crate) struct FirstLoan<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Answers a want, if this is an idle root and no more is to be decided. Otherwise nothing is said.
-    pub(crate) fn into_first_loan(
-        mut self,
+    /// Answers a want, if this is an idle root and no more is to be decided. Otherwise nothing is said. Either way the owner is
+    /// of no use afterwards.
+    pub(crate) fn first_loan(
+        &mut self,
         peer: PeerId,
         may_have: Access,
         want: &Want<T::Level>,
@@ -70,7 +71,7 @@ impl<T: ResourceType> Owner<T> {
                 loan: loan.id,
                 order: want.order,
                 version: want.version,
-                delta: loan.credit.clone(),
+                delta: Opaque::of(&loan.credit),
                 steps: Steps::new(),
                 fence,
                 limit: loan.limit,
@@ -102,9 +103,11 @@ impl<T: ResourceType> Owner<T> {
     ) {
         let mut fx = Effects::new();
         let taken = self.on_message(Time::ZERO, from, Message::Want(want.clone()), &mut fx);
+        let said = Message::<Opaque>::Grant(first.grant.clone());
+        let said = said.try_map(|credit| credit.read(), |level| level.read_level());
         let is_same = matches!(
             fx.as_slice(),
-            [Effect::Send { message: Message::Grant(grant), .. }] if *grant == first.grant
+            [Effect::Send { message, .. }] if said.as_ref() == Ok(message)
         );
         assert!(taken.is_ok() && is_same, "{fx:?} is {:?}", first.grant);
         assert_eq!(fx.take_counts().is_some(), first.has_extra);

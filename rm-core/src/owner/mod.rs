@@ -359,6 +359,11 @@ impl<T: ResourceType> Owner<T> {
         self
     }
 
+    /// Sets the policy in place: an owner is too large to be moved for that.
+    pub(crate) const fn set_policy(&mut self, policy: Policy) {
+        self.policy = policy;
+    }
+
     /// The policy, which says how much it adds to grants and returns.
     pub(crate) const fn policy(&self) -> Policy {
         self.policy

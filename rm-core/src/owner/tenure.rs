@@ -114,13 +114,18 @@ impl<T: ResourceType> Owner<T> {
         last_loan: LoanId,
     ) -> Self {
         let mut owner = Self::root(settings, capital, epoch, fence, last_loan);
-        owner.borrowed = T::Credit::empty();
-        owner.cached = T::Credit::empty();
-        owner.upstream = Upstream::Root(Tenure {
+        owner.gather(epoch);
+        owner
+    }
+
+    /// Makes a new root one that [gathers](Self::gathering).
+    pub(crate) fn gather(&mut self, epoch: u32) {
+        self.borrowed = T::Credit::empty();
+        self.cached = T::Credit::empty();
+        self.upstream = Upstream::Root(Tenure {
             stage: TenureStage::Gathering,
             ..Tenure::active(epoch)
         });
-        owner
     }
 
     /// Every member has adopted the view: from now on this root lends. Claims that were recorded are answered first.

@@ -42,14 +42,24 @@ pub(super) struct HotKeys(Mutex<Sketch>);
 struct Sketch {
     /// The slots, by their hashes.
     index: HashTable<usize>,
-    hashes: Vec<u64>,
     /// All moves that a slot counts, those included that were another's.
     weights: Vec<u64>,
-    resources: Vec<HotResource>,
+    resources: Vec<CountedResource>,
     /// No weight is smaller.
     floor: u64,
     /// The slots before this one weigh more than the floor.
     hand: usize,
+}
+
+/// The resource in a slot.
+#[derive(Debug)]
+struct CountedResource {
+    hash: u64,
+    type_id: TypeId,
+    type_name: &'static str,
+    key: ResourceKey,
+    /// The moves since it has the slot.
+    moved: Moved,
 }
 
 impl HotKeys {
@@ -69,10 +79,17 @@ impl HotKeys {
             .0
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
-        let resources = sketch.resources.iter();
-        let mut hot: Vec<_> = resources
-            .filter(|resource| resource.key.as_bytes().starts_with(prefix))
-            .cloned()
+        let slots = sketch.resources.iter().zip(&sketch.weights);
+        let mut hot: Vec<_> = slots
+            .filter(|(resource, _)| resource.key.as_bytes().starts_with(prefix))
+            .map(|(resource, weight)| HotResource {
+                type_id: resource.type_id,
+                type_name: resource.type_name.into(),
+                key: resource.key.clone(),
+                grants: resource.moved.grants,
+                recalls: resource.moved.recalls,
+                uncertain: weight - resource.moved.grants - resource.moved.recalls,
+            })
             .collect();
         drop(sketch);
         hot.sort_by_key(|resource| std::cmp::Reverse(resource.grants + resource.recalls));
@@ -81,52 +98,47 @@ impl HotKeys {
 }
 
 impl Sketch {
-    fn count(&mut self, (type_id, type_name): (TypeId, &str), key: &ResourceKey, moved: Moved) {
+    fn count(
+        &mut self,
+        (type_id, type_name): (TypeId, &'static str),
+        key: &ResourceKey,
+        moved: Moved,
+    ) {
         let hash = key.hash() ^ u64::from(type_id.0);
-        let is_same = |resource: &HotResource| resource.type_id == type_id && resource.key == *key;
+        let is_same =
+            |one: &CountedResource| one.hash == hash && one.type_id == type_id && one.key == *key;
         let found = self
             .index
             .find(hash, |&slot| is_same(&self.resources[slot]));
         let slot = found.copied().unwrap_or_else(|| {
-            let slot = self.take_slot(hash);
-            let mut resource = HotResource {
+            self.take_slot(CountedResource {
+                hash,
                 type_id,
-                type_name: String::new(),
+                type_name,
                 key: key.clone(),
-                grants: 0,
-                recalls: 0,
-                uncertain: self.weights[slot],
-            };
-            match self.resources.get_mut(slot) {
-                Some(former) => {
-                    // For its memory.
-                    core::mem::swap(&mut resource.type_name, &mut former.type_name);
-                    *former = resource;
-                }
-                None => self.resources.push(resource),
-            }
-            type_name.clone_into(&mut self.resources[slot].type_name);
-            slot
+                moved: Moved::default(),
+            })
         });
         self.weights[slot] += moved.grants + moved.recalls;
-        self.resources[slot].grants += moved.grants;
-        self.resources[slot].recalls += moved.recalls;
+        self.resources[slot].moved.grants += moved.grants;
+        self.resources[slot].moved.recalls += moved.recalls;
     }
 
     /// A slot for a resource that has none.
-    fn take_slot(&mut self, hash: u64) -> usize {
-        let mut slot = self.hashes.len();
+    fn take_slot(&mut self, resource: CountedResource) -> usize {
+        let hash = resource.hash;
+        let mut slot = self.resources.len();
         if slot < SLOTS {
-            self.hashes.push(hash);
+            self.resources.push(resource);
             self.weights.push(0);
         } else {
             slot = self.lightest();
-            let former = core::mem::replace(&mut self.hashes[slot], hash);
-            let entry = self.index.find_entry(former, |&one| one == slot);
+            let former = core::mem::replace(&mut self.resources[slot], resource);
+            let entry = self.index.find_entry(former.hash, |&one| one == slot);
             entry.expect("each slot is in the index").remove();
         }
         self.index
-            .insert_unique(hash, slot, |&slot| self.hashes[slot]);
+            .insert_unique(hash, slot, |&slot| self.resources[slot].hash);
         slot
     }
 

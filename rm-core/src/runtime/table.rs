@@ -25,7 +25,7 @@ use super::resource::Resource;
 use super::settings::{Role, UNKNOWN};
 use super::shard::{HighWaterMarks, Shard, ShardEntry};
 use super::walks::Walks;
-use crate::cluster::Stance;
+use crate::cluster::{MissingBook, Stance};
 use crate::effect::Effects;
 use crate::id::{LoanId, PeerId, ResourceKey};
 use crate::message::Message;
@@ -190,46 +190,47 @@ impl<T: ResourceType> Table<T> {
     ) -> Owner<T> {
         let settings = Arc::clone(&self.context.owner_settings);
         let capital = self.resource_type.capital(key);
-        if let (Role::Root { epoch, .. }, Some(tenure)) =
-            (self.context.role(), self.context.tenure())
-        {
-            let owner = Owner::gathering(settings, capital, epoch, numbers.fence, numbers.loan);
-            let mut owner = owner.with_policy(self.policy(key));
-            let now = now();
-            if let Stance::Active(absent) = tenure.stance(now, T::ID, key) {
+        let HighWaterMarks {
+            fence,
+            loan,
+            is_doubtful,
+        } = numbers;
+        let Role::Root { epoch, grace } = self.context.role() else {
+            // Its fencing number went home with its last credit, and comes again with the next.
+            let mut owner = Owner::debtor(settings, capital, 0, LoanId::default());
+            owner.lend_above(loan);
+            return owner.with_policy(self.policy(key));
+        };
+        let mut owner = Owner::root(settings, capital, epoch, fence, loan);
+        owner.set_policy(self.policy(key));
+        let Some(tenure) = self.context.tenure() else {
+            if is_doubtful {
+                owner.doubt_value();
+            }
+            if grace {
+                owner.lend_all_to_unknown(UNKNOWN);
+            }
+            return owner;
+        };
+        let now = now();
+        match tenure.stance(now, T::ID, key) {
+            // A new root is what gathering and a free opening come to.
+            Stance::Active(MissingBook::Free) if loan.epoch <= epoch => {}
+            Stance::Active(absent) => {
+                owner.gather(epoch);
                 let opening = self.opening_without_book(key, absent);
                 // Nobody has asked for anything yet, so nothing is to be said.
                 owner.activate(now, epoch, opening, &mut Effects::new());
-                if numbers.is_doubtful {
-                    owner.doubt_value();
-                }
             }
-            return owner;
+            Stance::Gathering | Stance::NotMine => {
+                owner.gather(epoch);
+                return owner;
+            }
         }
-        let owner = match self.context.role() {
-            // Its fencing number went home with its last credit, and comes again with the next.
-            Role::Debtor => {
-                let mut owner = Owner::debtor(settings, capital, 0, LoanId::default());
-                owner.lend_above(numbers.loan);
-                owner
-            }
-            Role::Root { epoch, grace } => {
-                let HighWaterMarks {
-                    fence,
-                    loan,
-                    is_doubtful,
-                } = numbers;
-                let mut owner = Owner::root(settings, capital, epoch, fence, loan);
-                if is_doubtful {
-                    owner.doubt_value();
-                }
-                if grace {
-                    owner.lend_all_to_unknown(UNKNOWN);
-                }
-                owner
-            }
-        };
-        owner.with_policy(self.policy(key))
+        if is_doubtful {
+            owner.doubt_value();
+        }
+        owner
     }
 
     fn policy(&self, key: &ResourceKey) -> Policy {

@@ -88,8 +88,9 @@ impl SessionEffects {
         self.list.drain(..)
     }
 
-    pub(super) fn reserve(&mut self, more: usize) {
-        self.list.reserve(more);
+    pub(super) fn deliver(&mut self, items: Vec<Item>) {
+        self.list
+            .extend(items.into_iter().map(SessionEffect::Deliver));
     }
 
     pub(super) fn push(&mut self, effect: SessionEffect) {

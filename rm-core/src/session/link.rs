@@ -147,7 +147,11 @@ impl SessionLink {
         data: Data,
         fx: &mut SessionEffects,
     ) -> Result<bool, Misbehaviour> {
-        let Data { ack, first, items } = data;
+        let Data {
+            ack,
+            first,
+            mut items,
+        } = data;
         let from_creditor = self.side == SessionSide::Debtor;
         if items
             .iter()
@@ -155,18 +159,16 @@ impl SessionLink {
         {
             return Err(Misbehaviour::WrongDirection);
         }
-        fx.reserve(items.len());
         // On a copy, so that a bad acknowledgement leaves all as it was.
         let mut incoming = self.incoming.clone();
-        let fresh = incoming.on_items(first, items)?;
+        let known = incoming.count_in(first, items.len())?;
         let acked = self.outgoing.on_ack(ack)?;
         self.incoming = incoming;
         let before = self.unacknowledged;
-        for item in fresh {
-            self.unacknowledged += 1;
-            self.unacknowledged_bytes += item.weight();
-            fx.push(SessionEffect::Deliver(item));
-        }
+        items.drain(..known);
+        self.unacknowledged += items.len();
+        self.unacknowledged_bytes += items.iter().map(Item::weight).sum::<usize>();
+        fx.deliver(items);
         if self.unacknowledged >= ACK_EVERY || self.unacknowledged_bytes >= ACK_BYTES {
             self.ack_due = true;
             self.ack_since = None;

@@ -274,10 +274,7 @@ impl Outgoing {
             return Err(AckBeyondSent { ack, sent });
         }
         let fresh = ack.saturating_sub(self.acked) as usize;
-        for item in self.kept.drain(..fresh) {
-            self.bytes -= item.weight();
-            self.sent_bytes -= item.weight();
-        }
+        self.sent_bytes -= self.forget_first(fresh);
         self.sent -= fresh;
         self.numbered -= fresh;
         self.acked += fresh as u64;
@@ -303,14 +300,20 @@ impl Outgoing {
             });
         }
         let fresh = (ack - self.acked) as usize;
-        for item in self.kept.drain(..fresh) {
-            self.bytes -= item.weight();
-        }
+        self.forget_first(fresh);
         self.numbered -= fresh;
         self.acked = ack;
         self.sent = 0;
         self.sent_bytes = 0;
         Ok(())
+    }
+
+    /// Drops so many of the oldest items where they are. Returns their weight.
+    fn forget_first(&mut self, count: usize) -> usize {
+        let weight = self.kept.range(..count).map(Item::weight).sum();
+        self.kept.drain(..count);
+        self.bytes -= weight;
+        weight
     }
 
     /// Nothing more is pushed, and nothing else is said: what is under way need leave no room.
@@ -463,15 +466,21 @@ impl Incoming {
         first: u64,
         items: Vec<Item>,
     ) -> Result<impl Iterator<Item = Item> + use<>, Gap> {
+        let known = self.count_in(first, items.len())?;
+        Ok(items.into_iter().skip(known))
+    }
+
+    /// Takes so many items as received, as [`on_items`](Self::on_items) does. Returns how many of them had come before.
+    pub(super) fn count_in(&mut self, first: u64, count: usize) -> Result<usize, Gap> {
         let expected = self.received.saturating_add(1);
-        if !items.is_empty() && (first == 0 || first > expected) {
+        if count > 0 && (first == 0 || first > expected) {
             return Err(Gap { first, expected });
         }
-        let count = items.len() as u64;
+        let count = count as u64;
         // Nothing is skipped where there is nothing, whatever `first` says.
         let known = expected.saturating_sub(first).min(count);
         self.received = self.received.saturating_add(count - known);
-        Ok(items.into_iter().skip(known as usize))
+        Ok(known as usize)
     }
 }
 

@@ -566,3 +566,17 @@ fn a_root_that_is_activated_in_a_later_view_than_it_gathered_in_has_the_numbers_
     hear(&mut owner, DEBTOR, want(1, 1));
     assert_eq!(owner.loan_id(DEBTOR), Some(loan(later, 1)));
 }
+
+/// A table relies on it: it makes a new root of a resource that is known to be free.
+#[test]
+fn a_root_that_is_activated_with_a_free_opening_is_a_new_root() {
+    for fence in [0, 7, epoch_start(EPOCH) + 10, epoch_start(EPOCH + 1)] {
+        for last_loan in [LoanId::default(), OLD, loan(EPOCH, 9)] {
+            let settings = || settings(Policy::Exact);
+            let mut owner = Owner::gathering(settings(), Units(ALL), EPOCH, fence, last_loan);
+            owner.activate(NOW, EPOCH, Opening::free(), &mut Fx::new());
+            let root = Owner::root(settings(), Units(ALL), EPOCH, fence, last_loan);
+            assert_eq!(owner, root);
+        }
+    }
+}

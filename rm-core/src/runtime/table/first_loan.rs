@@ -3,11 +3,8 @@
 //! **Invariant.** All of it happens under the shard's lock, and the grant is queued there. So a recall cannot overtake it, and
 //! whatever visits all shards after a change of the node (a view, a drain, its end) either was seen here, or finds the loan.
 
-use core::convert::Infallible;
-
 use super::Table;
 use crate::access::Access;
-use crate::credit::Opaque;
 use crate::id::PeerId;
 use crate::message::{Message, Want};
 use crate::owner::FirstLoan;
@@ -58,12 +55,10 @@ impl<T: ResourceType> Table<T> {
                 recalls: 0,
             },
         );
-        let opaque = |credit| Ok::<_, Infallible>(Opaque::of(&credit));
-        let Ok(message) = Message::Grant(first.grant).try_map(opaque, Ok);
         let grant = Item {
             type_id: T::ID,
             key: key.clone(),
-            message,
+            message: Message::Grant(first.grant),
             let_go: None,
             capital: None,
         };
@@ -99,8 +94,8 @@ impl<T: ResourceType> Table<T> {
             // Only what waits is shown to people.
             note: None,
         };
-        let owner = self.new_owner(&item.key, numbers, || now);
-        owner.into_first_loan(from, may_have, &want)
+        let mut owner = self.new_owner(&item.key, numbers, || now);
+        owner.first_loan(from, may_have, &want)
     }
 
     /// Counts one more resource, if the table and the debtor have room for it.
