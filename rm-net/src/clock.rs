@@ -142,6 +142,14 @@ pub fn stamp_now() -> Time {
     Time::ZERO.after(since_1970)
 }
 
+/// The time of [`stamp_now`] at the kernel's last tick, where that is had without a look at the hardware.
+pub(crate) fn recent_stamp() -> Time {
+    #[cfg(any(target_os = "android", target_os = "linux"))]
+    return Time::from_nanos(nanos(ClockId::RealtimeCoarse));
+    #[cfg(not(any(target_os = "android", target_os = "linux")))]
+    stamp_now()
+}
+
 #[cfg(any(target_os = "android", target_os = "linux"))]
 const CLOCK: ClockId = ClockId::MonotonicRaw;
 #[cfg(any(target_os = "fuchsia", target_os = "openbsd"))]
@@ -191,5 +199,11 @@ mod tests {
     fn stamps_are_counted_from_1970() {
         let start_of_2020 = 1_577_836_800_000_000_000;
         assert!(stamp_now().as_nanos() > start_of_2020);
+    }
+
+    #[test]
+    fn a_recent_stamp_is_by_the_clock_of_stamps() {
+        let (before, recent, after) = (stamp_now(), recent_stamp(), stamp_now());
+        assert!(recent <= after && before.since(recent).as_secs() == 0);
     }
 }

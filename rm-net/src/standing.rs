@@ -13,7 +13,7 @@ use rm_core::time::Time;
 use rm_core::view::View;
 use tokio::sync::watch;
 
-use crate::clock::{look_at_clock, stamp_now};
+use crate::clock::{look_at_clock, recent_stamp};
 
 /// The standing of one node, which all its sessions share.
 pub(crate) struct NodeStanding {
@@ -96,7 +96,7 @@ impl NodeStanding {
             return;
         };
         let stamps = domain.stamps();
-        if !stamps.is_poisoned(stamp_now(), stamp, STAMP_AHEAD_MAX) {
+        if !stamps.is_poisoned(recent_stamp(), stamp, STAMP_AHEAD_MAX) {
             domain.observe_stamp(stamp);
         }
     }

@@ -32,13 +32,13 @@ impl Alarm {
         self.at = None;
     }
 
-    /// Waits until `due`, or up to [`EARLY_MAX`] less. Cancel safe.
-    pub(super) async fn rings(&mut self, now: Time, due: Time) {
+    /// Waits until `due`, or up to [`EARLY_MAX`] less. The clock is read only to set the timer. Cancel safe.
+    pub(super) async fn rings(&mut self, clock: impl FnOnce() -> Time, due: Time) {
         if self
             .at
             .is_none_or(|at| due < at || due.since(at) > EARLY_MAX)
         {
-            self.sleep.set(sleep(due.since(now)));
+            self.sleep.set(sleep(due.since(clock())));
             self.at = Some(due);
         }
         self.sleep.as_mut().await;
@@ -59,7 +59,7 @@ mod tests {
         let mut alarm = Alarm::new();
         let mut set = |span| {
             let rung = alarm
-                .rings(Time::ZERO, Time::ZERO.after(span))
+                .rings(|| Time::ZERO, Time::ZERO.after(span))
                 .now_or_never();
             assert!(rung.is_none());
             alarm.sleep.deadline()

@@ -16,15 +16,14 @@ use rm_core::time::Time;
 
 use super::alarm::Alarm;
 use super::{Handler, NextConnection, Peer, tell};
-use crate::clock::look_at_clock;
+use crate::clock::{look_at_clock, recent};
 use crate::connection::{Connection, PendingConnection};
 use crate::executor::AbortOnDrop;
 use crate::frame::PacketCodec;
 use crate::standing::NodeStanding;
 
-/// So much is read at once: at first, where a peer says little, and at most.
-const READ_BYTES_MIN: usize = 1 << 10;
-const READ_BYTES_MAX: usize = 64 << 10;
+/// So much is read at once.
+const READ_BYTES: usize = 64 << 10;
 
 /// A debtor is given so long to take a goodbye, and then to hear it.
 const GOODBYE: Duration = Duration::from_millis(500);
@@ -47,8 +46,6 @@ pub(crate) struct Reading {
     connection: Arc<Connection>,
     codec: PacketCodec,
     input: BytesMut,
-    /// How much is read at once.
-    room: usize,
     /// It belongs to a view that is still to be adopted. Nothing more is read meanwhile.
     held: Option<Box<Packet>>,
 }
@@ -138,7 +135,6 @@ impl Peer {
             connection,
             codec,
             input,
-            room: READ_BYTES_MIN,
             held: None,
         }
     }
@@ -231,7 +227,6 @@ impl Peer {
                 connection,
                 codec,
                 input,
-                room,
                 held,
             } = reading;
             if let Err(why) = self.on_input(connection, (codec, input, held), handler) {
@@ -250,7 +245,7 @@ impl Peer {
                 // First: where something has come, nothing else need be asked. What others want is looked at before
                 // each input, and time after so many.
                 ready = connection.stream.readable(), if held.is_none() => {
-                    match ready.and_then(|()| read(connection, input, room)) {
+                    match ready.and_then(|()| connection.stream.try_read_buf(input, READ_BYTES)) {
                         Ok(0) => return Close::Over,
                         Ok(_) => reads += 1,
                         // Counted too: of TLS there may be work in which nothing is said, and more of it at once.
@@ -368,10 +363,14 @@ impl Peer {
             let session = &self.state().session;
             (session.next_tick(), session.has_unheard())
         };
-        let now = look_at_clock();
-        let latest = if is_busy { now.after(NAP) } else { Time::MAX };
+        // A time that lags ends the nap early, and the tick reads the clock.
+        let latest = if is_busy {
+            recent().after(NAP)
+        } else {
+            Time::MAX
+        };
         let due = next.map_or(latest, |next| next.min(latest));
-        alarm.rings(now, due).await;
+        alarm.rings(look_at_clock, due).await;
     }
 }
 
@@ -386,10 +385,7 @@ async fn adopted(standing: &NodeStanding, held: Option<&Packet>) {
 /// `step`.
 async fn hear_out(reading: &mut Reading, step: Duration) {
     let Reading {
-        connection,
-        input,
-        room,
-        ..
+        connection, input, ..
     } = reading;
     connection.stream.finish();
     loop {
@@ -397,7 +393,7 @@ async fn hear_out(reading: &mut Reading, step: Duration) {
         let Ok(ready) = tokio::time::timeout(step, connection.stream.readable()).await else {
             return;
         };
-        match ready.and_then(|()| read(connection, input, room)) {
+        match ready.and_then(|()| connection.stream.try_read_buf(input, READ_BYTES)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Ok(0) | Err(_) => return,
             // A peer that talks on keeps the socket readable, so that nothing here ever waits: the caller's timeout would
@@ -405,17 +401,6 @@ async fn hear_out(reading: &mut Reading, step: Duration) {
             Ok(_) => tokio::task::yield_now().await,
         }
     }
-}
-
-/// Reads what there is, without waiting; no more than `room`, which follows what comes.
-fn read(connection: &Connection, input: &mut BytesMut, room: &mut usize) -> io::Result<usize> {
-    let count = connection.stream.try_read_buf(input, *room)?;
-    if count >= *room {
-        *room = (2 * *room).min(READ_BYTES_MAX);
-    } else if count < *room / 4 {
-        *room = (*room / 2).max(READ_BYTES_MIN);
-    }
-    Ok(count)
 }
 
 /// Tells whoever connected that there is no session to go on with.

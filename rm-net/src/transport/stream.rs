@@ -5,6 +5,7 @@
 //! unless [`Stream::readable`] says at once that there is something; after [`Stream::try_flush`] nothing that was written
 //! stays behind at all.
 
+use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
@@ -196,18 +197,24 @@ type Read<'a> = &'a mut dyn FnMut() -> io::Result<()>;
 /// Reads up to `room` bytes off a socket.
 ///
 /// A read that did not fill its room has emptied the socket. The runtime is told so, by way of `try_io`, which spares the next
-/// read, that would find nothing.
+/// read, that would find nothing. The room is the thread's, so `input` grows by what has come and no more.
 fn drain(
     socket: &impl AsFd,
     try_io: impl FnOnce(Read<'_>) -> io::Result<()>,
     input: &mut BytesMut,
     room: usize,
 ) -> io::Result<usize> {
-    let before = input.len();
-    input.resize(before + room, 0);
+    thread_local! {
+        static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    }
+    // A thread that is being torn down has none any more.
+    let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
+    if buffer.len() < room {
+        buffer = vec![0; room];
+    }
     let mut count = 0;
     let tried = try_io(&mut || {
-        let read = || rustix::io::read(socket, &mut input[before..]);
+        let read = || rustix::io::read(socket, &mut buffer[..room]);
         count = rustix::io::retry_on_intr(read)?;
         if count == 0 || count == room {
             Ok(())
@@ -215,9 +222,28 @@ fn drain(
             Err(io::ErrorKind::WouldBlock.into())
         }
     });
-    input.truncate(before + count);
+    input.extend_from_slice(&buffer[..count]);
+    let _ = BUFFER.try_with(|place| place.set(buffer));
     match tried {
         Err(_) if count > 0 => Ok(count),
         tried => tried.map(|()| count),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_read_takes_memory_for_what_has_come_and_not_for_its_room() {
+        let (mut theirs, ours) = UnixStream::pair().expect("sockets");
+        theirs.write_all(b"hello").await.expect("written");
+        let (stream, mut input) = (Stream::Unix(ours), BytesMut::new());
+        stream.readable().await.expect("readable");
+        stream.try_read_buf(&mut input, 64 << 10).expect("read");
+        assert_eq!(&input[..], b"hello");
+        assert!(input.capacity() < 1 << 10, "{}", input.capacity());
     }
 }
