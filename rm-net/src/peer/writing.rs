@@ -1,4 +1,8 @@
 //! Writing to a peer: by whoever has queued something, and by a task for the rest.
+//!
+//! **Coalescing.** A batch of answers wakes many tasks, which ask again one after the other. A write for each would cost both sides
+//! more than the requests do. So after a batch all writing is left to the writer task, which first yields the processor once:
+//! where the two share one, the askers finish their turn. Where nothing else waits for the processor, that takes no time.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -20,6 +24,9 @@ const WRITE_BYTES: usize = 64 << 10;
 /// writer task, which writes what others queue as well by its turn. Fewer than one batch of a peer that works
 /// off what came before it answers.
 const BUSY: usize = 8;
+
+/// So many credit messages in one packet are a batch.
+pub(super) const BATCH: usize = 16;
 
 /// The result of writing: whether everything there was to say has been written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,11 +50,24 @@ impl Peer {
         let Some(connection) = self.connection() else {
             return;
         };
-        if self.state().session.under_way() >= BUSY {
+        if self.had_batch() || self.state().session.under_way() >= BUSY {
             connection.work.notify_one();
         } else {
             self.write_or_wake(&connection);
         }
+    }
+
+    /// Notes that a packet has brought so many credit messages.
+    pub(super) fn note_batch(&self, count: usize) {
+        if count > 0 {
+            // Relaxed: it decides who writes, and not whether anybody does.
+            self.had_batch.store(count >= BATCH, Ordering::Relaxed);
+        }
+    }
+
+    fn had_batch(&self) -> bool {
+        // Relaxed: see `note_batch`.
+        self.had_batch.load(Ordering::Relaxed)
     }
 
     /// Writes what is queued, as far as the socket takes it, however much is under way: for whoever cannot wait for a task.
@@ -173,7 +193,12 @@ impl Peer {
     pub(super) async fn run_writer(self: Arc<Self>, connection: Arc<Connection>) {
         loop {
             match self.write(&connection) {
-                Wrote::All => connection.work.notified().await,
+                Wrote::All => {
+                    connection.work.notified().await;
+                    if self.had_batch() {
+                        std::thread::yield_now();
+                    }
+                }
                 Wrote::Closed => return,
                 Wrote::Blocked => {
                     tokio::select! {

@@ -1,0 +1,94 @@
+//! Tests of how a client packs its requests: a lone one leaves at once, and those that follow a batch of answers leave together.
+
+mod common;
+
+use std::time::Duration;
+
+use common::{Raw, all, grant, item, welcome};
+use futures_util::FutureExt as _;
+use rm_core::message::Message;
+use rm_core::session::packet::{Body, Item};
+use rm_net::Client;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+const LEASE: Duration = Duration::from_secs(60);
+
+/// A client on the thread of the test, so that tasks take turns in a known order; and its server, by hand.
+async fn connected() -> (Client, Raw) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let endpoint = listener.local_addr().expect("bound").to_string();
+    let client = Client::builder().endpoint(&endpoint).without_thread();
+    let server = async {
+        let mut raw = Raw::over(listener.accept().await.expect("accepted").0);
+        assert!(matches!(raw.hear().await, Some(Body::Hello(_))));
+        raw.say(welcome(LEASE)).await;
+        let renewal = raw.hear_until("a renewal", |body| match body {
+            Body::Renew { sent, .. } => Some(sent),
+            _ => None,
+        });
+        let (sent, length) = (renewal.await, LEASE);
+        raw.say(Body::RenewAck { sent, length }).await;
+        raw
+    };
+    let (client, raw) = tokio::join!(client.connect(), server);
+    (client.expect("connected"), raw)
+}
+
+/// The items of the next packet that has any.
+async fn next_items(raw: &mut Raw) -> Vec<Item> {
+    let items = raw.hear_until("items", |body| match body {
+        Body::Data { items, .. } if !items.is_empty() => Some(items),
+        _ => None,
+    });
+    items.await
+}
+
+/// Grants the next wants in one packet, which acknowledges them. `answered` were granted before.
+async fn answer(raw: &mut Raw, answered: usize, count: usize) {
+    let mut items = Vec::new();
+    while items.len() < count {
+        for asked in next_items(raw).await {
+            let Message::Want(want) = &asked.message else {
+                panic!("no want: {asked:?}");
+            };
+            items.push(item(asked.key.as_bytes(), grant(want, all(), 2, 1 << 30)));
+        }
+    }
+    let (ack, first) = ((answered + count) as u64, answered as u64 + 1);
+    raw.say(Body::Data { ack, first, items }).await;
+}
+
+/// Returns how many requests share the first packet, of two that are made right after these packets of answers.
+async fn first_packet_after(packets: &[usize]) -> usize {
+    let (client, mut raw) = connected().await;
+    let mut answered = 0;
+    for &count in packets {
+        let mut tasks = JoinSet::new();
+        for number in answered..answered + count {
+            let lock = client.rw_lock(format!("earlier/{number}"));
+            tasks.spawn(async move { drop(lock.write().await.expect("granted")) });
+        }
+        answer(&mut raw, answered, count).await;
+        tasks.join_all().await;
+        answered += count;
+    }
+    let locks = ["a", "b"].map(|name| client.rw_lock(name));
+    let mut requests = locks
+        .each_ref()
+        .map(|lock| Box::pin(lock.write().into_future()));
+    for request in &mut requests {
+        assert!(request.now_or_never().is_none(), "nothing is cached");
+    }
+    next_items(&mut raw).await.len()
+}
+
+#[tokio::test]
+async fn requests_after_a_batch_of_answers_share_a_packet() {
+    assert_eq!(first_packet_after(&[32]).await, 2);
+}
+
+#[tokio::test]
+async fn a_request_after_a_lone_answer_leaves_at_once() {
+    assert_eq!(first_packet_after(&[32, 1]).await, 1);
+}
