@@ -30,7 +30,7 @@ const BUILD: [&str; 14] = [
 ];
 
 /// The tests that simulate clusters, sessions and leases.
-pub(crate) const SIMULATIONS: [&str; 11] = [
+pub(crate) const SIMULATIONS: [&str; 10] = [
     "coordination",
     "deadlock_sim",
     "failover",
@@ -41,7 +41,6 @@ pub(crate) const SIMULATIONS: [&str; 11] = [
     "policies",
     "root_moves",
     "simulate",
-    "verify",
 ];
 
 /// The options of the searches.

@@ -56,7 +56,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
         .filter(|target| target.kind == "test")
         .any(|target| !target.is_tested)
     {
-        let missing = "what explores and simulates: cargo xtask verify --only explore,simulations";
+        let missing =
+            "what explores and simulates: cargo xtask verify --only types,explore,simulations";
         report.unchecked.push(missing.into());
     }
 

@@ -44,6 +44,12 @@ const OTHERS: [&str; 8] = [
     "rm-peers/services",
 ];
 
+/// Every package, with the clients of other lock services. Clippy reads them in one go, and so each dependency once.
+const EVERYTHING: [&str; 3] = ["--workspace", "--features", "rm-peers/services"];
+
+/// The tests of the check of a resource type. They make it for so many types that optimising takes longer than it saves.
+const TYPE_CHECK: &str = "verify";
+
 /// All that `PACKAGES` hold but the tests that a plain `cargo test` leaves out: also the programs that tests have no use for.
 pub(crate) const ALL_TARGETS: [&str; 3] = [
     "--all-targets",
@@ -97,6 +103,8 @@ pub(crate) enum Step {
     Faults,
     /// Real processes under faults keep what locks promise: three servers with etcd, then one alone
     Chaos,
+    /// The check of a resource type passes sound types, and fails each unsound one for its own reason
+    Types,
     /// Every seeded mutant still applies
     Mutants,
     /// Each library crate builds without warnings by itself, rm-net with each of its features
@@ -185,11 +193,12 @@ impl Step {
             Self::Deps => dependencies::run(workspace, report),
             Self::Proto => proto::run(true),
             Self::Clippy => {
-                clippy(workspace, &PACKAGES, &ALL_TARGETS, report)?;
+                clippy(workspace, &EVERYTHING, &ALL_TARGETS, report)?;
                 // Left out of a plain `cargo test`, they are left out of "all targets" as well.
-                let left_out = [&FAULTS[..], &explore::SIMULATIONS, &["explore"]].concat();
-                let left_out = [&ALL_TARGETS[1..], &["--bins"], &tests_named(&left_out)].concat();
-                clippy(workspace, &PACKAGES, &left_out, report)
+                let left_out = [&FAULTS[..], &explore::SIMULATIONS, &["explore", TYPE_CHECK]];
+                let left_out = tests_named(&left_out.concat());
+                let left_out = [&ALL_TARGETS[1..], &["--lib", "--bins"], &left_out].concat();
+                clippy(workspace, &EVERYTHING, &left_out, report)
             }
             Self::Tests => {
                 let programs = test(workspace, &PACKAGES, report);
@@ -197,16 +206,14 @@ impl Step {
                 programs.and(run_all(documented, report))
             }
             Self::Faults => faults(workspace, report),
+            Self::Types => run_all(chosen_tests(workspace, &[TYPE_CHECK]), report),
             Self::Sample => loom::run_sample(workspace, report),
             Self::Mutants => mutants::check(workspace, &[]),
             Self::Alone => alone(workspace, report),
             Self::Doc => Cargo::new(workspace, ["doc", "--workspace", "--no-deps"])
                 .env("RUSTDOCFLAGS", "-D warnings")
                 .run(report),
-            Self::Integrations => {
-                clippy(workspace, &OTHERS, &["--all-targets"], report)?;
-                run_all(tests_of(workspace, &OTHERS), report)
-            }
+            Self::Integrations => run_all(tests_of(workspace, &OTHERS), report),
             Self::Packages => packages::check(workspace, report),
             Self::Explore => explore::run(workspace, &explore::Options::default(), report),
             Self::Simulations => explore::simulations(workspace).run_tests(report),
@@ -269,14 +276,21 @@ pub(crate) fn tests_named<'a>(names: &[&'a str]) -> Vec<&'a str> {
     names.iter().flat_map(|name| ["--test", *name]).collect()
 }
 
-/// The tests of `FAULTS`. The few of all programs come along: cargo counts a package of which nothing is selected as absent, and
-/// its dependencies would lose features and be built anew.
+/// The command that runs these tests of `PACKAGES`. The few of all programs come along: cargo counts a package of which nothing is
+/// selected as absent, and its dependencies would lose features and be built anew.
+fn chosen_tests(workspace: &Workspace, names: &[&str]) -> Cargo {
+    tests_of(
+        workspace,
+        &[&PACKAGES[..], &["--bins"], &tests_named(names)].concat(),
+    )
+}
+
+/// The tests of `FAULTS`.
 fn faults(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let (busy, waiting) = FAULTS.split_at(BUSY);
-    let tests = |names| [&PACKAGES[..], &["--bins"], &tests_named(names)].concat();
-    let waiting = tests_of(workspace, &tests(waiting)).env("RUST_TEST_THREADS", WAITING_AT_ONCE);
+    let waiting = chosen_tests(workspace, waiting).env("RUST_TEST_THREADS", WAITING_AT_ONCE);
     let waited = run_all(waiting, report);
-    run_all(tests_of(workspace, &tests(busy)), report).and(waited)
+    run_all(chosen_tests(workspace, busy), report).and(waited)
 }
 
 /// The test programs of these packages. None may be ignored.
