@@ -103,30 +103,34 @@ pub fn check_each<C>(
     if cases.is_empty() {
         println!("model {name}: no case, as no modes of this type can meet so");
     } else if env::var(MODEL_VARIABLE).as_deref() == Ok(name) {
-        eprintln!("{}", explore_each(name, bound, cases, model));
+        let erased = |case: &C| {
+            let (case, model) = (case.clone(), model.clone());
+            ErasedCase {
+                words: format!("{case:?}"),
+                model: Box::new(move || model(case.clone())),
+            }
+        };
+        let report = explore_each(name, bound, &mut cases.iter().map(erased));
+        eprintln!("{report}");
     } else {
         run_apart(name);
     }
 }
 
+/// A model on one case, without its type: so the engine is compiled once, and not for each of hundreds of models.
+struct ErasedCase {
+    words: String,
+    model: Box<dyn Fn() + Send + Sync>,
+}
+
 /// Explores each case, in the process of one model.
-fn explore_each<C>(
-    name: &str,
-    bound: Bound,
-    cases: &[C],
-    model: impl Fn(C) + Clone + Send + Sync + 'static,
-) -> Report
-where
-    C: Clone + fmt::Debug + Send + Sync + 'static,
-{
+fn explore_each(name: &str, bound: Bound, cases: &mut dyn Iterator<Item = ErasedCase>) -> Report {
     let started = Instant::now();
     let limits = Limits::new(bound);
     let mut total: Option<Report> = None;
-    for (index, case) in cases.iter().enumerate() {
+    for (index, ErasedCase { words, model }) in cases.enumerate() {
         // The last of these lines tells which case failed.
-        eprintln!("{CASE}{index}: {case:?}");
-        let (case, model) = (case.clone(), model.clone());
-        let model = move || model(case.clone());
+        eprintln!("{CASE}{index}: {words}");
         #[cfg(all(rm_shuttle, not(rm_loom)))]
         if let Some(schedule) = random::asked_for(name) {
             if schedule.case == index {
