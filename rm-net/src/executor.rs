@@ -9,7 +9,7 @@
 //! rm-serve   as many threads as processors, for its nodes that listen
 //! ```
 //!
-//! Both start when they are first needed, and last as long as the process. Whoever makes a request writes to the socket
+//! Both start when they are first needed, and last as long as the process. Whoever makes a lone request writes to the socket
 //! itself, so no thread is woken on the way out. Both kinds [poll](crate::busy_poll) for a moment before they sleep.
 //!
 //! A program that wants no further thread says so (`without_thread`): then tasks run in its own runtime, and end with it.
@@ -17,6 +17,7 @@
 //! **Invariant.** Timers here are those of the runtime that the tasks run in, never those of whoever awaits: so everything
 //! may be awaited in any runtime, or outside of one, and a clock that a test has paused pauses nothing here.
 
+use std::cell::Cell;
 use std::io;
 use std::num::NonZero;
 use std::panic;
@@ -34,6 +35,11 @@ use crate::suspend::{SuspendWatch, Suspendable};
 static CLIENTS: LazyExecutor = LazyExecutor::new();
 /// The threads of nodes that listen.
 static SERVERS: LazyExecutor = LazyExecutor::new();
+
+thread_local! {
+    /// Whether this is the thread of clients.
+    static IS_FOR_CLIENTS: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The runtime in which the tasks of a client or node run.
 #[derive(Clone, Debug)]
@@ -223,6 +229,7 @@ fn start_one() -> io::Result<Handle> {
     let thread = thread::Builder::new().name("rm-net".into());
     // The runtime is made there: where no thread can be started, there is none to drop here, which would panic within another.
     thread.spawn(move || {
+        IS_FOR_CLIENTS.set(true);
         let runtime = for_sessions(Builder::new_current_thread())
             .thread_name("rm-net-blocking")
             .build();
@@ -236,6 +243,13 @@ fn start_one() -> io::Result<Handle> {
         }
     })?;
     told.recv().map_err(io::Error::other)?
+}
+
+/// Lets the program's threads have the processor, if this is the thread of clients. Any other thread has work of its own to do.
+pub(crate) fn yield_processor() {
+    if IS_FOR_CLIENTS.get() {
+        thread::yield_now();
+    }
 }
 
 /// As many threads as processors, or as the system gives.

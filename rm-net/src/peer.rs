@@ -1,8 +1,8 @@
 //! One session of this node, over one connection after the other: bytes in, bytes out.
 //!
 //! Two parties write to a connection: whoever has just queued something, at once and without a change of
-//! task while the socket takes it; and a writer task for the rest, and for all where many items are under way or have
-//! just come, and few writes are worth more than an early one. One task reads. What a read brings is worked
+//! task while the socket takes it; and a writer task for the rest, and for all where many items are under way or about
+//! to be queued, and few writes are worth more than an early one. One task reads. What a read brings is worked
 //! off before the answers are written, all in one go.
 //!
 //! **Connections.** One task runs the session from its first connection to its end. Where the connection breaks it
@@ -100,7 +100,7 @@ pub(crate) struct Peer {
     aside: Mutex<VecDeque<Body>>,
     /// The reader is at work, and writes when it is done.
     is_reading: AtomicBool,
-    /// The last credit messages that came were a [batch](writing::BATCH).
+    /// The last grants that came were a batch, and no renewal was answered since.
     had_batch: AtomicBool,
     lease: OnceLock<Arc<LeaseDeadline>>,
     /// The window was full: something could not be said, so the session is of no more use.
@@ -262,8 +262,8 @@ impl Peer {
             }
             if let Body::Data { items, .. } = &packet.body {
                 busy_poll::note_messages(connection, items.len());
-                self.note_batch(items.len());
             }
+            self.note_batch(&packet.body);
             self.input(|state| {
                 state.session.on_packet(now, packet.body, &mut fx);
             });

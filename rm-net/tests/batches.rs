@@ -1,4 +1,4 @@
-//! Tests of how a client packs its requests: a lone one leaves at once, and those that follow a batch of answers leave together.
+//! Tests of how a client packs its requests: a lone one leaves at once, and those that follow a batch of grants leave together.
 
 mod common;
 
@@ -44,8 +44,8 @@ async fn next_items(raw: &mut Raw) -> Vec<Item> {
     items.await
 }
 
-/// Grants the next wants in one packet, which acknowledges them. `answered` were granted before.
-async fn answer(raw: &mut Raw, answered: usize, count: usize) {
+/// The packet that grants the next wants, and acknowledges them. `answered` were granted before.
+async fn grants(raw: &mut Raw, answered: usize, count: usize) -> Body {
     let mut items = Vec::new();
     while items.len() < count {
         for asked in next_items(raw).await {
@@ -56,11 +56,12 @@ async fn answer(raw: &mut Raw, answered: usize, count: usize) {
         }
     }
     let (ack, first) = ((answered + count) as u64, answered as u64 + 1);
-    raw.say(Body::Data { ack, first, items }).await;
+    Body::Data { ack, first, items }
 }
 
-/// Returns how many requests share the first packet, of two that are made right after these packets of answers.
-async fn first_packet_after(packets: &[usize]) -> usize {
+/// Returns how many requests share the first packet, of two that are made right after packets of so many grants. `then`
+/// comes together with each of these.
+async fn first_packet_after(packets: &[usize], then: Option<Body>) -> usize {
     let (client, mut raw) = connected().await;
     let mut answered = 0;
     for &count in packets {
@@ -69,7 +70,10 @@ async fn first_packet_after(packets: &[usize]) -> usize {
             let lock = client.rw_lock(format!("earlier/{number}"));
             tasks.spawn(async move { drop(lock.write().await.expect("granted")) });
         }
-        answer(&mut raw, answered, count).await;
+        let grants = grants(&mut raw, answered, count).await;
+        let packets = [grants].into_iter().chain(then.clone());
+        let bytes: Vec<u8> = packets.flat_map(|body| raw.packet(body)).collect();
+        raw.bytes(&bytes).await;
         tasks.join_all().await;
         answered += count;
     }
@@ -84,11 +88,18 @@ async fn first_packet_after(packets: &[usize]) -> usize {
 }
 
 #[tokio::test]
-async fn requests_after_a_batch_of_answers_share_a_packet() {
-    assert_eq!(first_packet_after(&[32]).await, 2);
+async fn requests_after_a_batch_of_grants_share_a_packet() {
+    assert_eq!(first_packet_after(&[32], None).await, 2);
 }
 
 #[tokio::test]
-async fn a_request_after_a_lone_answer_leaves_at_once() {
-    assert_eq!(first_packet_after(&[32, 1]).await, 1);
+async fn a_request_after_a_lone_grant_leaves_at_once() {
+    assert_eq!(first_packet_after(&[32, 1], None).await, 1);
+}
+
+#[tokio::test]
+async fn a_request_after_the_answer_to_a_renewal_leaves_at_once() {
+    let (sent, length) = (0, LEASE);
+    let answer = Body::RenewAck { sent, length };
+    assert_eq!(first_packet_after(&[32], Some(answer)).await, 1);
 }

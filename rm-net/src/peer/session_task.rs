@@ -187,6 +187,8 @@ impl Peer {
                 });
                 let code = RefuseCode::Protocol;
                 self.say(Body::Refuse { code, text });
+                // The writer task may have ended with the session.
+                self.write_last();
             }
             Close::Over => {
                 if self.is_open() {

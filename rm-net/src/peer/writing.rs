@@ -1,21 +1,23 @@
 //! Writing to a peer: by whoever has queued something, and by a task for the rest.
 //!
-//! **Coalescing.** A batch of answers wakes many tasks, which ask again one after the other. A write for each would cost both sides
-//! more than the requests do. So after a batch all writing is left to the writer task, which first yields the processor once:
-//! where the two share one, the askers finish their turn. Where nothing else waits for the processor, that takes no time.
+//! **Coalescing.** A batch of grants wakes many tasks, which ask again one after the other. A write for each would cost both sides
+//! more than the requests do. So they leave it to the writer task, which first yields the processor once: where they share it, the
+//! askers finish their turn. That lasts until fewer grants come, or the answer to a renewal.
 
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError, TryLockError};
 
 use bytes::Buf;
-use rm_core::session::packet::{Body, Packet};
+use rm_core::message::Message;
+use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{Membership, Session};
 use tokio_util::codec::Encoder as _;
 
 use super::Peer;
 use crate::clock::{look_at_clock, stamp_now};
 use crate::connection::{Connection, WriteBuffer};
+use crate::executor;
 
 /// So many bytes are gathered before they are written.
 const WRITE_BYTES: usize = 64 << 10;
@@ -25,8 +27,8 @@ const WRITE_BYTES: usize = 64 << 10;
 /// off what came before it answers.
 const BUSY: usize = 8;
 
-/// So many credit messages in one packet are a batch.
-pub(super) const BATCH: usize = 16;
+/// So many grants in one packet are a batch.
+const BATCH_GRANTS: usize = 16;
 
 /// The result of writing: whether everything there was to say has been written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,12 +59,18 @@ impl Peer {
         }
     }
 
-    /// Notes that a packet has brought so many credit messages.
-    pub(super) fn note_batch(&self, count: usize) {
-        if count > 0 {
-            // Relaxed: it decides who writes, and not whether anybody does.
-            self.had_batch.store(count >= BATCH, Ordering::Relaxed);
-        }
+    /// Notes whether a packet that has come begins or ends the coalescing.
+    pub(super) fn note_batch(&self, body: &Body) {
+        let is_grant = |item: &&Item| matches!(item.message, Message::Grant(_));
+        let is_batch = match body {
+            Body::Data { items, .. } => match items.iter().filter(is_grant).count() {
+                0 => return,
+                grants => grants >= BATCH_GRANTS,
+            },
+            _ => false,
+        };
+        // Relaxed: it decides who writes, and not whether anybody does.
+        self.had_batch.store(is_batch, Ordering::Relaxed);
     }
 
     fn had_batch(&self) -> bool {
@@ -196,7 +204,7 @@ impl Peer {
                 Wrote::All => {
                     connection.work.notified().await;
                     if self.had_batch() {
-                        std::thread::yield_now();
+                        executor::yield_processor();
                     }
                 }
                 Wrote::Closed => return,
