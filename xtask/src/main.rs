@@ -65,7 +65,7 @@ enum Task {
     Verify {
         #[command(flatten)]
         options: suite::Options,
-        /// Run the steps of `cargo xtask test` before them, as CI does
+        /// Run the steps of `cargo xtask test` before them
         #[arg(long)]
         all: bool,
     },

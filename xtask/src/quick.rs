@@ -17,10 +17,13 @@ const TRUNK: &str = "main";
 /// Folders whose tests `cargo xtask test` does not run either, and who runs them.
 const ELSEWHERE: [(&str, &str); 3] = [
     ("loom-tests", "cargo xtask loom"),
-    ("tests/browser", "cargo xtask verify --only integrations"),
+    (
+        "tests/browser",
+        "cargo xtask verify --only clippy,integrations",
+    ),
     (
         "tests/integrations",
-        "cargo xtask verify --only integrations",
+        "cargo xtask verify --only clippy,integrations",
     ),
 ];
 

@@ -7,8 +7,8 @@
 //! **Invariants.** A debtor is noted under the shard's lock: as known before the resource hears of it, as waiting before the
 //! next word of its session. So nothing that is true is missing here. What is noted need not be true any more: a debtor that
 //! gives something back stays noted until its notes fill their room. Then they are compared with the resources, and get twice
-//! the room if more than half of them are true. So a note costs a few looks at a resource at most, and there are never many
-//! more notes than what they stand for.
+//! the room if more than half of them are true. So a note costs a few looks at a resource at most, and a debtor's room is
+//! never more than a few times the resources that the shard has had at once.
 //!
 //! **Cost.** Each look is a cache miss. So many notes get their room without the comparison if a sample of them is true, as long
 //! as they are no more than the shard has resources.
