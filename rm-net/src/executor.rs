@@ -9,8 +9,9 @@
 //! rm-serve   as many threads as processors, for its nodes that listen
 //! ```
 //!
-//! Both start when they are first needed, and last as long as the process. Whoever makes a lone request writes to the socket
-//! itself, so no thread is woken on the way out. Both kinds [poll](crate::busy_poll) for a moment before they sleep.
+//! Both start when they are first needed, and last as long as the process. Whoever makes a request writes to the socket
+//! itself, so no thread is woken on the way out, unless many are under way or a batch of grants has just come.
+//! Both kinds [poll](crate::busy_poll) for a moment before they sleep.
 //!
 //! A program that wants no further thread says so (`without_thread`): then tasks run in its own runtime, and end with it.
 //!

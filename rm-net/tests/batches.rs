@@ -1,4 +1,4 @@
-//! Tests of how a client packs its requests: a lone one leaves at once, and those that follow a batch of grants leave together.
+//! Tests of how a client packs its requests: those that follow a batch of grants leave together, and others at once.
 
 mod common;
 

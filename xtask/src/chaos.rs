@@ -31,9 +31,12 @@ pub(crate) struct Options {
 }
 
 /// The optimised build: it brings more clients to more places at once.
-const OPTIMISED: [&str; 10] = [
+const OPTIMISED: [&str; 12] = [
     "--profile",
     "explore",
+    // The crates of others take most of this build, and little of the run.
+    "--config",
+    r#"profile.explore.package."*".opt-level=1"#,
     "--package",
     "rm-tests",
     "--package",
