@@ -38,7 +38,7 @@ static CLIENTS: LazyExecutor = LazyExecutor::new();
 static SERVERS: LazyExecutor = LazyExecutor::new();
 
 thread_local! {
-    /// Whether this is the thread of clients.
+    /// The mark of the thread of clients.
     static IS_FOR_CLIENTS: Cell<bool> = const { Cell::new(false) };
 }
 

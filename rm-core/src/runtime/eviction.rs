@@ -82,7 +82,7 @@ pub(super) enum EvictionVerdict<C> {
 /// One run of the hand.
 pub(super) struct Round {
     pub(super) now: Tick,
-    /// Whether the node is a root, which has borrowed nothing.
+    /// The node is a root, and so has borrowed nothing.
     pub(super) is_root: bool,
     /// `None` at a root, whose credit has nowhere to go.
     pub(super) budget: Option<CacheBudget>,
