@@ -56,11 +56,12 @@ impl Client {
         kill_process(id, signal).expect("sent");
     }
 
-    /// The lines of its record, each in words.
+    /// The whole lines of its record, each in words. A read beside a write may see a part of the last.
     fn lines(&self) -> Vec<Vec<String>> {
         let text = fs::read_to_string(&self.record).unwrap_or_default();
         let words = |line: &str| line.split(' ').map(ToOwned::to_owned).collect();
-        text.lines().map(words).collect()
+        let (whole, _) = text.rsplit_once('\n').unwrap_or_default();
+        whole.lines().map(words).collect()
     }
 
     /// The volume that it is about to write: the register is open, and the turn goes on. Volumes are wanted all the time, so
