@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! rm-net     one thread for all clients of the process, and for its nodes that do not listen
-//! rm-serve   as many threads as processors, for its nodes that listen
+//! rm-serve   as many threads as processors, for its nodes that listen; those without work sleep
 //! ```
 //!
 //! Both start when they are first needed, and last as long as the process. Whoever makes a request writes to the socket
