@@ -51,7 +51,7 @@ fn is_cached(net: &Net, name: &str) -> bool {
     net.lock(1, name).try_read_cached().is_some()
 }
 
-/// Wakes the debtor's book of a lock, which hibernates after its first use: a sweep goes another way for each form.
+/// Wakes the debtor's book of a lock, which is compact after its first use: a sweep goes another way for a book that is awake.
 fn wake_if(is_awake: bool, net: &Net, name: &str) {
     if is_awake {
         net.handle(1, name).with_owner(|_| ());
@@ -453,7 +453,7 @@ fn the_value_of_a_lock_outlives_the_rest_of_its_root() {
 }
 
 #[test]
-fn a_hold_of_a_hibernated_book_is_counted_as_one_that_is_awake() {
+fn a_hold_of_a_compact_book_is_counted_as_one_that_is_awake() {
     let mut net = pair(|_| {});
     let lock = net.lock(1, "x");
     let held = now(&mut net, lock.write()).expect("free");
@@ -478,7 +478,7 @@ fn a_hold_of_a_hibernated_book_is_counted_as_one_that_is_awake() {
 }
 
 #[test]
-fn a_hibernated_book_keeps_the_amount_token_and_label_of_its_hold() {
+fn a_compact_book_keeps_the_amount_token_and_label_of_its_hold() {
     for policy in [Policy::Exact, Policy::Max] {
         let mut net = Net::new(&[0], 1, |_, settings| settings.owner.policy = policy);
         let (x, y) = (net.lock(1, "x"), net.lock(1, "y"));
@@ -501,7 +501,7 @@ fn a_hibernated_book_keeps_the_amount_token_and_label_of_its_hold() {
 }
 
 #[test]
-fn a_hold_of_a_hibernated_book_is_lost_with_its_lease() {
+fn a_hold_of_a_compact_book_is_lost_with_its_lease() {
     let mut net = pair(|_| {});
     net.end(1);
     net.join_until(1, net.now().after(MINUTE));
@@ -527,7 +527,7 @@ fn a_shard_that_was_found_empty_is_swept_again_once_it_is_used() {
 }
 
 #[test]
-fn the_age_of_a_hold_that_hibernated_again_counts_from_its_release() {
+fn the_age_of_a_hold_that_was_compacted_again_counts_from_its_release() {
     let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
     let lock = net.lock(1, "x");
     let held = now(&mut net, lock.write()).expect("free");

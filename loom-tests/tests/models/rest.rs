@@ -12,7 +12,7 @@ use rm_loom::pair::{DEBTOR, LEASE_END, ROOT};
 use rm_loom::rw::RwMode::Write;
 use rm_loom::rw::{RwNode, RwPair};
 
-/// A pair whose debtor caches everything in a hibernated book, which the next sweep compacts.
+/// A pair whose debtor caches everything in a compact cell, whose book the next sweep moves to the shard.
 fn used_once() -> RwPair {
     let pair = RwPair::default();
     drop(pair.debtor_holds(Write));
@@ -140,18 +140,18 @@ fn a_recall_races_a_sweep() {
 }
 
 #[test]
-fn a_recall_races_the_sweep_of_a_hibernated_book() {
+fn a_recall_races_the_sweep_of_a_compact_cell() {
     check(
-        "rest::a_recall_races_the_sweep_of_a_hibernated_book",
+        "rest::a_recall_races_the_sweep_of_a_compact_cell",
         Bound::Full,
         || recall_beside_a_sweep(&used_once()),
     );
 }
 
 #[test]
-fn a_recall_races_the_release_of_a_hibernated_hold() {
+fn a_recall_races_the_release_of_a_compact_hold() {
     check(
-        "rest::a_recall_races_the_release_of_a_hibernated_hold",
+        "rest::a_recall_races_the_release_of_a_compact_hold",
         Bound::Full,
         || {
             let pair = RwPair::default();
@@ -172,9 +172,9 @@ fn a_recall_races_the_release_of_a_hibernated_hold() {
 }
 
 #[test]
-fn a_hibernated_book_is_not_compacted_under_a_handle() {
+fn a_compact_book_stays_in_its_cell_under_a_handle() {
     check(
-        "rest::a_hibernated_book_is_not_compacted_under_a_handle",
+        "rest::a_compact_book_stays_in_its_cell_under_a_handle",
         Bound::Full,
         || {
             let pair = used_once();
@@ -316,9 +316,9 @@ fn what_rested_in_a_session_does_not_wake_in_the_next() {
 }
 
 #[test]
-fn what_hibernated_in_a_session_does_not_wake_in_the_next() {
+fn a_compact_cell_of_one_session_does_not_wake_in_the_next() {
     check(
-        "rest::what_hibernated_in_a_session_does_not_wake_in_the_next",
+        "rest::a_compact_cell_of_one_session_does_not_wake_in_the_next",
         Bound::Full,
         || next_session_beside_a_sweep(&used_once()),
     );

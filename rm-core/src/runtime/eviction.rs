@@ -22,7 +22,7 @@ pub(super) struct CacheBudget {
     pub(super) bytes: u64,
 }
 
-/// The age of a resource, as the hand remembers it from visit to visit. Packed: each resource at rest has one.
+/// The age of a resource, as the hand remembers it from visit to visit. Packed: each compact book has one.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(Rust, packed)]
 pub(super) struct Age {
@@ -54,7 +54,7 @@ pub(super) struct Occupancy {
     pub(super) used: Use,
     /// Its cache served a request since the hand's last visit.
     pub(super) from_cache: bool,
-    /// One caller holds it, and nothing has happened since the last visit: it may hibernate.
+    /// One caller holds it, and nothing has happened since the last visit: its book may be compacted.
     pub(super) is_only_held: bool,
 }
 
@@ -73,8 +73,10 @@ pub(super) enum EvictionVerdict<C> {
     Home,
     /// The same, if there is no room for it. It has this age.
     HomeIfCrowded(u32),
+    /// It is freed, and its book stays in its shard.
     Compact(CompactOwner<C>, Age),
-    Hibernate,
+    /// Its book is compacted in its cell, since somebody has a handle.
+    CompactInCell,
     Stay,
     Vanish,
 }

@@ -202,7 +202,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         longest: &mut Longest,
         is_visible: &Visible<'_>,
     ) {
-        // Nobody waits for a hibernated one.
+        // Nobody waits for a compact book.
         self.each_awake(|resource| {
             let key = resource.key();
             if !key.as_bytes().starts_with(prefix) || !is_visible(T::ID, key) {
@@ -269,9 +269,9 @@ impl<T: ResourceType> Table<T> {
 
 /// A line about a resource, if there is anything to say.
 fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
-    // Of a hibernated one there is something to say, or it would vanish.
+    // Of a compact book there is something to say, or it would vanish.
     if let ShardEntry::Live(resource, _) = place
-        && resource.hibernated().is_none()
+        && resource.is_awake()
         && resource.with_owner(Owner::is_idle)
     {
         return None;

@@ -215,9 +215,9 @@ impl<T: ResourceType> Resource<T> {
         book
     }
 
-    /// Returns whether the resource waits to be opened. A hibernated one does not.
+    /// Returns whether the resource waits to be opened. A compact book does not.
     fn is_gathering(&self) -> bool {
-        self.hibernated().is_none() && self.with_owner(|owner| owner.is_gathering())
+        self.is_awake() && self.with_owner(|owner| owner.is_gathering())
     }
 
     /// Opens it, if it is not open yet.

@@ -20,7 +20,7 @@
 //! wanted convert acquire request_span                        futures of callers
 //! reclaim table shard                                        the resources of one type
 //! resource/                                                  one resource and its parts
-//! transaction                                                what requests name
+//! transaction compact_book                                   what requests name, and what is left of an idle resource
 //! context any                                                what all resources share, and what all tables can do
 //! trace host observe routes eviction drain_report ..         leaves
 //! ```
@@ -42,6 +42,7 @@ mod ask;
 mod batches;
 mod blocking;
 mod capitals;
+mod compact_book;
 mod connect_queue;
 mod context;
 mod convert;

@@ -52,8 +52,8 @@ impl<T: ResourceType> AnyPermit for Table<T> {
                 resource.with_owner(|owner| found.extend(owner.beyond(&allowance)));
             }
             ShardEntry::Compact(compact, _) => {
-                compact.owner.any_loan(&mut |peer, loan| {
-                    if !self.may_have(&compact.key, peer, (loan, compact.owner.colour())) {
+                compact.book.owner.any_loan(&mut |peer, loan| {
+                    if !self.may_have(&compact.key, peer, (loan, compact.book.owner.colour())) {
                         found.insert(peer);
                     }
                     false
@@ -109,7 +109,7 @@ impl<T: ResourceType> Table<T> {
             let concerned = shard.iter_mut().filter(|place| match place {
                 ShardEntry::Live(..) => false,
                 ShardEntry::Compact(compact, _) => {
-                    self.lends_too_much(&compact.key, &compact.owner)
+                    self.lends_too_much(&compact.key, &compact.book.owner)
                 }
             });
             let woken: Vec<_> = concerned.map(|place| self.wake(place, seen)).collect();

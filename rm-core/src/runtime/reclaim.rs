@@ -5,8 +5,8 @@
 //! * what nobody uses and nothing is lent of **vanishes**. Its numbers stay with the shard;
 //! * credit of a debtor that was not used for [`idle_time`](super::DomainSettings::idle_time) goes **home**;
 //! * where a debtor is over its budget, the credit that was used longest ago goes home (below);
-//! * what was not used since the hand's last visit is **compacted**: a fifth of the memory. Where somebody keeps its handle, it
-//!   **hibernates**: a third. What hibernates since its first use is compacted at the first visit without a handle.
+//! * what was not used since the hand's last visit is **compacted**: a fifth of the memory, or a third while somebody has a
+//!   handle. A [compact book](super::compact_book) moves from its resource to the shard at the first visit without a handle.
 //!
 //! What is held, waited for or watched by a caller is in use, and its credit stays.
 //!
@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::compact_book::CompactBook;
 use super::eviction::{Age, CacheBudget, EvictionVerdict, Round, Tick, Use};
 use super::resource::{Resource, ResourceState};
 use super::settings::Role;
@@ -59,7 +60,7 @@ const STEPS_PER_VISIT: usize = 8;
 
 impl<T: ResourceType> Table<T> {
     /// What a live resource takes, in bytes: itself, its counts of references, its book, its place, and the room beside it.
-    /// A hibernated one counts as much, though it takes a third.
+    /// One whose book is compact counts as much, though it takes a third.
     const LIVE_BYTES: u64 =
         (size_of::<Resource<T>>() + 16 + size_of::<ResourceState<T>>() + Self::PLACE_BYTES) as u64;
     /// The same for a compact one.
@@ -160,7 +161,7 @@ impl<T: ResourceType> Table<T> {
     fn reclaim(&self, shard: &Mutex<Shard<T>>, visits: usize, round: &mut Round) {
         let mut homeward = Vec::new();
         // Dropped without the lock.
-        let (mut gone, mut hibernated) = (Vec::new(), Vec::new());
+        let (mut gone, mut emptied) = (Vec::new(), Vec::new());
         let creditors;
         {
             let mut shard = shard.lock();
@@ -182,16 +183,16 @@ impl<T: ResourceType> Table<T> {
                         shard.totals.idle_returns += 1;
                     }
                     EvictionVerdict::Compact(compact, age) => {
-                        let former = compact_in_place(place, compact, age);
+                        let former = compact_in_shard(place, compact, age);
                         self.live.fetch_sub(1, Ordering::Relaxed);
                         shard.totals.add(&counted(&former));
                         gone.push(former);
                     }
-                    EvictionVerdict::Hibernate => {
-                        let former = hibernate(place);
+                    EvictionVerdict::CompactInCell => {
+                        let former = compact_in_cell(place);
                         let counted = former.iter().map(|former| former.counted());
                         counted.for_each(|counted| shard.totals.add(&counted));
-                        hibernated.extend(former);
+                        emptied.extend(former);
                     }
                     EvictionVerdict::Vanish => {
                         let place = shard.remove_at_hand();
@@ -207,7 +208,7 @@ impl<T: ResourceType> Table<T> {
                 round.excess -= 1;
             }
         }
-        drop((gone, hibernated));
+        drop((gone, emptied));
         self.send_home(homeward, shard);
     }
 
@@ -245,20 +246,18 @@ impl<T: ResourceType> Table<T> {
             // It has a debtor, and no creditor: a look at it would be a cache miss for nothing.
             ShardEntry::Compact(..) if round.is_root => return EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
-                let former = compact.owner.creditor();
+                let former = compact.book.owner.creditor();
                 return if former.is_some_and(|peer| !creditors.contains(&peer)) {
                     // What it had went with that session.
                     EvictionVerdict::Vanish
-                } else if compact.owner.has_spare() {
-                    compact.age.verdict::<T>(round, compact.owner.debtors())
                 } else {
-                    EvictionVerdict::Stay
+                    compact.book.verdict(round)
                 };
             }
         };
         // Nobody else can get at it: the one reference is the shard's, whose lock we have.
         let is_free = Arc::strong_count(resource) == 1;
-        if let Some(verdict) = resource.judge_hibernated(round, is_free) {
+        if let Some(verdict) = resource.judge_compact(round, is_free) {
             return verdict;
         }
         resource.visit(|found, age, owner| {
@@ -267,7 +266,7 @@ impl<T: ResourceType> Table<T> {
             }
             if found.is_only_held && !is_free {
                 age.refresh(round.now);
-                return EvictionVerdict::Hibernate;
+                return EvictionVerdict::CompactInCell;
             }
             if found.used != Use::No {
                 // Not for one that is held all the while.
@@ -283,7 +282,7 @@ impl<T: ResourceType> Table<T> {
             }
             match owner.compact() {
                 Some(compact) if is_free => EvictionVerdict::Compact(compact, *age),
-                Some(_) => EvictionVerdict::Hibernate,
+                Some(_) => EvictionVerdict::CompactInCell,
                 None => EvictionVerdict::Stay,
             }
         })
@@ -300,7 +299,7 @@ impl<T: ResourceType> Table<T> {
             }
             ShardEntry::Compact(compact, _) => shard
                 .numbers
-                .add(HighWaterMarks::of_compact(&compact.owner)),
+                .add(HighWaterMarks::of_compact(&compact.book.owner)),
         }
     }
 
@@ -351,29 +350,29 @@ impl<T: ResourceType> Table<T> {
             self.on_gone(shard, &place);
             return Some(place);
         }
-        let former = compact_in_place(place, compact?, age);
+        let former = compact_in_shard(place, compact?, age);
         self.live.fetch_sub(1, Ordering::Relaxed);
         shard.totals.add(&counted(&former));
         Some(former)
     }
 }
 
-/// Hibernates a resource. Returns what it had.
-fn hibernate<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
+/// Compacts the book of a resource that stays. Returns what it had.
+fn compact_in_cell<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
     match place {
-        ShardEntry::Live(resource, _) => resource.hibernate(),
+        ShardEntry::Live(resource, _) => resource.compact_book(),
         ShardEntry::Compact(..) => None,
     }
 }
 
-/// Puts the compact form of a resource in its place. Returns the resource.
-fn compact_in_place<T: ResourceType>(
+/// Puts the compact form of a resource in its place. Returns the resource, with all its counts.
+fn compact_in_shard<T: ResourceType>(
     place: &mut ShardEntry<T>,
     owner: CompactOwner<T::Credit>,
     age: Age,
 ) -> ShardEntry<T> {
-    let key = place.key().clone();
-    let compact = ShardEntry::of_compact(Box::new(CompactResource { key, age, owner }));
+    let (key, book) = (place.key().clone(), CompactBook::new(owner, age));
+    let compact = ShardEntry::of_compact(Box::new(CompactResource { key, book }));
     core::mem::replace(place, compact)
 }
 

@@ -1,7 +1,7 @@
 //! A resource of the async face: one owner behind a mutex, with the callers that use it.
 
+mod cell;
 mod explain;
-mod hibernate;
 mod holds;
 #[cfg(feature = "testing")]
 mod look;
@@ -24,7 +24,7 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use self::hibernate::{LockedBook, ResourceCell};
+use self::cell::{LockedBook, ResourceCell};
 pub(super) use self::passing::HoldKey;
 use self::passing::Passing;
 use self::transition::{ClockPrecision, Transition};
@@ -425,7 +425,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     pub(super) fn totals(&self) -> Totals {
-        if let Some(totals) = self.totals_hibernated() {
+        if let Some(totals) = self.compact_totals() {
             return totals;
         }
         let inner = self.lock();
@@ -593,7 +593,7 @@ impl<T: ResourceType> Drop for Resource<T> {
     fn drop(&mut self) {
         let armed = match &*self.inner.lock() {
             ResourceCell::Awake(inner) => inner.armed,
-            ResourceCell::Hibernated(_) => None,
+            ResourceCell::Compact(_) => None,
         };
         if let Some(armed) = armed {
             self.context.timers.remove(armed);

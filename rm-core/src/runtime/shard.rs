@@ -1,7 +1,7 @@
 //! One shard of a table: the resources whose names hash to it, each live or compact.
 //!
 //! A place in the shard holds a *live* resource, which callers and messages can use, or what is left of a *compact* one:
-//! its name and the numbers of its book, in a fifth of the memory. The table wakes it before anybody meets it.
+//! its name and its [compact book](super::compact_book), in a fifth of the memory. The table wakes it before anybody meets it.
 //!
 //! A hand goes round over the places, for the reclaimer. A table that grows deals its places anew; then the hand may
 //! come to some a turn early or late, which only the reclaimer's guesses notice.
@@ -14,8 +14,8 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
+use super::compact_book::CompactBook;
 use super::debtors::{Concern, DebtorIndex, ShortName};
-use super::eviction::Age;
 use super::resource::Resource;
 use super::totals::Totals;
 use super::visits;
@@ -37,11 +37,10 @@ pub(super) enum ShardEntry<T: ResourceType> {
     Compact(Box<CompactResource<T>>, ShortName),
 }
 
-/// A compact resource.
+/// A compact resource: a compact book under its name.
 pub(super) struct CompactResource<T: ResourceType> {
     pub(super) key: ResourceKey,
-    pub(super) age: Age,
-    pub(super) owner: CompactOwner<T::Credit>,
+    pub(super) book: CompactBook<T>,
 }
 
 impl<T: ResourceType> ShardEntry<T> {
@@ -76,22 +75,16 @@ impl<T: ResourceType> ShardEntry<T> {
 
     /// Returns whether the resource concerns that debtor. Wakes nobody, and is no use.
     pub(super) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
-        match (self, concern) {
-            (Self::Live(resource, _), concern) => resource.concerns(debtor, concern),
-            (Self::Compact(compact, _), Concern::Known) => compact.owner.lends_to(debtor),
-            // Nothing waits for a compact one.
-            (Self::Compact(..), Concern::Waits) => false,
+        match self {
+            Self::Live(resource, _) => resource.concerns(debtor, concern),
+            Self::Compact(compact, _) => compact.book.concerns(debtor, concern),
         }
     }
 
     pub(super) fn totals(&self) -> Totals {
         match self {
             Self::Live(resource, _) => resource.totals(),
-            Self::Compact(compact, _) => Totals {
-                resources: 1,
-                loans: compact.owner.debtors() as u64,
-                ..Totals::default()
-            },
+            Self::Compact(compact, _) => compact.book.totals(),
         }
     }
 }

@@ -248,20 +248,17 @@ impl<T: ResourceType> Table<T> {
             ShardEntry::Live(resource, _) => return Arc::clone(resource),
             ShardEntry::Compact(compact, _) => compact,
         };
-        let creditor = compact.owner.creditor();
+        let creditor = compact.book.owner.creditor();
         let link = creditor.and_then(|peer| self.context.routes().find_peer(peer).cloned());
         let resource = if creditor.is_some() && link.is_none() {
             // The session is over, and what was borrowed is lost.
-            let numbers = HighWaterMarks::of_compact(&compact.owner);
+            let numbers = HighWaterMarks::of_compact(&compact.book.owner);
             self.fresh(&compact.key, numbers).0
         } else {
-            let settings = Arc::clone(&self.context.owner_settings);
-            let capital = self.resource_type.capital(&compact.key);
-            let epoch = self.context.epoch();
-            let owner = Owner::restore(settings, capital, epoch, &compact.owner);
-            let owner = owner.with_policy(self.policy(&compact.key));
+            let (capital, policy) = (self.capital(&compact.key), self.policy(&compact.key));
+            let owner = compact.book.restore(&self.context, capital, policy);
             let resource = self.resource_of(&compact.key, owner);
-            resource.go_on(link, compact.age, seen);
+            resource.go_on(link, compact.book.age, seen);
             if self.context.is_shut() {
                 resource.shut_down();
             }
@@ -286,10 +283,10 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// The same without hibernated ones: nothing waits for them, and no value is known there.
+    /// The same without those whose book is compact: nothing waits for them, and no value is known there.
     pub(super) fn each_awake(&self, mut f: impl FnMut(&Arc<Resource<T>>)) {
         self.each_live(|resource| {
-            if resource.hibernated().is_none() {
+            if resource.is_awake() {
                 f(resource);
             }
         });

@@ -18,7 +18,7 @@ use crate::runtime::gate::{
 use crate::runtime::slots::SlotState;
 use crate::time::Time;
 
-use super::hibernate::LockedBook;
+use super::cell::LockedBook;
 use super::{ClockPrecision, Resource, ResourceState};
 
 /// The claim by which a holder is known to its resource.

@@ -36,8 +36,8 @@ impl<T: ResourceType> Resource<T> {
 
     /// There is a session with a creditor: it is to be connected over that, if it has none.
     pub(super) fn enqueue(&self, link: &CreditorLink) {
-        // A hibernated one has one.
-        if self.hibernated().is_some() {
+        // A compact book has one.
+        if !self.is_awake() {
             return;
         }
         let inner = self.lock();
@@ -110,8 +110,8 @@ impl<T: ResourceType> Connect for Resource<T> {
     }
 
     fn holds_over(&self, peer: PeerId) -> u64 {
-        if let Some(hibernated) = self.hibernated() {
-            return u64::from(hibernated.held_since.is_some() && hibernated.creditor == Some(peer));
+        if let Some(is_held) = self.read_compact(|compact| compact.is_held_over(peer)) {
+            return is_held.into();
         }
         let inner = self.lock();
         let links = inner.link.iter().chain(&inner.next_link);

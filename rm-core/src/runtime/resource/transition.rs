@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use smallvec::SmallVec;
 use tracing::Level;
 
-use super::hibernate::LockedBook;
+use super::cell::LockedBook;
 use super::{Resource, ResourceState};
 use crate::credit::Opaque;
 use crate::effect::Effect;

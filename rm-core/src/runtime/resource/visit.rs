@@ -30,7 +30,7 @@ impl<T: ResourceType> Resource<T> {
         inner.visited_at = inner.cached_acquires;
         // Relaxed: the mutex is held by whoever sets it.
         let was_used = self.used.swap(false, Ordering::Relaxed) || was_open;
-        let is_only_held = !was_used && !inner.slots.is_empty() && inner.hibernated().is_some();
+        let is_only_held = !was_used && !inner.slots.is_empty() && inner.compacted().is_some();
         let ResourceState {
             owner, slots, age, ..
         } = &mut *inner;

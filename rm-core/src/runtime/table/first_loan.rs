@@ -9,6 +9,7 @@ use crate::id::PeerId;
 use crate::message::{Message, Want};
 use crate::owner::FirstLoan;
 use crate::resource::ResourceType;
+use crate::runtime::compact_book::CompactBook;
 use crate::runtime::eviction::Age;
 use crate::runtime::hot_keys::Moved;
 use crate::runtime::shard::{CompactResource, HighWaterMarks, ShardEntry};
@@ -42,8 +43,7 @@ impl<T: ResourceType> Table<T> {
         };
         locked.insert(ShardEntry::of_compact(Box::new(CompactResource {
             key: key.clone(),
-            age: Age::default(),
-            owner: first.book,
+            book: CompactBook::new(first.book, Age::default()),
         })));
         locked.note_known(key, &[from]);
         self.note_filled(key);

@@ -152,7 +152,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         };
         match of {
             Some(debtor) => self.each_awaited_by(debtor, &mut count),
-            // Nothing waits for a hibernated one.
+            // Nothing waits for a compact book.
             None => self.each_awake(&mut count),
         }
         wants
@@ -210,7 +210,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
     fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for shard in &self.shards {
-            // All of it under the shard's lock: what is compacted or hibernates meanwhile would be counted nowhere.
+            // All of it under the shard's lock: what is compacted meanwhile would be counted nowhere.
             let shard = shard.lock();
             totals.add(&shard.totals);
             shard.places().for_each(|place| totals.add(&place.totals()));
@@ -227,7 +227,7 @@ impl<T: ResourceType> Table<T> {
             let ShardEntry::Compact(compact, _) = place else {
                 return false;
             };
-            let former = compact.owner.creditor();
+            let former = compact.book.owner.creditor();
             let routes = self.context.routes();
             let former = former.and_then(|peer| routes.find_peer(peer));
             let root = adoption.view.root_id(T::ID, place.key());
@@ -243,7 +243,7 @@ impl<T: ResourceType> Table<T> {
     /// Takes out the compact resources of a shard that borrowed over a session that is over, to be dropped without its lock.
     fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
         // Nothing was held of it, so nobody needs to be told.
-        let lost = shard.take_compact(|compact| compact.owner.creditor() == Some(peer));
+        let lost = shard.take_compact(|compact| compact.book.owner.creditor() == Some(peer));
         let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
         for place in &lost {
             self.on_gone(shard, place);

@@ -1,0 +1,75 @@
+//! The compact form of a book: the numbers that are left of a resource in which nothing happens.
+//!
+//! A compact book lies in one of two places. While somebody has a handle, the resource has to stay where the handle points, and the
+//! book lies in its [cell](super::resource). Without handles the resource is freed, and the same book moves to its
+//! [shard](super::shard), beside its name.
+//!
+//! **Invariant.** Nobody waits for a compact book, and it has no deadline. So what is asked here is answered without waking it.
+
+use std::sync::Arc;
+
+use super::context::DomainContext;
+use super::debtors::Concern;
+use super::eviction::{Age, EvictionVerdict, Round};
+use super::totals::Totals;
+use crate::id::PeerId;
+use crate::owner::{CompactOwner, Owner};
+use crate::policy::Policy;
+use crate::resource::ResourceType;
+
+/// A compact book, and its age.
+pub(super) struct CompactBook<T: ResourceType> {
+    pub(super) owner: CompactOwner<T::Credit>,
+    pub(super) age: Age,
+    /// One request that had to ask is counted here, and not yet in the shard's totals: that of a cell's hold, also after its
+    /// release.
+    pub(super) has_asked: bool,
+}
+
+impl<T: ResourceType> CompactBook<T> {
+    /// A book in which no request is counted.
+    pub(super) const fn new(owner: CompactOwner<T::Credit>, age: Age) -> Self {
+        Self {
+            owner,
+            age,
+            has_asked: false,
+        }
+    }
+
+    /// Makes its owner anew.
+    pub(super) fn restore(
+        &self,
+        context: &DomainContext,
+        capital: T::Credit,
+        policy: Policy,
+    ) -> Owner<T> {
+        let settings = Arc::clone(&context.owner_settings);
+        Owner::restore(settings, capital, context.epoch(), &self.owner).with_policy(policy)
+    }
+
+    /// Returns whether the book concerns that debtor.
+    pub(super) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
+        match concern {
+            Concern::Known => self.owner.lends_to(debtor),
+            Concern::Waits => false,
+        }
+    }
+
+    /// Returns whether its spare credit stays or goes home.
+    pub(super) fn verdict(&self, round: &Round) -> EvictionVerdict<T::Credit> {
+        if self.owner.has_spare() {
+            self.age.verdict::<T>(round, self.owner.debtors())
+        } else {
+            EvictionVerdict::Stay
+        }
+    }
+
+    pub(super) fn totals(&self) -> Totals {
+        Totals {
+            resources: 1,
+            asked_acquires: self.has_asked.into(),
+            loans: self.owner.debtors() as u64,
+            ..Totals::default()
+        }
+    }
+}
