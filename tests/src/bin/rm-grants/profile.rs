@@ -1,4 +1,4 @@
-//! A profile of the server's work for one operation: machine instructions by what they belong to, and system calls.
+//! A profile of the server's work for one operation: machine instructions by what they belong to, allocations, and system calls.
 //!
 //! The server runs under callgrind, then under strace, for a short round and for a long one. The difference, divided by
 //! the operations that the long one has more, is an operation; what happens once falls out. Instructions of the kernel
@@ -19,6 +19,11 @@ pub(crate) const ARGUMENT: &str = "profile";
 /// Operations of the two rounds.
 const SHORT: u64 = 2_048;
 const LONG: u64 = 10_240;
+
+/// The functions of the C library that allocate.
+const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
+/// The name under which their calls are counted, among the instructions of functions.
+const ALLOCATIONS: &str = "allocations";
 
 /// What the parts of a name say that a function belongs to. The first that fits counts.
 const GROUPS: [(&str, &[&str]); 12] = [
@@ -58,10 +63,12 @@ const GROUPS: [(&str, &[&str]); 12] = [
 pub(crate) fn run() -> Result<(), String> {
     let folder = tempfile::tempdir().map_err(|error| format!("no temporary folder: {error}"))?;
     let mut instructions = BTreeMap::new();
+    let mut allocations = Row::default();
     let mut calls = BTreeMap::new();
     let mut functions = Vec::new();
     for (column, work) in Work::ALL.into_iter().enumerate() {
-        let counted = Tool::Callgrind.count(&folder, work)?;
+        let mut counted = Tool::Callgrind.count(&folder, work)?;
+        allocations[column] = counted.remove(ALLOCATIONS).unwrap_or_default();
         for (name, count) in &counted {
             let group = GROUPS
                 .iter()
@@ -83,6 +90,11 @@ pub(crate) fn run() -> Result<(), String> {
             .iter()
             .map(|(&group, row)| (GROUPS[group].0, row)),
         0,
+    );
+    table(
+        "allocations of the server, for each operation",
+        [("calls of the allocator", &allocations)].into_iter(),
+        2,
     );
     table(
         "system calls of the server, for each operation",
@@ -166,7 +178,11 @@ impl Tool {
         let text = fs::read_to_string(file);
         let text = text.map_err(|error| format!("{self:?} wrote nothing: {error}"))?;
         let counts = match self {
-            Self::Callgrind => functions(&text),
+            Self::Callgrind => {
+                let mut counts = functions(&text);
+                counts.insert(ALLOCATIONS.into(), allocations(&text));
+                counts
+            }
             Self::Strace => calls(&text),
         };
         Ok((counts, done))
@@ -221,6 +237,25 @@ fn functions(file: &str) -> Counts {
     counts
 }
 
+/// Returns how often the allocator was called, from such a file.
+fn allocations(file: &str) -> u64 {
+    let (mut caller, mut callee, mut count) = ("", "", 0);
+    for line in file.lines() {
+        if let Some(name) = line.strip_prefix("fn=") {
+            caller = name;
+        } else if let Some(name) = line.strip_prefix("cfn=") {
+            callee = name;
+        } else if let Some(calls) = line.strip_prefix("calls=")
+            && ALLOCATORS.contains(&callee)
+            && !ALLOCATORS.contains(&caller)
+        {
+            let calls = calls.split(' ').next().and_then(|calls| calls.parse().ok());
+            count += calls.unwrap_or(0);
+        }
+    }
+    count
+}
+
 /// Returns how often each system call was made, from a summary of strace's.
 fn calls(file: &str) -> Counts {
     let row = |line: &str| {
@@ -242,6 +277,13 @@ mod tests {
         let file = "fn=a\n10 5\ncfn=b\ncalls=2 7\n11 900\n12 1\nfn=b\n7 450\n";
         let expected = [("a".into(), 6), ("b".into(), 450)];
         assert_eq!(functions(file), Counts::from(expected));
+    }
+
+    #[test]
+    fn an_allocation_is_a_call_of_the_allocator_from_outside() {
+        let file = "fn=a\ncfn=malloc\ncalls=2 7\n11 90\ncfn=b\ncalls=5 7\n11 90\ncfn=realloc\ncalls=1 7\n11 90\n\
+                    fn=realloc\ncfn=malloc\ncalls=1 7\n11 45\n";
+        assert_eq!(allocations(file), 3);
     }
 
     #[test]
