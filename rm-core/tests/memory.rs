@@ -184,7 +184,7 @@ fn a_resource_at_rest_is_small() {
     let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
     keeper.on_creditor_up(PEER, lease);
     let kept = bytes_each_kept(&keeper, grant);
-    println!("bytes [lately used, asleep] of one whose handle is kept: {kept:?}");
+    println!("bytes [lately used, at rest] of one whose handle is kept: {kept:?}");
     let holder = domain(Role::Debtor);
     holder.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
     let held = bytes_each_held(&holder);

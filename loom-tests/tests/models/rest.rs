@@ -80,9 +80,9 @@ fn a_sweep_lays_down_nothing_that_somebody_has_a_handle_of() {
 }
 
 #[test]
-fn a_lock_whose_handle_is_used_does_not_fall_asleep_under_it() {
+fn a_lock_whose_handle_is_used_is_not_compacted_under_it() {
     check(
-        "rest::a_lock_whose_handle_is_used_does_not_fall_asleep_under_it",
+        "rest::a_lock_whose_handle_is_used_is_not_compacted_under_it",
         Bound::Full,
         || {
             let pair = drowsy();

@@ -1,8 +1,8 @@
 //! The compact form of a book: the numbers that are left of a resource in which nothing happens.
 //!
-//! A compact book lies in one of two places. While somebody has a handle, the resource has to stay where the handle points, and the
-//! book lies in its [cell](super::resource). Without handles the resource is freed, and the same book moves to its
-//! [shard](super::shard), beside its name.
+//! A compact book lies in one of two places. While somebody has a handle, the resource stays *live*, where the handle points, and the
+//! book lies in its [cell](super::resource). Without handles the resource is freed, and its [shard](super::shard) keeps the name and
+//! the book: that is a *compact resource*.
 //!
 //! **Invariant.** Nobody waits for a compact book, and it has no deadline. So what is asked here is answered without waking it.
 
@@ -21,8 +21,8 @@ use crate::resource::ResourceType;
 pub(super) struct CompactBook<T: ResourceType> {
     pub(super) owner: CompactOwner<T::Credit>,
     pub(super) age: Age,
-    /// One request that had to ask is counted here, and not yet in the shard's totals: that of a cell's hold, also after its
-    /// release.
+    /// One request that had to ask is counted here: that of a cell's hold, also after its release. Always false in a shard, whose
+    /// totals take the count when the resource is freed.
     pub(super) has_asked: bool,
 }
 

@@ -74,7 +74,7 @@ pub(super) enum EvictionVerdict<C> {
     /// The same, if there is no room for it. It has this age.
     HomeIfCrowded(u32),
     /// It is freed, and its book stays in its shard.
-    Compact(CompactOwner<C>, Age),
+    CompactInShard(CompactOwner<C>, Age),
     /// Its book is compacted in its cell, since somebody has a handle.
     CompactInCell,
     Stay,

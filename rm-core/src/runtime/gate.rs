@@ -23,7 +23,7 @@
 //! lock, which looks how fast that was and who was there: a hot gate opens with words of their own for the
 //! threads, and one that has cooled down with the single word again. A holder remembers its word, since it may leave on
 //! another thread, and long after the gate has cooled down: so whoever closes the gate looks at all words. They stay until
-//! the resource is compacted.
+//! the resource is freed.
 //!
 //! **Fairness.** It has none to give: it is shut from the moment somebody must wait. **Cancellation.** Entering takes no time
 //! that could be cancelled.

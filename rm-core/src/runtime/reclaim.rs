@@ -6,7 +6,7 @@
 //! * credit of a debtor that was not used for [`idle_time`](super::DomainSettings::idle_time) goes **home**;
 //! * where a debtor is over its budget, the credit that was used longest ago goes home (below);
 //! * what was not used since the hand's last visit is **compacted**: a fifth of the memory, or a third while somebody has a
-//!   handle. A [compact book](super::compact_book) moves from its resource to the shard at the first visit without a handle.
+//!   handle. A resource whose [book is compact](super::compact_book) is freed at the first visit without a handle.
 //!
 //! What is held, waited for or watched by a caller is in use, and its credit stays.
 //!
@@ -63,7 +63,7 @@ impl<T: ResourceType> Table<T> {
     /// One whose book is compact counts as much, though it takes a third.
     const LIVE_BYTES: u64 =
         (size_of::<Resource<T>>() + 16 + size_of::<ResourceState<T>>() + Self::PLACE_BYTES) as u64;
-    /// The same for a compact one.
+    /// The same for a compact resource: a name and a book.
     const COMPACT_BYTES: u64 = (size_of::<CompactResource<T>>() + Self::PLACE_BYTES) as u64;
     const PLACE_BYTES: usize = (size_of::<ShardEntry<T>>() + 1) * 3 / 2;
 
@@ -182,7 +182,7 @@ impl<T: ResourceType> Table<T> {
                         homeward.push(self.wake(place, seen));
                         shard.totals.idle_returns += 1;
                     }
-                    EvictionVerdict::Compact(compact, age) => {
+                    EvictionVerdict::CompactInShard(compact, age) => {
                         let former = compact_in_shard(place, compact, age);
                         self.live.fetch_sub(1, Ordering::Relaxed);
                         shard.totals.add(&counted(&former));
@@ -281,7 +281,7 @@ impl<T: ResourceType> Table<T> {
                 }
             }
             match owner.compact() {
-                Some(compact) if is_free => EvictionVerdict::Compact(compact, *age),
+                Some(compact) if is_free => EvictionVerdict::CompactInShard(compact, *age),
                 Some(_) => EvictionVerdict::CompactInCell,
                 None => EvictionVerdict::Stay,
             }
@@ -360,7 +360,7 @@ impl<T: ResourceType> Table<T> {
 /// Compacts the book of a resource that stays. Returns what it had.
 fn compact_in_cell<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
     match place {
-        ShardEntry::Live(resource, _) => resource.compact_book(),
+        ShardEntry::Live(resource, _) => resource.compact_in_cell(),
         ShardEntry::Compact(..) => None,
     }
 }

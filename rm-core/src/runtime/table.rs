@@ -8,7 +8,8 @@
 //! so at once. Whoever names it, and every message about it,
 //! wakes it first. What happens to all resources at once (a session ends, an epoch begins) reaches the live ones as an
 //! input, and compact ones in one of two ways: they are woken for it, where a loan of theirs is concerned; or they find
-//! out when they wake, which compares the session that they borrowed over with the present one.
+//! out when they wake, which compares the session that they borrowed over with the present one. A resource with a handle is live,
+//! even while its [book](super::compact_book) is compact.
 
 use core::cell::Cell;
 use core::sync::atomic::{AtomicBool, AtomicU64 as UnmodelledU64};

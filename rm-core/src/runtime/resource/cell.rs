@@ -4,7 +4,7 @@
 //! of its memory, for a [compact book](crate::runtime::compact_book).
 //!
 //! So it is with a lock that one caller has fetched from its creditor and holds: from the moment at which it has its guard.
-//! The release of that hold does not wake the book, nor does its move to the shard when the last handle is gone.
+//! The release of that hold does not wake the book, nor does the reclaimer when it frees a resource without handles.
 //!
 //! **Invariants.** A compact cell has no caller but that holder, no deadline, no drain, and a closed gate. So nothing is lost but
 //! what compaction forgets, and nothing can happen that does not lock the resource. The release and the reclaimer work on the
@@ -113,7 +113,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Compacts its book, if nothing happens in it and it was not used since the reclaimer's last visit. Returns what it had,
     /// to be dropped without a lock.
-    pub(in crate::runtime) fn compact_book(&self) -> Option<Box<ResourceState<T>>> {
+    pub(in crate::runtime) fn compact_in_cell(&self) -> Option<Box<ResourceState<T>>> {
         let mut inner = self.lock();
         // Relaxed: the mutex is held by whoever sets it.
         let is_used = inner.leave_closed() || self.used.load(Ordering::Relaxed);
@@ -189,7 +189,7 @@ impl<T: ResourceType> Resource<T> {
         };
         Some(match verdict {
             EvictionVerdict::Stay if is_free => {
-                EvictionVerdict::Compact(book.owner.clone(), book.age)
+                EvictionVerdict::CompactInShard(book.owner.clone(), book.age)
             }
             verdict => verdict,
         })

@@ -36,7 +36,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// There is a session with a creditor: it is to be connected over that, if it has none.
     pub(super) fn enqueue(&self, link: &CreditorLink) {
-        // A compact book has one.
+        // A compact cell has a link.
         if !self.is_awake() {
             return;
         }

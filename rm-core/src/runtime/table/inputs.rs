@@ -93,7 +93,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn holds_over(&self, peer: PeerId) -> u64 {
         let mut holds = 0;
-        // Nothing is held of a compact one.
+        // Only a live resource can be held, also where its book is compact.
         self.each_live(|resource| holds += resource.holds_over(peer));
         holds
     }
