@@ -1,4 +1,4 @@
-//! The baseline of a measurement over loopback: the machine's load, and round trips that do nothing else.
+//! The baseline of a measurement over loopback: the machine's load and steal time, and round trips that do nothing else.
 //!
 //! `cargo xtask bench network` has this file too.
 
@@ -14,6 +14,37 @@ pub(crate) fn load() -> io::Result<f64> {
     let text = std::fs::read_to_string("/proc/loadavg")?;
     let first = text.split_whitespace().next().unwrap_or_default();
     first.parse().map_err(io::Error::other)
+}
+
+/// The times of all processors since the machine started, in ticks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProcessorTimes {
+    all: u64,
+    /// Steal time: a virtual machine had work, and its host ran something else. The load does not show it.
+    stolen: u64,
+}
+
+impl ProcessorTimes {
+    pub(crate) fn now() -> io::Result<Self> {
+        let stat = std::fs::read_to_string("/proc/stat")?;
+        Self::parse(&stat).ok_or_else(|| io::Error::other("/proc/stat has no steal time"))
+    }
+
+    fn parse(stat: &str) -> Option<Self> {
+        // Steal time is the eighth figure. Those after it are counted in the first two as well.
+        let words = stat.strip_prefix("cpu ")?.split_whitespace().take(8);
+        let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
+        Some(Self {
+            all: ticks.iter().sum(),
+            stolen: *ticks.get(7)?,
+        })
+    }
+
+    /// The steal time since `earlier`, in percent of all time.
+    pub(crate) fn steal_since(self, earlier: Self) -> f64 {
+        let all = self.all.saturating_sub(earlier.all).max(1);
+        self.stolen.saturating_sub(earlier.stolen) as f64 * 100.0 / all as f64
+    }
 }
 
 /// The median round trip to one thread, which sends back what it reads.
@@ -56,4 +87,17 @@ fn round_trip(address: &str, message: &[u8]) -> io::Result<Duration> {
     }
     took.sort();
     Ok(took[ROUND_TRIPS / 2])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steal_time_is_a_share_of_the_time_between_two_readings() {
+        let read = |stat| ProcessorTimes::parse(stat).expect("eight figures");
+        let earlier = read("cpu  100 0 100 700 0 0 0 100 50 0\ncpu0 1 2 3 4 5 6 7 8 9 0\n");
+        let later = read("cpu  200 0 120 770 0 0 0 110 90 0\ncpu0 1 2 3 4 5 6 7 8 9 0\n");
+        assert_eq!(later.steal_since(earlier).to_string(), "5");
+    }
 }

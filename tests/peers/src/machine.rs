@@ -1,4 +1,4 @@
-//! The facts about the machine that are needed to read the figures: processors, load, what synchronising a file costs, and what a
+//! The facts about the machine that are needed to read the figures: processors, load, steal time, what synchronising a file costs, and what a
 //! round trip takes that does nothing else.
 
 use std::fmt;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::baseline;
+use crate::baseline::{self, ProcessorTimes};
 use crate::peer::failed;
 
 /// Files are synchronised so often.
@@ -26,6 +26,9 @@ pub(crate) struct Machine {
     ping: Option<Duration>,
     /// The load average over a minute, at the beginning and at the end.
     load: (f64, f64),
+    began: ProcessorTimes,
+    /// The steal time from the beginning to the end, in percent.
+    steal: f64,
 }
 
 impl Machine {
@@ -39,6 +42,8 @@ impl Machine {
             echo: baseline::echo().map_err(failed("no round trip"))?,
             ping: None,
             load: (load, load),
+            began: times()?,
+            steal: 0.0,
         })
     }
 
@@ -50,6 +55,7 @@ impl Machine {
 
     pub(crate) fn look_again(&mut self) -> Result<(), String> {
         self.load.1 = load()?;
+        self.steal = times()?.steal_since(self.began);
         Ok(())
     }
 
@@ -62,6 +68,7 @@ impl Machine {
             "redis_ping_ns": self.ping.map(|ping| ping.as_nanos() as u64),
             "load_before": self.load.0,
             "load_after": self.load.1,
+            "steal_percent": self.steal,
         })
     }
 }
@@ -71,8 +78,8 @@ impl fmt::Display for Machine {
         let (before, after) = self.load;
         write!(
             f,
-            "{} processors, Linux {}; load {before} before and {after} after; 4 KiB to disk and synchronised: {:.0?}",
-            self.processors, self.kernel, self.sync
+            "{} processors, Linux {}; load {before} before and {after} after; steal time {:.0} %; 4 KiB to disk and synchronised: {:.0?}",
+            self.processors, self.kernel, self.steal, self.sync
         )?;
         write!(f, "; a bare round trip: {:.1?}", self.echo)?;
         match self.ping {
@@ -84,6 +91,10 @@ impl fmt::Display for Machine {
 
 fn load() -> Result<f64, String> {
     baseline::load().map_err(failed("the load is not known"))
+}
+
+fn times() -> Result<ProcessorTimes, String> {
+    ProcessorTimes::now().map_err(failed("the steal time is not known"))
 }
 
 fn sync() -> Result<Duration, String> {

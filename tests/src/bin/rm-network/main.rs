@@ -16,6 +16,7 @@ mod rounds;
 
 fn main() {
     println!("{}", machine::line());
+    let began = baseline::ProcessorTimes::now();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -29,4 +30,7 @@ fn main() {
         cached::run().await;
         network::run().await;
     });
+    if let (Ok(began), Ok(ended)) = (began, baseline::ProcessorTimes::now()) {
+        println!("steal time meanwhile: {:.0} %", ended.steal_since(began));
+    }
 }
