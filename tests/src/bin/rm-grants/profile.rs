@@ -114,12 +114,13 @@ fn table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, digits:
     let heads = Work::ALL.map(|work| format!(" {} |", work.words()));
     println!("| {what} |{}", heads.concat());
     println!("|---|{}", "---|".repeat(Work::ALL.len()));
-    let mut sum = Row::default();
+    let (mut sum, mut shown) = (Row::default(), 0);
     for (name, row) in rows {
         let least = 0.5 / 10_f64.powi(digits as i32);
         if row.iter().all(|&count| count < least) {
             continue;
         }
+        shown += 1;
         for (total, count) in sum.iter_mut().zip(row) {
             *total += count;
         }
@@ -128,10 +129,11 @@ fn table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, digits:
             row.map(|count| format!(" {count:.digits$} |")).concat()
         );
     }
-    println!(
-        "| **sum** |{}\n",
-        sum.map(|count| format!(" {count:.digits$} |")).concat()
-    );
+    if shown > 1 {
+        let sum = sum.map(|count| format!(" {count:.digits$} |"));
+        println!("| **sum** |{}", sum.concat());
+    }
+    println!();
 }
 
 /// The functions that cost most by themselves.
@@ -171,9 +173,9 @@ impl Tool {
 
     fn run(self, file: &Path, work: Work, operations: u64) -> Result<(Counts, u64), String> {
         let mut server = Server::start(&self.command(file))?;
-        let done = runtime()
-            .block_on(work.run(&mut server, operations))?
-            .operations;
+        let round = runtime().block_on(work.run(&mut server, operations))?;
+        // The tools count all that the server does.
+        let done = round.warm_up + round.operations;
         drop(server);
         let text = fs::read_to_string(file);
         let text = text.map_err(|error| format!("{self:?} wrote nothing: {error}"))?;

@@ -28,6 +28,8 @@ pub(crate) enum Work {
 /// The result of a round.
 pub(crate) struct Round {
     pub(crate) operations: u64,
+    /// The operations that were done before these, and not timed.
+    pub(crate) warm_up: u64,
     /// The server's processor.
     pub(crate) server: Duration,
     /// This process's processors.
@@ -85,11 +87,12 @@ impl Work {
             clients.push(client.map_err(|error| format!("no session: {error}"))?);
         }
         // What happens once only is not measured.
-        self.play(&clients, "before", operations / 20).await?;
+        let warm_up = self.play(&clients, "before", operations / 20).await?;
         let (before, mine, start) = (server.usage()?.spent, Usage::now().spent, Instant::now());
         let done = self.play(&clients, "measured", operations).await?;
         let round = Round {
             operations: done,
+            warm_up,
             wall: start.elapsed(),
             client: Usage::now().spent - mine,
             server: server.usage()?.spent - before,
