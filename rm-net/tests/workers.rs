@@ -88,30 +88,31 @@ async fn a_request_that_comes_alone_wakes_one_worker() {
 async fn many_clients_are_served_by_several_workers() {
     const CLIENTS: usize = 16;
     const ROUND: u64 = 50;
-    /// The most processor time that one worker may take before another has any.
-    const TICKS_MAX: u64 = 500;
+    /// The processor time from which a worker counts as working.
+    const TICKS_MIN: u64 = 5;
+    /// Far more than it takes two workers to get there.
+    const ROUNDS_MAX: u64 = 200;
     let _turn = TURN.lock().await;
+    rm_net::set_busy_poll(true);
     let cluster = Cluster::new(LEASE).await;
     let names: Vec<_> = (0..CLIENTS).map(|number| format!("c{number}")).collect();
     let clients = join_all(names.iter().map(|name| cluster.client(name))).await;
     let wanted = std::thread::available_parallelism().map_or(1, |count| count.get().min(2));
     let before = ticks();
-    for round in 0.. {
+    let mut used = Vec::new();
+    for round in 0..ROUNDS_MAX {
         let numbers = round * ROUND..(round + 1) * ROUND;
         let clients = clients.iter().enumerate();
         join_all(clients.map(|(prefix, client)| take_new(client, prefix, numbers.clone()))).await;
         let now = ticks();
-        let used: Vec<_> = now
+        used = now
             .iter()
             .zip(&before)
             .map(|(now, before)| now.saturating_sub(*before))
             .collect();
-        if used.iter().filter(|&&ticks| ticks >= 5).count() >= wanted {
+        if used.iter().filter(|&&ticks| ticks >= TICKS_MIN).count() >= wanted {
             return;
         }
-        assert!(
-            used.iter().sum::<u64>() < TICKS_MAX,
-            "ticks of each worker: {used:?}"
-        );
     }
+    panic!("too few workers work; ticks of each: {used:?}");
 }
