@@ -6,7 +6,7 @@
 //! * credit of a debtor that was not used for [`idle_time`](super::DomainSettings::idle_time) goes **home**;
 //! * where a debtor is over its budget, the credit that was used longest ago goes home (below);
 //! * what was not used since the hand's last visit is **compacted**: a fifth of the memory, or a third while somebody has a
-//!   handle. A resource whose [book is compact](super::compact_book) is freed at the first visit without a handle.
+//!   handle. A [compact book](super::compact_book) is left to the shard at the first visit that finds neither handle nor hold.
 //!
 //! What is held, waited for or watched by a caller is in use, and its credit stays.
 //!
