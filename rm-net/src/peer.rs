@@ -441,6 +441,9 @@ pub(crate) type Conduct = Result<(), String>;
 
 /// The receiver of all that a session brings: a server, or the supervisor of a client.
 pub(crate) trait Handler: Send {
+    /// The session has a connection, its first or a later one: [`Peer::say`] goes over it from here on.
+    fn on_connection(&mut self) {}
+
     /// Takes in the epoch and the clocks of a packet, before its body is worked off.
     fn on_head(&mut self, now: Time, packet: &Packet);
 
@@ -485,3 +488,6 @@ const fn is_before_views(packet: &Packet, is_creditor: bool) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -274,7 +274,6 @@ impl Server {
         if !self.sessions().is_newest(party, id) {
             peer.supersede();
         }
-        self.on_debtor_connected(&peer);
         let mut events = ServerHandler {
             server: &self,
             peer: &peer,

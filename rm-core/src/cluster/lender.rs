@@ -327,13 +327,18 @@ impl Lender {
                 self.activate(now);
             }
         }
-        Some(Body::ReportAck {
+        let borrowers = borrowers.map(|changes| self.lists.on_changes(from, changes));
+        Some(self.ack((epoch, part), borrowers))
+    }
+
+    fn ack(&self, (epoch, part): (u32, u32), borrowers: Option<u64>) -> Body {
+        Body::ReportAck {
             epoch,
             reg: self.me.reg,
             part,
             is_active: self.is_active(),
-            borrowers: borrowers.map(|changes| self.lists.on_changes(from, changes)),
-        })
+            borrowers,
+        }
     }
 
     fn take_copy(&mut self, now: Time, reported: ReportedBook) {
@@ -376,14 +381,20 @@ impl Lender {
         self.begin_list();
     }
 
-    /// There is a new connection over which that member can be told.
+    /// There is a new connection over which that member can be told, of a new session or of one that goes on: all that it may
+    /// have missed is due at once.
     pub fn on_connected(&mut self, to: RootId) {
         self.reporting.on_connected(to);
+        self.lists.on_connected(to);
     }
 
-    /// Returns what is to be told to a member now, if anything: ask after each input, and at [`next_tick`](Self::next_tick).
+    /// Returns the next thing to be told to a member now. Ask until there is none: after each input, and at
+    /// [`next_tick`](Self::next_tick).
     #[must_use]
     pub fn say(&mut self, now: Time, to: RootId) -> Option<Body> {
+        if let Some(part) = self.reporting.take_due_ack(to).filter(|_| !self.is_over) {
+            return Some(self.ack(part, self.lists.next_of(to)));
+        }
         let report = self.reporting.say(now, to).or_else(|| {
             let mut report = self.reporting.last_part(to)?;
             report.borrowers = Some(self.lists.say(now, to, self.reporting.again())?);

@@ -225,6 +225,14 @@ impl Lists {
         })
     }
 
+    /// There is a new connection with a member: changes that were said over the former may be lost.
+    pub(super) fn on_connected(&mut self, to: RootId) {
+        let told = self.told.as_mut();
+        if let Some(reader) = told.and_then(|told| told.readers.get_mut(&to)) {
+            reader.said = None;
+        }
+    }
+
     /// The time at which something is to be said to a member that is ready for it.
     pub(super) fn next_say(
         &self,
@@ -281,6 +289,11 @@ impl Lists {
         let next = next.max(told.first + told.changes.len() as u64);
         kept.next = Some(next);
         next
+    }
+
+    /// The number of the change that a member is to tell next; `None`: it has told nothing of its list in this view.
+    pub(super) fn next_of(&self, member: RootId) -> Option<u64> {
+        self.kept.get(&member)?.next
     }
 
     /// Returns what is kept of the lists of those who were members in the view before and are not in this one.

@@ -4,6 +4,9 @@
 //! again over each new connection, and after [`AGAIN`]. So a part that is lost or doubled does no harm, and nothing is
 //! gathered beyond what the present view needs.
 //!
+//! The acknowledgement travels over another connection than the part, and that one may come later. So the last
+//! acknowledgement is said again over each new connection too.
+//!
 //! A new view throws away what is not finished: the next reports are of that view.
 
 use core::time::Duration;
@@ -40,6 +43,8 @@ struct ReceivedReports {
     arrived: Time,
     keeps_borrowers: bool,
     kept: Vec<KeptBorrowers>,
+    /// The last part that came is to be acknowledged again.
+    is_ack_due: bool,
 }
 
 /// The reports of one view, both ways.
@@ -127,6 +132,15 @@ impl Reporting {
         if let Some(outgoing) = self.outgoing.get_mut(&to) {
             outgoing.said = None;
         }
+        if let Some(incoming) = self.incoming.get_mut(&to) {
+            incoming.is_ack_due = incoming.parts > 0;
+        }
+    }
+
+    /// Returns the epoch and the part that are to be acknowledged to a member again: once for each new connection.
+    pub(crate) fn take_due_ack(&mut self, to: RootId) -> Option<(u32, u32)> {
+        let incoming = self.incoming.get_mut(&to)?;
+        core::mem::take(&mut incoming.is_ack_due).then(|| (self.epoch, incoming.parts - 1))
     }
 
     /// Returns what is to be said to a member now, if anything. The last part is said until that member is active.

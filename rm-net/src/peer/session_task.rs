@@ -172,6 +172,7 @@ impl Peer {
         let connection = Arc::clone(&reading.connection);
         let writer = Arc::clone(self).run_writer(Arc::clone(&connection));
         let mut writer = AbortOnDrop::new(tokio::spawn(writer));
+        handler.on_connection();
         let close = self.converse(&mut reading, &mut writer, handler).await;
         match close {
             Close::Replaced(later) => {

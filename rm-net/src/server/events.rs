@@ -20,6 +20,10 @@ pub(super) struct ServerHandler<'a> {
 }
 
 impl Handler for ServerHandler<'_> {
+    fn on_connection(&mut self) {
+        self.server.on_debtor_connected(self.peer);
+    }
+
     fn on_head(&mut self, now: Time, packet: &Packet) {
         let Self { server, peer } = *self;
         server.context.standing.observe(packet.stamp);
@@ -105,11 +109,12 @@ impl Server {
                 self.note(move |notes| notes.remove_borrower(party));
                 peer.over.cancel();
             }
-            SessionEffect::Resumed => self.on_debtor_connected(peer),
+            // Those of a debtor's side.
             SessionEffect::Established(_)
             | SessionEffect::Extended { .. }
             | SessionEffect::JeopardyCleared
-            | SessionEffect::JeopardyStarted { .. } => {}
+            | SessionEffect::JeopardyStarted { .. }
+            | SessionEffect::Resumed => {}
         }
         Ok(())
     }

@@ -124,8 +124,8 @@ impl Server {
         early.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says something to another member, over the session in which this one is the creditor: so it knows who speaks. If
-    /// there is none, or no room, it is said again.
+    /// Says something to another member, over the session in which this one is the creditor: so it knows who speaks. Without
+    /// a connection it is said over the next one; without room, after a while.
     fn tell(&self, to: RootId, body: &Body) {
         let peers = self.context.peers.all();
         for peer in peers.iter().filter(|peer| peer.party.node == to.node) {
@@ -240,10 +240,12 @@ impl Server {
                 lender.on_tick(now);
                 let view = lender.view().cloned();
                 let members = view.iter().flat_map(|view| view.members());
-                let reports: Vec<_> = members
-                    .map(|member| member.id())
-                    .filter_map(|id| Some((id, lender.say(now, id)?)))
-                    .collect();
+                let mut reports = Vec::new();
+                for id in members.map(|member| member.id()) {
+                    while let Some(report) = lender.say(now, id) {
+                        reports.push((id, report));
+                    }
+                }
                 (lender.next_tick(), reports)
             };
             for (to, report) in reports {

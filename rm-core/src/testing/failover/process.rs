@@ -312,8 +312,7 @@ impl<T: ResourceType> Process<T> {
             // Before anything is said of what was lent.
             self.disk.borrowers = lending.borrowers.list();
         }
-        live.transmit(local, stage.out);
-        Ok(())
+        live.transmit(local, stage.out)
     }
 
     /// Tells the lender what the machine says of membership.
@@ -577,11 +576,13 @@ impl<T: ResourceType> Live<T> {
         Ok(())
     }
 
-    fn transmit(&mut self, local: Time, out: &mut Outbox) {
+    fn transmit(&mut self, local: Time, out: &mut Outbox) -> Result<(), Fault> {
         if let Some(lending) = &mut self.lending {
             lending.transmit(local, out);
+            lending.check_answered()?;
         }
         self.borrower.transmit(local, out);
+        Ok(())
     }
 
     /// Returns whether the process has left in good order.

@@ -29,6 +29,14 @@ struct Downward {
     line: Option<Line>,
 }
 
+impl Downward {
+    /// The connection, if the debtor is that member and can be told something.
+    fn line_to(&mut self, member: RootId) -> Option<&mut Line> {
+        let is_its = self.session.party().node == member.node && self.session.is_open();
+        self.line.as_mut().filter(|_| is_its)
+    }
+}
+
 /// One registration of a member.
 #[derive(Debug)]
 pub(in super::super) struct Lending {
@@ -43,6 +51,8 @@ pub(in super::super) struct Lending {
     pending: BTreeMap<ConnectionId, Line>,
     /// What was said over them by those who wait for their entry in the list of borrowers.
     hellos: BTreeMap<ConnectionId, Hello>,
+    /// Members whose report could not be acknowledged for want of a connection, and the epoch of that report.
+    unanswered: BTreeMap<RootId, u32>,
     /// Nobody in this process borrows.
     uses_nothing: bool,
     jump: JumpWatch,
@@ -85,6 +95,7 @@ impl Lending {
             downward: BTreeMap::new(),
             pending: BTreeMap::new(),
             hellos: BTreeMap::new(),
+            unanswered: BTreeMap::new(),
             uses_nothing: false,
             jump: JumpWatch::new(now, terms),
             peers: 0,
@@ -207,12 +218,32 @@ impl Lending {
     fn tell(&mut self, to: RootId, body: &Body, out: &mut Outbox) {
         let stamp = self.domain.stamps().highest();
         let view = self.lender.view();
-        for downward in self.downward.values_mut() {
-            let is_its = downward.session.party().node == to.node && downward.session.is_open();
-            if let Some(line) = downward.line.as_mut().filter(|_| is_its) {
-                line.say(Voice { view, stamp }, body.clone(), out);
+        let mut is_said = false;
+        for line in (self.downward.values_mut()).filter_map(|it| it.line_to(to)) {
+            line.say(Voice { view, stamp }, body.clone(), out);
+            is_said = true;
+        }
+        match *body {
+            Body::ReportAck { .. } if is_said => drop(self.unanswered.remove(&to)),
+            Body::ReportAck { epoch, .. } => drop(self.unanswered.insert(to, epoch)),
+            _ => {}
+        }
+    }
+
+    /// Checks that no member with a connection has to repeat its report to get an answer. To be called after
+    /// [`transmit`](Self::transmit).
+    pub(in super::super) fn check_answered(&mut self) -> Result<(), Fault> {
+        let present = self.lender.view().map(|view| view.epoch());
+        self.unanswered.retain(|_, epoch| Some(*epoch) == present);
+        for &to in self.unanswered.keys() {
+            if (self.downward.values_mut()).any(|it| it.line_to(to).is_some()) {
+                let me = self.lender.id();
+                return Err(Fault(format!(
+                    "{me} has a connection with {to}, and leaves its report unanswered"
+                )));
             }
         }
+        Ok(())
     }
 
     /// There is a connection with a debtor: perhaps with another member's borrower.
