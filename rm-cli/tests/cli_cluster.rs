@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rm_net::testing::Etcd;
 use serde_json::Value;
 
-use self::support::{Daemon, PATIENCE, code, finish, objects, rmctl, stderr, stdout};
+use self::support::{Daemon, PATIENCE, Running, code, finish, objects, rmctl, stderr, stdout};
 
 /// Three servers that are members of one cluster, and see each other.
 struct Cluster {
@@ -356,42 +356,79 @@ fn what_a_dead_member_lent_is_not_called_free_until_another_knows_of_it() {
     assert_eq!(code(&free), Some(0), "{}", stderr(&free));
 }
 
+/// The lease of the tests that tell a wait for claims from a wait for the lease.
+const LONG_LEASE: Duration = Duration::from_secs(24);
+
+impl Cluster {
+    /// A cluster with the long lease, whose members owe nothing that was lent before them.
+    fn start_for_heirs() -> Option<Self> {
+        let cluster = Self::start_with_lease(&format!("{}s", LONG_LEASE.as_secs()))?;
+        // Members that have just joined may wait for leases of those before them: until then they cannot say who has borrowed.
+        let first: Vec<_> = (0..24).map(|number| format!("first/{number}")).collect();
+        let args: Vec<_> = ["lock"]
+            .into_iter()
+            .chain(first.iter().map(String::as_str))
+            .chain(["--", "true"])
+            .collect();
+        assert_eq!(code(&cluster.servers[0].run(&args)), Some(0));
+        Some(cluster)
+    }
+
+    /// Holds six locks, of which each member lends some.
+    fn hold_six(&self, from: usize, script: &str) -> Running {
+        let names: Vec<_> = (from..from + 6)
+            .map(|number| format!("lock/{number}"))
+            .collect();
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        self.servers[0].hold(&names, script)
+    }
+
+    /// Kills the last member, and says when.
+    fn kill_last(&mut self) -> Instant {
+        self.servers[2].child.kill().expect("killed");
+        let killed = Instant::now();
+        self.servers[2].child.wait().expect("waited for");
+        killed
+    }
+
+    /// Takes locks that nobody has had, also those of a member that was killed, well before its lease is over.
+    fn assert_new_locks_wait_for_no_lease(&self, killed: Instant) {
+        for name in (12..24).map(|number| format!("lock/{number}")) {
+            let output = self.servers[0].run(&["lock", "-w", "60", &name, "--", "true"]);
+            assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+        }
+        // The cluster misses the member after 4/15 of the lease; of what it lent most of a lease was left.
+        let took = killed.elapsed();
+        assert!(took < LONG_LEASE * 2 / 3, "{took:?}");
+    }
+}
+
 #[test]
-fn new_locks_of_a_member_that_was_killed_wait_for_no_lease_of_clients_that_live() {
-    let lease = Duration::from_secs(24);
-    let Some(mut cluster) = Cluster::start_with_lease("24s") else {
+fn new_locks_of_a_member_that_was_killed_wait_for_no_lease_of_an_operator_who_watched() {
+    let Some(mut cluster) = Cluster::start_for_heirs() else {
         return;
     };
-    let names: Vec<_> = (0..24).map(|number| format!("lock/{number}")).collect();
-    let (held, new) = names.split_at(12);
-    let held: Vec<_> = held.iter().map(String::as_str).collect();
-    // Members that have just joined may wait for leases of those before them: until then they cannot say who has borrowed.
-    let first: Vec<_> = (0..24).map(|number| format!("first/{number}")).collect();
-    let all_can_be_had = first.iter().map(String::as_str);
-    let args: Vec<_> = ["lock"]
-        .into_iter()
-        .chain(all_can_be_had)
-        .chain(["--", "true"])
-        .collect();
-    assert_eq!(code(&cluster.servers[0].run(&args)), Some(0));
-    let (kept, passing) = held.split_at(6);
-    let mut holder = cluster.servers[0].hold(kept, "read line");
+    let watcher = Running::start(cluster.servers[2].rmctl(&["watch", "x"]));
+    assert!(watcher.lines.next().is_some());
+    // Before this one is lent anything, another member has heard of all who came earlier.
+    let _holder = cluster.hold_six(0, "read line");
+    let killed = cluster.kill_last();
+    cluster.assert_new_locks_wait_for_no_lease(killed);
+}
+
+#[test]
+fn new_locks_of_a_member_that_was_killed_wait_for_no_lease_of_clients_that_live() {
+    let Some(mut cluster) = Cluster::start_for_heirs() else {
+        return;
+    };
+    let mut holder = cluster.hold_six(0, "read line");
     // It ends when it has noticed that a server is gone, and before the others go on without that.
-    let mut ends_meanwhile = cluster.servers[0].hold(passing, "read line; sleep 1");
-    cluster.servers[2].child.kill().expect("killed");
-    let killed = Instant::now();
-    cluster.servers[2].child.wait().expect("waited for");
+    let mut ends_meanwhile = cluster.hold_six(6, "read line; sleep 1");
+    let killed = cluster.kill_last();
     ends_meanwhile.close_stdin();
-    let server = &cluster.servers[0];
-    for name in new {
-        let output = server.run(&["lock", "-w", "60", name, "--", "true"]);
-        assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-    }
-    // The cluster misses the member after 4/15 of the lease; of what it lent most of a lease was left.
-    let took = killed.elapsed();
-    assert!(took < lease * 2 / 3, "{took:?}");
+    cluster.assert_new_locks_wait_for_no_lease(killed);
     ends_meanwhile.end();
-    let busy = server.run(&["lock", "-n", kept[0], "--", "true"]);
+    let busy = cluster.servers[0].run(&["lock", "-n", "lock/0", "--", "true"]);
     assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
     holder.close_stdin();
     assert_ne!(holder.end().code(), Some(113), "it lost its locks");

@@ -464,6 +464,16 @@ fn after_a_restart_show_and_ls_say_that_more_may_be_held_than_the_server_knows()
 }
 
 #[test]
+fn after_a_restart_locks_wait_for_no_lease_of_an_operator_who_watched() {
+    let mut daemon = Daemon::start_with_lease("1m");
+    let watcher = Running::start(daemon.rmctl(&["watch", "x"]));
+    assert!(watcher.lines.next().is_some());
+    daemon.kill_and_start_again("1m");
+    let output = daemon.run(&["lock", "-w", "20", "x", "--", "true"]);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+}
+
+#[test]
 fn a_list_goes_on_after_its_reader_has_paused_for_longer_than_the_server_waits_for_anybody() {
     let daemon = Daemon::start_with_lease("1s");
     let names: Vec<_> = (0..3_000)

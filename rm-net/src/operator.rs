@@ -31,7 +31,7 @@ const OPERATOR: &str = "operator@";
 const WINDOW: Window = Window { items: 1, bytes: 1 };
 
 /// Returns whether somebody of that name only asks and orders. A server always has a file for it, and lends it nothing, so that it
-/// need not tell other members of it first.
+/// is on no list of borrowers.
 pub(crate) fn is_operator(name: &[u8]) -> bool {
     name.starts_with(OPERATOR.as_bytes())
 }

@@ -20,6 +20,7 @@ use crate::clock::stamp_now;
 use crate::connection::{PendingConnection, say_and_close};
 use crate::connection_limiter::ConnectionPermit;
 use crate::frame::PacketCodec;
+use crate::operator::is_operator;
 use crate::peer::Peer;
 use crate::transport::{Caller, Unopened};
 
@@ -158,7 +159,9 @@ impl Server {
             node: NodeId::of_name(&hello.name),
             boot: hello.boot,
         };
-        if !self.introduce(&hello, party).await {
+        // Operators are on no list of borrowers: they are lent nothing, and a successor would wait in vain for their claims.
+        let borrows = !is_operator(&hello.name);
+        if borrows && !self.announce(party).await {
             self.on_no_session(party);
             return Err(stopping(
                 "this server reaches no other member of its cluster: try another one, or later",
@@ -167,6 +170,7 @@ impl Server {
         let id = self.context.peers.fresh_id();
         let (hello, admission) = self.register(hello, identity, (party, id)).await?;
         match &admission {
+            _ if !borrows => {}
             Ok(Admission::New | Admission::Succeeds { .. }) => self.on_session(party),
             _ => self.on_no_session(party),
         }
@@ -273,7 +277,9 @@ impl Server {
                 let noted = notes.set_lent();
                 let admission = noted.and_then(|()| {
                     let admission = server.sessions().admit(&hello, &caller, id);
-                    if let Admission::New | Admission::Succeeds { .. } = admission {
+                    if let Admission::New | Admission::Succeeds { .. } = admission
+                        && !is_operator(&hello.name)
+                    {
                         let listed = notes.add_borrower(party);
                         listed.inspect_err(|_| server.sessions().remove(party, id))?;
                     }

@@ -11,6 +11,7 @@ use rm_core::time::Time;
 
 use super::Server;
 use crate::clock::stamp_now;
+use crate::operator::is_operator;
 use crate::peer::{Conduct, Handler, Peer};
 
 /// The handler of one session at a server.
@@ -104,9 +105,11 @@ impl Server {
                     self.context.operators.count_lease_lost();
                 }
                 self.sessions().remove(peer.party, peer.id);
-                let party = peer.party;
-                self.on_session_over(party);
-                self.note(move |notes| notes.remove_borrower(party));
+                if !is_operator(peer.name.as_bytes()) {
+                    let party = peer.party;
+                    self.on_session_over(party);
+                    self.note(move |notes| notes.remove_borrower(party));
+                }
                 peer.over.cancel();
             }
             // Those of a debtor's side.

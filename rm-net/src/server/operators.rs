@@ -4,32 +4,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use rm_core::cluster::Lender;
-use rm_core::id::Party;
 use rm_core::inspect::{
     CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
 };
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::{Hello, WIRE_VERSION};
+use rm_core::session::packet::WIRE_VERSION;
 use rm_core::time::Time;
 use rm_core::view::{MemberState, RootId, View};
 use rustix::process::{Resource, getrlimit};
 
 use super::{SESSIONS_MAX, Server};
 use crate::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
-use crate::operator::is_operator;
 
 impl Server {
-    /// Tells another member of whoever asks for a session, and waits until it knows. Returns whether it does, or need not: who is
-    /// lent nothing is not kept waiting, since those who look for the reason come when no member can be told of anything.
-    pub(super) async fn introduce(&self, hello: &Hello, party: Party) -> bool {
-        let announced = self.announce(party);
-        if is_operator(&hello.name) {
-            let _ = tokio::time::timeout(Duration::ZERO, announced).await;
-            return true;
-        }
-        announced.await
-    }
-
     /// The cluster as this node sees it.
     pub(super) fn members(&self) -> MembersView {
         let now = self.context.now();
