@@ -19,7 +19,7 @@ fn run_all(kind: Kind, count: u64, test: &str) -> Counts {
 }
 
 /// Schedules that found a fault, or find one in which a rule is broken on purpose: `tests/mutants` has some of those.
-const FOUND: [(Kind, u64); 27] = [
+const FOUND: [(Kind, u64); 30] = [
     (Kind::Deaths, 3),
     (Kind::Moves, 5),
     (Kind::Everything, 0),
@@ -30,17 +30,20 @@ const FOUND: [(Kind, u64); 27] = [
     (Kind::Everything, 29),
     (Kind::Everything, 72),
     (Kind::Everything, 86),
+    (Kind::Everything, 105),
     (Kind::Everything, 299),
     (Kind::Everything, 1_273),
     (Kind::Forced, 332),
     (Kind::Forced, 2_063),
     (Kind::Moves, 54),
+    (Kind::Moves, 64),
     (Kind::Moves, 73),
     (Kind::Moves, 92),
     (Kind::Moves, 1_269),
     (Kind::Standalone, 1),
     (Kind::Standalone, 9),
     (Kind::Standalone, 331),
+    (Kind::Standalone, 3_813),
     (Kind::Standalone, 1_003_997),
     (Kind::Together, 0),
     (Kind::Together, 1_408),
