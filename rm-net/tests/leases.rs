@@ -10,8 +10,13 @@ use std::time::Duration;
 
 use common::process::{self, Process};
 use common::proxy::{Cable, Proxy};
-use common::{Cluster, LOOK, assert_no_panics, connect, now, until, within};
+use common::{
+    Cluster, LOOK, Raw, assert_no_panics, connect, credit, hello, item, now, until, within,
+};
+use rm_core::id::LoanId;
+use rm_core::message::{Claim, Message, Unclaimed};
 use rm_core::session::LeaseTerms;
+use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_net::{Client, Node};
 use rm_rwlock::{LostReason, OwnedWriteGuard};
@@ -359,6 +364,52 @@ async fn a_killed_server_lends_again_as_soon_as_all_borrowers_have_claimed_what_
     until("it is recalled", || guard.is_wanted()).await;
     drop(guard);
     drop(within("it is handed over", theirs).await.expect("no panic"));
+}
+
+/// Claims a share of `x` under that name. Returns the reason if it is not confirmed.
+async fn claim_share(endpoint: &str, name: &[u8]) -> Result<(), Unclaimed> {
+    let mut raw = Raw::connect(endpoint).await;
+    raw.say(Body::Hello(hello(name))).await;
+    let epoch = raw.hear_until("the view", |body| match body {
+        Body::View(view) => Some(view.epoch()),
+        _ => None,
+    });
+    let epoch = epoch.await;
+    raw.say(Body::Renew { sent: 1, heard: 0 }).await;
+    let claim = Message::Claim(Claim {
+        epoch,
+        loan: LoanId {
+            epoch: epoch - 1,
+            counter: 1,
+        },
+        amount: credit(1, 0),
+        fence: 0,
+        value: None,
+        colour: None,
+    });
+    raw.items(1, vec![item(b"x", claim)]).await;
+    let answer = raw.hear_item("an answer", |message| match message {
+        Message::Claimed(_) => Some(Ok(())),
+        Message::Unclaimed { why, .. } => Some(Err(*why)),
+        _ => None,
+    });
+    answer.await
+}
+
+/// No successor waits for an operator, so an operator must get nothing, not even by a claim.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_claim_that_is_confirmed_to_others_is_refused_to_an_operator() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut first = Process::server(dir.path(), LONG);
+    let endpoint: String = first.heard("listens").await;
+    let _never_claims = connect(&endpoint, "a").await;
+    first.signal(rustix::process::Signal::KILL);
+    first.ended().await;
+    let mut second = Process::server(dir.path(), LONG);
+    let endpoint: String = second.heard("listens").await;
+    let of_operator = claim_share(&endpoint, b"operator@x").await;
+    assert_eq!(of_operator, Err(Unclaimed::Refused));
+    assert_eq!(claim_share(&endpoint, b"other").await, Ok(()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
