@@ -6,13 +6,16 @@ use core::future::Future as _;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 
 use super::checks::Oracle;
 use super::driver::{Fault, Outbox};
+use super::listener::{Listener, SharedHold};
 use super::plan::Plan;
+use super::report::Counts;
 use crate::credit::Level as _;
 use crate::id::ResourceKey;
 use crate::resource::ResourceType;
@@ -72,7 +75,8 @@ pub(super) struct Asking<T: ResourceType> {
 }
 
 pub(super) struct Holding<T: ResourceType> {
-    pub(super) held: Held<T, Handle<T>>,
+    pub(super) held: SharedHold<T>,
+    pub(super) listener: Option<Listener<T>>,
     pub(super) resource: usize,
     pub(super) credit: T::Credit,
     until: Time,
@@ -93,6 +97,20 @@ impl<T: ResourceType> Caller<T> {
 
     pub(super) const fn is_idle(&self) -> bool {
         matches!(self, Self::Idle(_))
+    }
+
+    /// Polls the notifications of the caller's hold. Returns the time, on the caller's clock, by
+    /// which they must report the loss.
+    pub(super) fn listen(&mut self, counts: &mut Counts) -> Result<Option<Time>, Fault> {
+        let Self::Holding(Holding {
+            listener: Some(listener),
+            ..
+        }) = self
+        else {
+            return Ok(None);
+        };
+        listener.poll(counts)?;
+        Ok(listener.deadline())
     }
 
     /// Makes the caller hold no longer than a moment from now.
@@ -261,7 +279,11 @@ fn begin<T: ResourceType>(
     } else {
         stage.plan.hold.draw(stage.random)
     };
+    let held = Rc::new(held);
+    // A watched hold is never compacted, so every other hold goes without a listener.
+    let listens = stage.out.counts.granted.is_multiple_of(2);
     Ok(Holding {
+        listener: listens.then(|| Listener::new(&held)),
         held,
         resource,
         credit,

@@ -26,6 +26,7 @@ impl<T: ResourceType> World<T> {
     /// Checks what must be true at every moment.
     pub(super) fn check(&mut self) -> Result<(), Fault> {
         self.check_holds()?;
+        self.check_notifications()?;
         for resource in 0..self.keys.len() {
             if self.oracle.is_excused(resource, self.now) {
                 continue;
@@ -74,6 +75,23 @@ impl<T: ResourceType> World<T> {
                         one.0, one.1.credit, other.0, other.1.credit
                     )));
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no running process has a listener whose hold has expired without a wake-up.
+    fn check_notifications(&self) -> Result<(), Fault> {
+        for process in &self.processes {
+            let Some(live) = &process.live else {
+                continue;
+            };
+            let deadline = process.clock.when(live.notify_by);
+            if self.now > deadline.max(process.paused_until) {
+                let name = process.name.escape_ascii();
+                return Err(Fault(format!(
+                    "a hold of {name} expired at {deadline}, and `lost()` or `wanted()` is pending"
+                )));
             }
         }
         Ok(())

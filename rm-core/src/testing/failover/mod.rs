@@ -10,6 +10,7 @@ mod driver;
 mod fake_host;
 mod faults;
 mod home;
+mod listener;
 mod look;
 mod network;
 mod plan;

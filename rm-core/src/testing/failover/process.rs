@@ -79,6 +79,8 @@ pub(super) struct Live<T: ResourceType> {
     sweep_at: Time,
     good_until: Time,
     pub(super) is_draining: bool,
+    /// Local time by which a listener must be notified of a loss, unless its lease is extended.
+    pub(super) notify_by: Time,
 }
 
 /// A process, whether it runs or not.
@@ -161,6 +163,7 @@ impl<T: ResourceType> Process<T> {
             sweep_at: now,
             good_until: Time::ZERO,
             is_draining: false,
+            notify_by: Time::MAX,
         });
     }
 
@@ -312,6 +315,7 @@ impl<T: ResourceType> Process<T> {
             // Before anything is said of what was lent.
             self.disk.borrowers = lending.borrowers.list();
         }
+        live.listen(stage.out)?;
         live.transmit(local, stage.out)
     }
 
@@ -550,6 +554,15 @@ impl<T: ResourceType> Live<T> {
                 self.borrower.hand_over(local, stage.out)?;
             }
             has_rung = self.bell.has_rung();
+        }
+        Ok(())
+    }
+
+    fn listen(&mut self, out: &mut Outbox) -> Result<(), Fault> {
+        self.notify_by = Time::MAX;
+        for caller in &mut self.callers {
+            let deadline = caller.listen(&mut out.counts)?;
+            self.notify_by = self.notify_by.min(deadline.unwrap_or(Time::MAX));
         }
         Ok(())
     }

@@ -24,6 +24,10 @@ pub struct Counts {
     pub denied: u64,
     /// Holds that were lost.
     pub lost: u64,
+    /// Number of `lost()` futures that completed.
+    pub losses_notified: u64,
+    /// Number of `wanted()` futures that reported a waiter.
+    pub waiters_notified: u64,
     /// Values that were read and sure.
     pub sure: u64,
     /// Values that were read and doubtful.
@@ -84,6 +88,8 @@ impl Counts {
             granted,
             denied,
             lost,
+            losses_notified,
+            waiters_notified,
             sure,
             doubtful,
             claimed,
@@ -108,6 +114,8 @@ impl Counts {
         self.granted += granted;
         self.denied += denied;
         self.lost += lost;
+        self.losses_notified += losses_notified;
+        self.waiters_notified += waiters_notified;
         self.sure += sure;
         self.doubtful += doubtful;
         self.claimed += claimed;
@@ -141,6 +149,11 @@ impl fmt::Display for Counts {
             self.granted,
             self.denied,
             self.lost
+        )?;
+        writeln!(
+            f,
+            "  notifications: {} of losses, {} of waiters",
+            self.losses_notified, self.waiters_notified
         )?;
         writeln!(
             f,

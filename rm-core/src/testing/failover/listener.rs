@@ -1,0 +1,107 @@
+//! A simulated holder that only awaits its notifications.
+//!
+//! Any call on a resource delivers an expired lease as a side effect, so a holder that polls
+//! `is_valid` cannot reveal a missing wake-up. A [`Listener`] polls `lost()` and `wanted()` only
+//! after their wakers have been woken, as an async runtime does.
+
+use core::future::Future;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::callers::Bell;
+use super::driver::Fault;
+use super::report::Counts;
+use crate::resource::ResourceType;
+use crate::runtime::{Handle, Held};
+use crate::time::Time;
+
+/// A hold that a caller shares with the futures that watch it.
+pub(super) type SharedHold<T> = Rc<Held<T, Handle<T>>>;
+
+/// The `lost()` and `wanted()` futures of one hold.
+pub(super) struct Listener<T: ResourceType> {
+    held: SharedHold<T>,
+    lost: Notification<()>,
+    /// Completes with `true` if another request wants the hold, and `false` if the hold is lost.
+    wanted: Notification<bool>,
+    was_wanted: bool,
+}
+
+/// A future with its own waker.
+struct Notification<R> {
+    /// `None` after the future has completed.
+    future: Option<Pin<Box<dyn Future<Output = R>>>>,
+    bell: Arc<Bell>,
+}
+
+impl<T: ResourceType> Listener<T> {
+    pub(super) fn new(held: &SharedHold<T>) -> Self {
+        let watched = Rc::clone(held);
+        Self {
+            held: Rc::clone(held),
+            lost: Notification::new(async move {
+                watched.lost().await;
+            }),
+            wanted: Self::next_waiter(held),
+            was_wanted: false,
+        }
+    }
+
+    fn next_waiter(held: &SharedHold<T>) -> Notification<bool> {
+        let held = Rc::clone(held);
+        Notification::new(async move { held.wanted().await.is_ok() })
+    }
+
+    /// Polls the futures that were woken, and checks their results against the hold's state.
+    pub(super) fn poll(&mut self, counts: &mut Counts) -> Result<(), Fault> {
+        let mut reports_loss = self.lost.poll_if_woken().is_ready();
+        counts.losses_notified += u64::from(reports_loss);
+        while let Poll::Ready(is_wanted) = self.wanted.poll_if_woken() {
+            reports_loss |= !is_wanted;
+            if is_wanted {
+                counts.waiters_notified += 1;
+                self.was_wanted = true;
+                self.wanted = Self::next_waiter(&self.held);
+            }
+        }
+        if reports_loss && self.held.is_valid() {
+            return Err(Fault("a valid hold was reported as lost".into()));
+        }
+        if !self.was_wanted && self.held.is_wanted() {
+            return Err(Fault("a hold is wanted, and `wanted()` is pending".into()));
+        }
+        Ok(())
+    }
+
+    /// Returns the time, on the holder's clock, by which the pending futures must complete.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let is_pending = self.lost.future.is_some() || self.wanted.future.is_some();
+        is_pending.then(|| self.held.valid_until().unwrap_or(Time::ZERO))
+    }
+}
+
+impl<R> Notification<R> {
+    fn new(future: impl Future<Output = R> + 'static) -> Self {
+        let bell = Arc::<Bell>::default();
+        // A new task is polled once without a wake-up.
+        bell.waker().wake();
+        Self {
+            future: Some(Box::pin(future)),
+            bell,
+        }
+    }
+
+    fn poll_if_woken(&mut self) -> Poll<R> {
+        let Some(future) = self.future.as_mut().filter(|_| self.bell.has_rung()) else {
+            return Poll::Pending;
+        };
+        let waker = self.bell.waker();
+        let poll = future.as_mut().poll(&mut Context::from_waker(&waker));
+        if poll.is_ready() {
+            self.future = None;
+        }
+        poll
+    }
+}
