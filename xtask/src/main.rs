@@ -30,6 +30,7 @@ mod scale;
 mod simulate;
 mod stages;
 mod suite;
+mod test_index;
 mod test_programs;
 mod workspace;
 
@@ -80,7 +81,7 @@ enum Task {
         /// Try these mutants only (file names in tests/mutants without `.patch`)
         #[arg(value_name = "NAME")]
         names: Vec<String>,
-        /// Only see whether every patch still applies
+        /// Only check that every patch applies and names an existing test
         #[arg(long)]
         check: bool,
     },

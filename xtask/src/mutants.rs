@@ -8,6 +8,7 @@
 //! A mutant is *caught* when the patched tree builds and its test fails. One that does not apply or does not compile
 //! is *stale*, one whose test passes has *survived*; both fail the run, as does a test that fails without any patch.
 
+mod lookup;
 mod patch;
 mod tree;
 
@@ -18,14 +19,16 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use crate::cargo::Cargo;
+use crate::packages;
 use crate::report::Tally;
 use crate::workspace::Workspace;
 use patch::{Patch, Test};
 use tree::Tree;
 
-/// Returns whether every mutant (or every one named) is well-formed and still applies.
+/// Checks that every mutant (or every one named) is well-formed, names an existing test and applies.
 pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), String> {
     let patches = patch::load(&folder(workspace), names)?;
+    require_tests(workspace, &patches)?;
     let mut stale = Vec::new();
     for patch in &patches {
         let mut apply = Command::new("git");
@@ -55,6 +58,7 @@ pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), Strin
 /// Applies each mutant (or each one named) in a copy of the tree and requires its test to fail.
 pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String> {
     let patches = patch::load(&folder(workspace), names)?;
+    require_tests(workspace, &patches)?;
     let yard = Yard::new(workspace)?;
     yard.require_green(&patches)?;
 
@@ -89,6 +93,21 @@ pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String>
         Ok(())
     } else {
         Err(format!("not caught: {}", escaped.join(", ")))
+    }
+}
+
+/// Fails if a mutant names a test that does not exist.
+fn require_tests(workspace: &Workspace, patches: &[Patch]) -> Result<(), String> {
+    let packages = packages::all(workspace)?;
+    let missing = patches.iter().filter_map(|patch| {
+        let error = lookup::check(&patch.header.caught_by, &packages).err()?;
+        Some(format!("\n  {}: {error}", patch.name))
+    });
+    let missing: String = missing.collect();
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("correct `caught-by` in these mutants:{missing}"))
     }
 }
 

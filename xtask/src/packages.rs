@@ -26,6 +26,8 @@ pub(crate) struct Target {
     pub(crate) name: String,
     /// Such as `lib`, `bin`, `test` or `example`.
     pub(crate) kind: String,
+    /// The target's root source file.
+    pub(crate) source: PathBuf,
     /// Whether a plain `cargo test` runs it.
     pub(crate) is_tested: bool,
 }
@@ -76,6 +78,7 @@ impl Target {
         Some(Self {
             name: target["name"].as_str()?.to_owned(),
             kind: target["kind"][0].as_str()?.to_owned(),
+            source: target["src_path"].as_str()?.into(),
             is_tested: target["test"].as_bool()?,
         })
     }

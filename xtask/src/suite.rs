@@ -105,7 +105,7 @@ pub(crate) enum Step {
     Chaos,
     /// The check of a resource type passes sound types, and fails each unsound one for its own reason
     Types,
-    /// Every seeded mutant still applies
+    /// Every seeded mutant still applies and names an existing test
     Mutants,
     /// Each library crate builds without warnings by itself, rm-net with each of its features
     Alone,

@@ -35,7 +35,7 @@ impl Test {
     /// What a mutant may name: both know `--no-run`, so that a mutant which no longer compiles is told from a caught one.
     const TASKS: [&[&str]; 2] = [&["test"], &["xtask", "loom"]];
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let task = Self::TASKS.into_iter().find(|task| words.starts_with(task));
         let task = task.ok_or("`caught-by` must start with `test` or `xtask loom`")?;
