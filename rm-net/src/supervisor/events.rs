@@ -121,7 +121,7 @@ impl ClientHandler {
                     why = why.to_string(),
                     "the session cannot go on"
                 );
-                self.renewals.withhold();
+                self.withhold_renewals();
                 self.set(ClientPhase::Connecting {
                     last: self.reason(&why),
                     refused: None,
@@ -145,7 +145,7 @@ impl ClientHandler {
                 } else {
                     LostReason::SessionEnded
                 };
-                self.renewals.withhold();
+                self.withhold_renewals();
                 domain.on_creditor_down(self.peer.id, lost);
                 tracing::debug!(
                     endpoint = self.endpoint,
@@ -163,6 +163,13 @@ impl ClientHandler {
             SessionEffect::ClaimsSaid { .. } | SessionEffect::Heard | SessionEffect::Silent => {}
         }
         Ok(())
+    }
+
+    /// Stops renewing the leases of a relay's clients if they may hold credit from this session.
+    fn withhold_renewals(&self) {
+        if self.outcome != SessionOutcome::NeverEstablished {
+            self.renewals.withhold();
+        }
     }
 
     fn on_welcome(&mut self, domain: &Domain, welcome: Welcome) -> Conduct {
