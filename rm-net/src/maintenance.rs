@@ -1,4 +1,4 @@
-//! Periodic maintenance of a domain, and its one timer: deadlines of requests, and what is to be done now and then.
+//! Periodic maintenance of a domain, and its one timer: deadlines of requests and leases, and what is to be done now and then.
 //!
 //! **Invariant.** While a request waits, this task runs; where it ends with the program's runtime, since the program wanted no
 //! thread of the library's, the requests end too. Nobody else would end them: locks may be used from any runtime, and
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::runtime::Host;
+use rm_core::time::Time;
 
 use crate::context::NodeContext;
 
@@ -15,6 +16,8 @@ use crate::context::NodeContext;
 const SWEEP: Duration = Duration::from_secs(1);
 /// Longest pause between two sweeps of a client: it doubles while nothing is used.
 const SWEEP_MAX: Duration = Duration::from_secs(16);
+/// Longest time until a deadline that is waited for in a single sleep.
+const FINAL_SLEEP_MAX: Duration = Duration::from_millis(250);
 
 /// Runs until nobody uses the domain. `periodic_maintenance` is called about once a second.
 pub(crate) fn run(context: &Arc<NodeContext>, periodic_maintenance: impl FnMut() + Send + 'static) {
@@ -36,6 +39,18 @@ fn start(
     context
         .executor
         .spawn(service.run(pause_max, periodic_maintenance));
+}
+
+/// Returns how long to sleep if a deadline is `remaining` away on the lease clock.
+///
+/// A time service may slow the runtime's clock by 8 %, so a single long sleep could miss the
+/// deadline by more than the safety margin of a lease.
+fn sleep_for(remaining: Duration) -> Duration {
+    if remaining > FINAL_SLEEP_MAX {
+        remaining - remaining / 8
+    } else {
+        remaining
+    }
 }
 
 /// A guard that ends the domain's requests when its timer ends: nobody would tell them that their time is over, and nobody read
@@ -64,10 +79,12 @@ impl Service {
                 };
                 sweep_at = now.after(pause);
             }
-            let due = domain.next_deadline().unwrap_or(sweep_at).min(sweep_at);
+            let deadline = domain.next_deadline().unwrap_or(Time::MAX);
             drop(domain);
+            let now = context.now();
+            let pause = sleep_for(deadline.since(now)).min(sweep_at.since(now));
             tokio::select! {
-                () = tokio::time::sleep(due.since(context.now())) => {}
+                () = tokio::time::sleep(pause) => {}
                 () = context.timer.notified() => {}
             }
         }
@@ -82,5 +99,21 @@ impl Drop for Service {
             self.0.leave();
             domain.shut_down();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_runtime_clock_does_not_delay_a_distant_deadline() {
+        let deadline = Duration::from_secs(15);
+        let mut elapsed = Duration::ZERO;
+        while elapsed < deadline {
+            elapsed += sleep_for(deadline - elapsed).mul_f64(1.08);
+        }
+        let delay = elapsed - deadline;
+        assert!(delay <= Duration::from_millis(20), "{delay:?}");
     }
 }

@@ -12,6 +12,7 @@ use rm_core::credit::Opaque;
 use rm_core::message::{Message, Want};
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{Client, ConnectError};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 const LEASE: Duration = Duration::from_secs(2);
@@ -231,4 +232,28 @@ async fn a_guard_outlives_a_server_that_breaks_the_rules_until_its_deadline() {
     within("it is lost", guard.lost()).await;
     assert!(!guard.is_valid());
     assert_no_panics();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_never_stops_talking_does_not_delay_the_report_of_a_loss() {
+    count_panics();
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let endpoint = listener.local_addr().expect("bound").to_string();
+    let (held, is_held) = tokio::sync::oneshot::channel();
+    tokio::spawn(async move {
+        let mut raw = Raw::over(listener.accept().await.expect("accepted").0);
+        let want = wanted(&mut raw).await;
+        let granted = item(b"x", grant(&want, all(), 2, 100));
+        raw.items(1, vec![granted]).await;
+        is_held.await.expect("the client holds the lock");
+        // The client says its last words, and then reads until the server closes the connection.
+        while raw.stream.write_all(b"garbage!").await.is_ok() {
+            tokio::time::sleep(LEASE / 20).await;
+        }
+    });
+    let client = Client::connect(&endpoint).await.expect("connected");
+    let guard = client.rw_lock("x").write_owned().await.expect("granted");
+    held.send(()).expect("the server waits");
+    let reason = tokio::time::timeout(LEASE * 3, guard.lost()).await;
+    assert_eq!(reason, Ok(rm_rwlock::LostReason::LeaseExpired));
 }

@@ -23,6 +23,7 @@ use super::lease_deadline::LeaseDeadline;
 use super::node_event::NodeEvent;
 use super::routes::CreditorLink;
 use crate::id::PeerId;
+use crate::time::Time;
 use crate::view::{RootId, View};
 
 /// The job that works off the queue of one session.
@@ -75,8 +76,18 @@ impl Domain {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
         };
+        // The timer watches the new lease. Its orphans will not expire any earlier.
+        self.context().host.rearm();
         self.tell(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
+    }
+
+    /// Notifies the resources if a lease has ended by `now`.
+    pub(super) fn expire_leases(&self, now: Time) {
+        let has_expired = self.context().routes().take_expired(now);
+        if has_expired {
+            self.tell(NodeEvent::LeaseEnded);
+        }
     }
 
     /// A view of the cluster: each resource is borrowed from its root in it. What was borrowed from another becomes an

@@ -511,12 +511,19 @@ impl Domain {
     #[doc(hidden)]
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
+        let expiry = self.context().routes().next_expiry();
+        self.next_timer().into_iter().chain(expiry).min()
+    }
+
+    /// Returns the earliest deadline of a request or a job, ignoring leases.
+    pub(crate) fn next_timer(&self) -> Option<Time> {
         self.context().timers.next()
     }
 
     /// Time has passed. Calling it early does nothing.
     #[doc(hidden)]
     pub fn on_deadline(&self, now: Time) {
+        self.expire_leases(now);
         self.context().timers.run(now);
         self.look_for_deadlocks(now);
     }

@@ -23,6 +23,8 @@ pub(super) enum NodeEvent<'a> {
     DebtorSilent(PeerId),
     /// The root enters that epoch.
     Epoch(u32),
+    /// The lease of a session or of an orphan has ended.
+    LeaseEnded,
     /// The node stops.
     ShutDown,
 }

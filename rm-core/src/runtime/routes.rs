@@ -11,6 +11,11 @@
 //!
 //! A claim shares the fate of the session it goes over. So the orphans that go from one session to one new root have one
 //! `LeaseDeadline`, and that ends with the session of the new root ([`LeaseDeadline::take_along`]).
+//!
+//! # Expiry
+//!
+//! The domain's timer watches the deadline of every link. An orphan has no session that could
+//! report its expiry, and the task of a session may be waiting for the network at that moment.
 
 use std::sync::{Arc, Weak};
 
@@ -20,6 +25,7 @@ use super::connect_queue::ConnectQueue;
 use super::lease_deadline::{EndedSessions, LeaseDeadline, SessionNumbers};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::sync::{Mutex, Ordering};
+use crate::time::Time;
 use crate::view::{RootId, View};
 
 /// What each counts beside its value.
@@ -105,6 +111,8 @@ pub(super) struct Routes {
     leaving: Vec<Arc<CreditorLink>>,
     /// The links that orphans rest on, by the session they had and their new root.
     orphans: Vec<(u64, RootId, Arc<CreditorLink>)>,
+    /// The links whose end has not been reported to the resources.
+    watched: Vec<Weak<CreditorLink>>,
     numbers: SessionNumbers,
     /// Resources are being told of the view.
     is_adopting: bool,
@@ -169,13 +177,38 @@ impl Routes {
 
     /// All lease deadlines that anything borrowed may rest on.
     pub(super) fn lease_deadlines(&mut self) -> impl Iterator<Item = &Arc<LeaseDeadline>> {
-        // Nothing rests any more on what only this list knows.
-        self.orphans
-            .retain(|(_, _, link)| Arc::strong_count(link) > 1);
+        self.remove_unused_orphans();
         let orphans = self.orphans.iter().map(|(_, _, link)| link);
         // Until it is told of the view, a resource rests on what it had.
         let all = self.links.iter().chain(&self.leaving);
         all.chain(orphans).map(|link| &link.lease)
+    }
+
+    /// Returns the earliest time at which a lease ends, unless the lease is extended first.
+    pub(super) fn next_expiry(&mut self) -> Option<Time> {
+        self.remove_unused_orphans();
+        let links = self.watched.iter().filter_map(Weak::upgrade);
+        let deadlines = links.map(|link| link.lease.deadline().unwrap_or(Time::ZERO));
+        deadlines.min().filter(|&deadline| deadline < Time::MAX)
+    }
+
+    /// Stops watching the leases that have ended by `now`. Returns `true` if there were any, in
+    /// which case the caller must notify the resources.
+    pub(super) fn take_expired(&mut self, now: Time) -> bool {
+        self.remove_unused_orphans();
+        let mut has_expired = false;
+        self.watched.retain(|link| {
+            let is_good = link.upgrade().map(|link| link.lease.is_good(now));
+            has_expired |= is_good == Some(false);
+            is_good == Some(true)
+        });
+        has_expired
+    }
+
+    /// Removes the orphan links that no resource refers to.
+    fn remove_unused_orphans(&mut self) {
+        self.orphans
+            .retain(|(_, _, link)| Arc::strong_count(link) > 1);
     }
 
     /// There is a session with that member, or without a view, with the creditor. The caller is to list what is connected over it.
@@ -213,20 +246,26 @@ impl Routes {
     ) -> Arc<CreditorLink> {
         let session = self.numbers.next(&lease);
         lease.tell(Arc::clone(ended), session);
-        Arc::new(CreditorLink {
+        let link = Arc::new(CreditorLink {
             peer,
             root,
             lease,
             session,
             connects: ConnectQueue::default(),
             held: HeldResource::default(),
-        })
+        });
+        self.watched.retain(|link| link.strong_count() > 0);
+        self.watched.push(Arc::downgrade(&link));
+        link
     }
 
-    /// The session with that peer is over.
+    /// Removes the link of a session that has ended. The caller must notify the resources.
     pub(super) fn remove(&mut self, peer: PeerId) -> Option<Arc<CreditorLink>> {
         let place = self.links.iter().position(|link| link.peer == peer)?;
-        Some(self.links.remove(place))
+        let link = self.links.remove(place);
+        self.watched
+            .retain(|watched| watched.as_ptr() != Arc::as_ptr(&link));
+        Some(link)
     }
 
     /// Takes a view, if it is newer. From here until [`adopted`](Self::adopted) nothing is extended.
@@ -245,8 +284,7 @@ impl Routes {
         let is_next = former != 0 && view.epoch() == former + 1;
         self.view = Some(Arc::clone(view));
         // Those of an earlier view whose root stays are still under way.
-        self.orphans
-            .retain(|(_, _, link)| Arc::strong_count(link) > 1);
+        self.remove_unused_orphans();
         let links = core::mem::take(&mut self.links);
         let (links, leaving): (Vec<_>, Vec<_>) =
             links.into_iter().partition(|link| view.has(link.root));

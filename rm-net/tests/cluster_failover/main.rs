@@ -13,6 +13,7 @@ mod changes;
 mod deadlocks;
 mod deaths;
 mod life;
+mod notifications;
 mod outages;
 mod standalone;
 mod trio;

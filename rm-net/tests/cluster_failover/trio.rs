@@ -9,7 +9,7 @@ use rm_core::inspect::{Standing, StatusView};
 use rm_core::view::View;
 use rm_net::coordinator::EtcdConfig;
 use rm_net::testing::Etcd;
-use rm_net::{Client, Node};
+use rm_net::{Client, Node, NodeBuilder};
 use tempfile::TempDir;
 
 use crate::common::{RW, until};
@@ -30,12 +30,7 @@ pub(crate) struct Trio {
 impl Trio {
     /// Three members that all see each other; `None` where there is no etcd.
     pub(crate) async fn start(lease: Duration) -> Option<Self> {
-        let mut trio = Self {
-            etcd: Etcd::start()?,
-            members: BTreeMap::new(),
-            lease,
-            dir: tempfile::tempdir().expect("a directory"),
-        };
+        let mut trio = Self::empty(lease)?;
         for name in NAMES {
             trio.join(name).await;
         }
@@ -43,13 +38,32 @@ impl Trio {
         Some(trio)
     }
 
+    /// Starts an etcd without members. Returns `None` if etcd is not installed.
+    pub(crate) fn empty(lease: Duration) -> Option<Self> {
+        Some(Self {
+            etcd: Etcd::start()?,
+            members: BTreeMap::new(),
+            lease,
+            dir: tempfile::tempdir().expect("a directory"),
+        })
+    }
+
     /// One more member, or one that had ended.
     pub(crate) async fn join(&mut self, name: &str) {
+        self.join_with(name, |builder| builder).await;
+    }
+
+    /// Starts a member with additional settings.
+    pub(crate) async fn join_with(
+        &mut self,
+        name: &str,
+        configure: impl FnOnce(NodeBuilder) -> NodeBuilder,
+    ) {
         let config = EtcdConfig::new("test", &self.etcd.endpoint()).expect("a configuration");
         let builder = Node::builder().name(name).listen("127.0.0.1:0");
         let builder = builder.data_dir(self.dir.path().join(name));
         let builder = builder.etcd(config).lease(self.lease);
-        let life = Life::start(builder).await;
+        let life = Life::start(configure(builder)).await;
         self.members.insert(name.to_owned(), life);
     }
 

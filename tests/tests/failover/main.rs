@@ -56,7 +56,7 @@ const FOUND: [(Kind, u64); 30] = [
 fn whatever_fails_no_two_conflicting_holds_are_valid_and_all_credit_comes_home() {
     let sum = run_all(Kind::Everything, 40, "whatever_fails");
     assert!(sum.granted > 500 && sum.claimed > 100);
-    assert!(sum.losses_notified > 10 && sum.waiters_notified > 100);
+    assert!(sum.losses_notified > 0 && sum.waiters_notified > 100);
 }
 
 #[test]

@@ -107,6 +107,7 @@ impl<T: ResourceType> Resource<T> {
                 self.input_unused(|inner, now| inner.set_silent(now, peer, true))
             }
             NodeEvent::Epoch(epoch) => self.lend(|owner, now, fx| owner.on_epoch(now, epoch, fx)),
+            NodeEvent::LeaseEnded => self.check_lease(),
             NodeEvent::ShutDown => self.shut_down(),
         }
     }

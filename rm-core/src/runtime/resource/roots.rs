@@ -49,6 +49,15 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
+    /// Ends the holds and wakes their watchers if the resource's lease has ended.
+    pub(super) fn check_lease(&self) {
+        // A compact cell has no watchers, and finds out on its next use.
+        if self.is_awake() {
+            // Every input checks the lease first.
+            self.input_unused(|_, _| {});
+        }
+    }
+
     /// Locks it for a request. If the resource still waits to be connected, that comes first.
     pub(super) fn enter_to_ask(&self) -> Transition<'_, T> {
         self.ready_to_ask(self.enter(ClockPrecision::Exact))

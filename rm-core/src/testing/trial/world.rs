@@ -246,7 +246,8 @@ impl World {
     pub(super) fn next_time(&self) -> Option<Time> {
         let domains = self.nodes.iter().filter(|it| it.state == State::Runs);
         let domains = domains.map(|process| &process.domain).chain([&self.server]);
-        let deadlines = domains.filter_map(Domain::next_deadline);
+        // Leases do not count: a trial renews them whenever time passes.
+        let deadlines = domains.filter_map(Domain::next_timer);
         let timers = self.timers.keys().next().map(|(time, _)| *time);
         let next = deadlines.chain(timers).min()?;
         // An entry may be early; time moves on nevertheless.
