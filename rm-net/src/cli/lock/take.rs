@@ -126,7 +126,13 @@ pub(crate) async fn take(
         Err(error) => return Err(Failure::new(Exit::USAGE, error)),
     };
     let domain = Some(client.domain().clone());
-    Ok(Taken { guards, domain })
+    let taken = Taken { guards, domain };
+    // An earlier lock can be lost during the wait for a later one.
+    if let Some(LostLock { name, why }) = taken.current_loss() {
+        let why = AcquireError::SessionLost(why);
+        return Err(Failure::acquire(&output::readable(&name), &why, conflict));
+    }
+    Ok(taken)
 }
 
 async fn ask(
@@ -258,9 +264,14 @@ impl Taken {
             let is_over = !working.operation.is_valid();
             return is_over.then(|| OperationError::Over.to_string());
         }
+        self.current_loss().map(|lost| self.in_words(&lost))
+    }
+
+    /// Returns a lock that is already lost, without waiting.
+    fn current_loss(&self) -> Option<LostLock> {
         let mut cx = Context::from_waker(Waker::noop());
         match pin!(self.loss()).as_mut().poll(&mut cx) {
-            Poll::Ready(lost) => Some(self.in_words(&lost)),
+            Poll::Ready(lost) => Some(lost),
             Poll::Pending => None,
         }
     }
