@@ -19,8 +19,9 @@ const LOOK_MIN: Duration = Duration::from_millis(1);
 #[derive(Clone, Debug)]
 pub(in crate::cli) struct LeaseWatch {
     on_lost: OnLost,
-    // How long before the end the command is warned.
-    margin: Duration,
+    lease: Duration,
+    /// The longest remaining validity that the locks have had so far.
+    longest_validity: Duration,
     stage: LeaseHealth,
     is_operation: bool,
 }
@@ -46,7 +47,8 @@ impl LeaseWatch {
     pub(in crate::cli) fn new(on_lost: OnLost, lease: Duration) -> Self {
         Self {
             on_lost,
-            margin: lease / 8,
+            lease,
+            longest_validity: Duration::ZERO,
             stage: LeaseHealth::Good,
             is_operation: false,
         }
@@ -72,9 +74,10 @@ impl LeaseWatch {
 
     /// Decides what to do now that the locks are good for `left`; `None`: for ever.
     pub(in crate::cli) fn look(&mut self, left: Option<Duration>) -> Option<WatchAction> {
+        self.longest_validity = self.longest_validity.max(left.unwrap_or_default());
         let stage = match left {
             Some(Duration::ZERO) => LeaseHealth::Lost,
-            Some(left) if left <= self.margin => LeaseHealth::AboutToBeLost,
+            Some(left) if left <= self.margin() => LeaseHealth::AboutToBeLost,
             _ => LeaseHealth::Good,
         };
         if stage < self.stage {
@@ -90,6 +93,14 @@ impl LeaseWatch {
         }
         self.stage = stage;
         Some(self.action())
+    }
+
+    /// Returns how long before the deadline the command is warned.
+    ///
+    /// A relay grants no more validity than it has itself, which can be far less than the lease
+    /// that it announces. The margin must stay below the validity that healthy renewals maintain.
+    fn margin(&self) -> Duration {
+        (self.lease / 8).min(self.longest_validity / 4)
     }
 
     fn action(&self) -> WatchAction {
@@ -121,7 +132,7 @@ impl LeaseWatch {
     pub(in crate::cli) fn pause(&self, left: Option<Duration>) -> Duration {
         let left = left.unwrap_or(LOOK_MAX);
         let to_next = match self.stage {
-            LeaseHealth::Good => left.saturating_sub(self.margin),
+            LeaseHealth::Good => left.saturating_sub(self.margin()),
             LeaseHealth::AboutToBeLost => left,
             LeaseHealth::Lost => LOOK_MAX,
         };
@@ -139,13 +150,20 @@ mod tests {
         Some(Duration::from_secs_f64(secs))
     }
 
+    /// Returns a watch that has seen a full lease.
+    fn renewed(on_lost: OnLost) -> LeaseWatch {
+        let mut watch = LeaseWatch::new(on_lost, LEASE);
+        assert_eq!(watch.look(Some(LEASE)), None);
+        watch
+    }
+
     fn signal(watch: &mut LeaseWatch, left: Option<Duration>) -> Option<Signal> {
         watch.look(left).and_then(|action| action.signal)
     }
 
     #[test]
     fn a_command_gets_term_an_eighth_before_the_end_and_kill_at_the_end_each_once() {
-        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
+        let mut watch = renewed(OnLost::Kill);
         assert_eq!(signal(&mut watch, secs(1.1)), None);
         assert!(!watch.is_lost());
         assert_eq!(signal(&mut watch, secs(1.0)), Some(Signal::TERM));
@@ -157,20 +175,20 @@ mod tests {
 
     #[test]
     fn a_command_whose_lock_is_found_lost_is_killed_at_once() {
-        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
+        let mut watch = renewed(OnLost::Kill);
         assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::KILL));
     }
 
     #[test]
     fn with_term_nothing_is_killed() {
-        let mut watch = LeaseWatch::new(OnLost::Term, LEASE);
+        let mut watch = renewed(OnLost::Term);
         assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
         assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::TERM));
     }
 
     #[test]
     fn with_notify_people_are_told_and_a_server_that_comes_back_in_time_is_forgiven() {
-        let mut watch = LeaseWatch::new(OnLost::Notify, LEASE);
+        let mut watch = renewed(OnLost::Notify);
         assert_eq!(
             watch.look(secs(0.5)).map(|action| action.signal),
             Some(None)
@@ -184,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_command_that_was_told_to_end_counts_as_lost_even_if_the_server_comes_back() {
-        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
+        let mut watch = renewed(OnLost::Kill);
         assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
         assert_eq!(watch.look(secs(8.0)), None);
         assert!(watch.is_lost());
@@ -192,14 +210,14 @@ mod tests {
 
     #[test]
     fn locks_without_a_lease_are_good_for_ever() {
-        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
+        let mut watch = renewed(OnLost::Kill);
         assert_eq!(watch.look(None), None);
         assert!(!watch.is_lost());
     }
 
     #[test]
     fn the_next_look_is_when_something_is_due_and_never_later_than_250_ms() {
-        let mut watch = LeaseWatch::new(OnLost::Kill, LEASE);
+        let mut watch = renewed(OnLost::Kill);
         assert_eq!(watch.pause(secs(8.0)), LOOK_MAX);
         assert_eq!(watch.pause(secs(1.1)), Duration::from_millis(100));
         watch.look(secs(0.9));
