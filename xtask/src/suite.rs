@@ -58,7 +58,7 @@ pub(crate) const ALL_TARGETS: [&str; 3] = [
 ];
 
 /// Tests over real sockets that take minutes, with faults or with very many of everything. A plain `cargo test` leaves them out.
-const FAULTS: [&str; 13] = [
+const FAULTS: [&str; 14] = [
     "cli_increments",
     "cli_txn_bank",
     "cli_txn_faults",
@@ -73,6 +73,7 @@ const FAULTS: [&str; 13] = [
     "cluster_failover",
     "coordinators",
     "leases",
+    "promises",
 ];
 
 /// So many of them work.

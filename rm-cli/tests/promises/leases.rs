@@ -1,0 +1,106 @@
+//! Promises about the times that follow from the lease, checked with one server.
+
+use std::time::{Duration, Instant};
+
+use rm_rwlock::{AcquireError, LostReason};
+use rustix::process::Signal;
+
+use crate::common::proxy::{Cable, Proxy};
+use crate::common::{Cluster, LOOK, connect, until, within};
+use crate::support::{Daemon, code};
+use crate::{SLACK, hold, joined, spawn_write, write};
+
+const LEASE: Duration = Duration::from_secs(3);
+
+/// The fixed margin that both sides add to the margin for clock drift.
+const MARGIN: Duration = Duration::from_millis(20);
+
+#[tokio::test]
+async fn a_connected_client_renews_and_never_trusts_a_whole_lease() {
+    let cluster = Cluster::new(LEASE).await;
+    let guard = write(&cluster.client("a").await, "x").await;
+    let (mut previous, mut renewals) = (Duration::MAX, 0);
+    let start = Instant::now();
+    while start.elapsed() < LEASE * 3 / 2 {
+        let left = guard.valid_for().expect("the guard has a lease");
+        assert!(left <= LEASE.mul_f64(0.98) - MARGIN, "valid for {left:?}");
+        renewals += u32::from(left > previous);
+        previous = left;
+        tokio::time::sleep(LOOK).await;
+    }
+    // Six renewals are due. A busy machine may delay some of them.
+    assert!((4..=7).contains(&renewals), "{renewals} renewals");
+}
+
+#[tokio::test]
+async fn a_client_that_is_cut_off_blocks_others_for_one_lease_at_most() {
+    let cluster = Cluster::new(LEASE).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let holder = connect(&proxy.endpoint, "holder").await;
+    let other = cluster.client("other").await;
+    let guard = write(&holder, "held").await;
+    drop(write(&holder, "cached").await);
+
+    proxy.set(Cable::Held);
+    let start = Instant::now();
+    let _both = (write(&other, "held").await, write(&other, "cached").await);
+    let waited = start.elapsed();
+    assert!(waited < LEASE.mul_f64(1.02) + MARGIN + SLACK, "{waited:?}");
+    assert_eq!(guard.release().await, Err(LostReason::LeaseExpired));
+    assert!(holder.rw_lock("cached").try_read_cached().is_none());
+}
+
+#[tokio::test]
+async fn requests_wait_and_tries_fail_while_the_server_stays_away() {
+    let cluster = Cluster::new(LEASE).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let client = connect(&proxy.endpoint, "a").await;
+    let guard = write(&client, "held").await;
+
+    proxy.set(Cable::Cut);
+    until("the client notices", || !client.is_connected()).await;
+    let request = spawn_write(&client, "x");
+    within("the lease expires", guard.lost()).await;
+    let lock = client.rw_lock("y");
+    let becomes_unavailable = async {
+        // The session ends shortly after the guard's deadline.
+        while !matches!(
+            lock.try_write().await,
+            Err(AcquireError::Unavailable { .. })
+        ) {
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    within("a try reports the outage", becomes_unavailable).await;
+    assert!(!request.is_finished());
+
+    proxy.set(Cable::Good);
+    assert!(joined(request).await.is_valid());
+}
+
+#[tokio::test]
+async fn a_server_that_pauses_for_longer_than_the_lease_serves_its_clients_again() {
+    let server = Daemon::start_with_lease("2s");
+    let client = connect(&server.address, "a").await;
+    let guard = write(&client, "x").await;
+
+    server.signal(Signal::STOP);
+    let reason = within("the lease expires", guard.lost()).await;
+    server.signal(Signal::CONT);
+    assert_eq!(reason, LostReason::LeaseExpired);
+    assert!(write(&client, "x").await.fence() > guard.fence());
+    assert!(!guard.is_valid());
+}
+
+#[test]
+fn a_client_that_pauses_for_less_than_the_lease_keeps_its_lock() {
+    let server = Daemon::start();
+    let mut holder = hold(&server, &["x"]);
+
+    holder.signal(Signal::STOP);
+    let rival = server.run(&["lock", "-w", "1", "x", "--", "true"]);
+    holder.signal(Signal::CONT);
+    assert_eq!(code(&rival), Some(1));
+    holder.close_stdin();
+    assert_eq!(holder.end().code(), Some(0));
+}

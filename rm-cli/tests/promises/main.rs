@@ -1,0 +1,93 @@
+//! Tests of the manual's promises that no other test target checks from outside.
+//!
+//! Every test uses only the public API or the real programs. The section "Promises" of
+//! `docs/VERIFICATION.md` maps each promise to its test.
+
+#[path = "../../../rm-net/tests/common/mod.rs"]
+mod common;
+#[path = "../support/mod.rs"]
+mod support;
+
+#[cfg(feature = "etcd")]
+mod cluster;
+mod deadlocks;
+mod fencing;
+mod hosts;
+mod leases;
+mod locks;
+#[cfg(feature = "objects")]
+mod objects;
+mod shell;
+
+use std::time::{Duration, Instant};
+
+use rm_net::Client;
+use rm_rwlock::{AcquireError, OwnedWriteGuard};
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+
+use self::common::proxy::Proxy;
+use self::common::within;
+use self::support::{Daemon, PATIENCE, Running, objects};
+
+/// A lease that outlasts every test, so no result can come from its expiry.
+const LONG_LEASE: Duration = Duration::from_secs(120);
+
+/// The scheduling delay that a test adds to a promised upper bound.
+const SLACK: Duration = Duration::from_secs(2);
+
+/// A write request that runs in its own task.
+type PendingWrite = JoinHandle<Result<OwnedWriteGuard, AcquireError>>;
+
+/// Acquires a write lock that must become available.
+async fn write(client: &Client, name: &str) -> OwnedWriteGuard {
+    granted(client.rw_lock(name).write_owned()).await
+}
+
+/// Awaits a request that must succeed.
+async fn granted<T, E: std::fmt::Debug>(request: impl IntoFuture<Output = Result<T, E>>) -> T {
+    let outcome = within("the request ends", request.into_future()).await;
+    outcome.expect("the request is granted")
+}
+
+/// Starts a write request in its own task.
+fn spawn_write(client: &Client, name: &str) -> PendingWrite {
+    tokio::spawn(client.rw_lock(name).write_owned().into_future())
+}
+
+/// Waits for the guard of a request that runs in its own task.
+async fn joined<T>(task: JoinHandle<Result<T, AcquireError>>) -> T {
+    granted(task).await.expect("the request is granted")
+}
+
+/// Blocks until `condition` returns `true`.
+#[track_caller]
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < PATIENCE, "timed out until {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Blocks until the server lists a waiting request for the lock `name`.
+fn wait_for_waiter(server: &Daemon, name: &str) {
+    wait_until("a request waits", || {
+        let shown = objects(&server.run(&["--json", "show", name]));
+        let entries = shown.iter().filter_map(|lock| lock["entries"].as_array());
+        entries.flatten().any(|entry| entry["kind"] == "waits")
+    });
+}
+
+/// Starts `rmctl hold` and waits until it holds all of `names`.
+fn hold(server: &Daemon, names: &[&str]) -> Running {
+    let holder = Running::start(server.rmctl(&[&["hold"], names].concat()));
+    assert!(holder.lines.find("held").is_some());
+    holder
+}
+
+/// Starts a proxy for a synchronous test. The proxy works until the runtime is dropped.
+fn proxy_to(address: &str) -> (Proxy, Runtime) {
+    let runtime = Runtime::new().expect("a runtime");
+    (runtime.block_on(Proxy::to(address)), runtime)
+}
