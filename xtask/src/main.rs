@@ -22,6 +22,8 @@ mod mutants;
 mod names;
 mod packages;
 mod peers;
+#[cfg(test)]
+mod promises;
 mod proto;
 mod purity;
 mod quick;
