@@ -161,6 +161,7 @@ mod tests {
             name: (*name).into(),
             kind: (*kind).into(),
             is_tested: *is_tested,
+            source: std::path::PathBuf::new(),
         };
         Package {
             name: name.into(),
