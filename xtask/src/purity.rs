@@ -12,7 +12,7 @@ use crate::workspace::Workspace;
 
 /// All that the core links, its dependencies' dependencies included. Whoever adds a row says in the change why
 /// the core stays free of I/O, time, randomness and hidden synchronisation.
-const CORE: [&str; 18] = [
+const CORE: [&str; 19] = [
     // `sha2`, and what it links: a hash that nobody can turn round, by which a session is known to be its run's own
     // (`session/ticket.rs`). Arithmetic on bytes; all that it looks at beside them is which instructions there are.
     "block-buffer",
@@ -26,6 +26,9 @@ const CORE: [&str; 18] = [
     "hashbrown",
     "once_cell",
     "pin-project-lite",
+    // The runtime reads its fork counter, which never changes while a process runs. Without the
+    // feature `path`, which would link `rustix` and fail this check, the crate does no I/O.
+    "rm-process",
     "sha2",
     "slab",
     "smallvec",

@@ -246,6 +246,7 @@ pub(crate) fn clippy(
 /// crate forgot to ask for itself, and what is unused without one: so each is built as its users build it.
 fn alone(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     for package in [
+        "rm-process",
         "rm-core",
         "rm-rwlock",
         "rm-types",
