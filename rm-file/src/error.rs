@@ -61,6 +61,14 @@ pub enum FileLockError {
         /// The file.
         path: PathBuf,
     },
+    /// The request was already waiting when this process was forked, so it belongs to the parent.
+    #[error(
+        "cannot lock '{}': the request was inherited through fork and belongs to the parent process; make a new request", path.display()
+    )]
+    Inherited {
+        /// The file.
+        path: PathBuf,
+    },
     /// The system refused something.
     #[error("cannot lock '{}': {source}", path.display())]
     System {

@@ -1,35 +1,31 @@
 //! The hold of a file lock.
 
-use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
+use rm_process::FixedPath;
 use rustix::io::{FdFlags, fcntl_getfd, fcntl_setfd};
 
-use crate::system::{self, Mode};
+use crate::system::{self, LockableFile, Mode};
 
 /// A file that is locked until the last [share](Self::share) of this is dropped, or the process dies.
+///
+/// The lock belongs to the process that acquired it. In a forked child the guard is not
+/// [valid](Self::is_valid), and dropping it only closes the child's copy of the file.
 #[derive(Debug)]
 #[must_use = "the lock is free once this is dropped"]
 pub struct FileGuard(Arc<LockedFile>);
 
 #[derive(Debug)]
 struct LockedFile {
-    file: File,
-    path: PathBuf,
+    file: LockableFile,
+    path: FixedPath,
     mode: Mode,
 }
 
-impl Drop for LockedFile {
-    fn drop(&mut self) {
-        // Closing would not do: a forked process has a copy.
-        system::unlock(&self.file);
-    }
-}
-
 impl FileGuard {
-    pub(crate) fn new(file: File, path: PathBuf, mode: Mode) -> Self {
+    pub(crate) fn new(file: LockableFile, path: FixedPath, mode: Mode) -> Self {
         Self(Arc::new(LockedFile { file, path, mode }))
     }
 
@@ -39,10 +35,10 @@ impl FileGuard {
         self.0.mode
     }
 
-    /// The path of the file.
+    /// Returns the path as it was passed to [`FileLock::new`](crate::FileLock::new).
     #[must_use]
     pub fn path(&self) -> &Path {
-        &self.0.path
+        self.0.path.given()
     }
 
     /// Another part of the same hold, for whoever needs the lock meanwhile: it waits for nobody, not for a writer that waits either.
@@ -50,10 +46,13 @@ impl FileGuard {
         Self(Arc::clone(&self.0))
     }
 
-    /// Returns whether the path still names the locked file. Where somebody deleted or replaced that, newcomers lock another one.
+    /// Returns `true` if this process holds the lock and the path still names the locked file.
+    ///
+    /// If the file was deleted or replaced, new requests lock a different file. A guard that was
+    /// inherited through `fork` is never valid.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        system::is_at(&self.0.file, &self.0.path)
+        !self.0.file.is_inherited() && system::is_at(&self.0.file, self.0.path.resolved())
     }
 
     /// Lets programs that are started from here on keep the file locked, if this process dies before them. Dropping the guard frees
@@ -62,8 +61,8 @@ impl FileGuard {
     /// # Errors
     /// Where the system refuses that.
     pub fn inherit(&self) -> io::Result<()> {
-        let flags = fcntl_getfd(&self.0.file)?;
-        fcntl_setfd(&self.0.file, flags - FdFlags::CLOEXEC)?;
+        let flags = fcntl_getfd(&*self.0.file)?;
+        fcntl_setfd(&*self.0.file, flags - FdFlags::CLOEXEC)?;
         Ok(())
     }
 }

@@ -9,27 +9,33 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use rm_process::{FixedPath, ProcessBound};
+
 use crate::error::{FileLockError, Holder};
 use crate::guard::FileGuard;
 use crate::queue::{self, Head};
-use crate::system::{self, Mode};
+use crate::system::{self, LockableFile, Mode};
 use crate::waiters::{self, FileWaiter};
 
 /// A lock on a file, between all processes and threads of this host.
 ///
-/// It is a path and two settings: clone it, or make another one for the same path, as you like.
+/// The value holds only a path and its settings. You can clone it, create another one for the same
+/// path, or use it in a forked child, whose requests then compete with the parent's.
 #[derive(Clone, Debug)]
 pub struct FileLock {
-    path: Arc<Path>,
+    pub(crate) path: FixedPath,
     any_file_system: bool,
 }
 
 impl FileLock {
     /// The lock of the file at `path`, which is made when it is first locked. Its folder must be there.
+    ///
+    /// A relative path is resolved now. Changing the working directory later does not change which
+    /// file is locked.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
-            path: path.into().into(),
+            path: FixedPath::new(path),
             any_file_system: false,
         }
     }
@@ -41,10 +47,10 @@ impl FileLock {
         self
     }
 
-    /// The path of the file.
+    /// Returns the path as it was passed to [`new`](Self::new).
     #[must_use]
     pub fn path(&self) -> &Path {
-        &self.path
+        self.path.given()
     }
 
     /// Locks it beside other readers.
@@ -78,8 +84,8 @@ impl FileLock {
     /// Opens the file, where it may be locked like that.
     pub(crate) fn open(&self, mode: Mode) -> Result<File, FileLockError> {
         let failed = |error| self.failed(error);
-        let path = || self.path.to_path_buf();
-        let (file, is_writable) = system::open(&self.path).map_err(failed)?;
+        let path = || self.path().to_path_buf();
+        let (file, is_writable) = system::open(self.path.resolved()).map_err(failed)?;
         if mode == Mode::Write && !is_writable {
             return Err(FileLockError::ReadOnly { path: path() });
         }
@@ -96,7 +102,7 @@ impl FileLock {
             if !system::try_lock(&file, mode).map_err(|error| self.failed(error))? {
                 return Ok(None);
             }
-            if let Some(guard) = self.hold(file, mode) {
+            if let Some(guard) = self.hold(LockableFile::new(file), mode) {
                 return Ok(Some(guard));
             }
         }
@@ -105,7 +111,7 @@ impl FileLock {
     /// Waits for the file in the kernel.
     fn take(&self, mode: Mode) -> Result<FileGuard, FileLockError> {
         loop {
-            let file = self.open(mode)?;
+            let file = LockableFile::new(self.open(mode)?);
             system::lock(&file, mode).map_err(|error| self.failed(error))?;
             if let Some(guard) = self.hold(file, mode) {
                 return Ok(guard);
@@ -114,15 +120,15 @@ impl FileLock {
     }
 
     /// The guard of a file that was locked. `None`: the path names another one by now.
-    fn hold(&self, file: File, mode: Mode) -> Option<FileGuard> {
-        let is_there = system::is_at(&file, &self.path);
-        let guard = FileGuard::new(file, self.path.to_path_buf(), mode);
+    fn hold(&self, file: LockableFile, mode: Mode) -> Option<FileGuard> {
+        let is_there = system::is_at(&file, self.path.resolved());
+        let guard = FileGuard::new(file, self.path.clone(), mode);
         is_there.then_some(guard)
     }
 
     pub(crate) fn failed(&self, error: io::Error) -> FileLockError {
         FileLockError::System {
-            path: self.path.to_path_buf(),
+            path: self.path().to_path_buf(),
             source: Arc::new(error),
         }
     }
@@ -158,7 +164,7 @@ impl FileRequest {
                 waiter.block(by).unwrap_or_else(|| Err(self.is_late()))
             }
             FirstAttempt::Waits(None) => {
-                let _head = Head::wait(&self.lock.path);
+                let _head = Head::wait(self.lock.path.resolved());
                 self.lock.take(self.mode)
             }
         }
@@ -167,16 +173,16 @@ impl FileRequest {
     /// Tries once.
     fn begin(&self) -> Result<FirstAttempt, FileLockError> {
         if self.timeout == Some(Duration::ZERO) {
-            waiters::let_leave(&self.lock.path);
+            waiters::let_leave(self.lock.path.resolved());
         }
-        if !queue::is_waited_for(&self.lock.path)
+        if !queue::is_waited_for(self.lock.path.resolved())
             && let Some(guard) = self.lock.try_take(self.mode)?
         {
             return Ok(FirstAttempt::Done(Ok(guard)));
         }
         if self.timeout == Some(Duration::ZERO) {
             return Ok(FirstAttempt::Done(Err(FileLockError::Busy {
-                path: self.lock.path.to_path_buf(),
+                path: self.lock.path().to_path_buf(),
                 holders: self.holders(),
             })));
         }
@@ -185,7 +191,7 @@ impl FileRequest {
 
     fn is_late(&self) -> FileLockError {
         FileLockError::Timeout {
-            path: self.lock.path.to_path_buf(),
+            path: self.lock.path().to_path_buf(),
             after: self.timeout.unwrap_or_default(),
             holders: self.holders(),
         }
@@ -217,11 +223,14 @@ impl IntoFuture for FileRequest {
 /// The future of a request for a file lock. It needs no runtime.
 ///
 /// **Cancel safety.** Dropping it withdraws the request; if the file was locked meanwhile, it is free again.
+///
+/// If the request is waiting when the process forks, it stays with the parent. The child's copy
+/// fails with [`FileLockError::Inherited`], and dropping that copy has no effect.
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct Pending {
     request: FileRequest,
-    waiter: Option<FileWaiter>,
+    waiter: Option<ProcessBound<FileWaiter>>,
 }
 
 impl Future for Pending {
@@ -237,11 +246,15 @@ impl Future for Pending {
                     if let Some(by) = timeout.and_then(|it| Instant::now().checked_add(it)) {
                         waiter.end_at(by)?;
                     }
-                    this.waiter = Some(waiter);
+                    this.waiter = Some(ProcessBound::new(waiter));
                 }
             }
         }
         let waiter = this.waiter.as_ref().expect("it was made above");
+        if ProcessBound::is_inherited(waiter) {
+            let path = this.request.lock.path().to_path_buf();
+            return Poll::Ready(Err(FileLockError::Inherited { path }));
+        }
         waiter
             .poll(cx)
             .map(|done| done.unwrap_or_else(|| Err(this.request.is_late())))

@@ -11,14 +11,14 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use crate::system;
+use crate::system::{self, LockableFile};
 
 /// The head of the queue. It is left when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Head {
     path: PathBuf,
     /// `None`: there can be no queue.
-    file: Option<File>,
+    file: Option<LockableFile>,
 }
 
 impl Head {
@@ -51,7 +51,6 @@ impl Drop for Head {
         if matches!(system::is_marked_by_others(file), Ok(false)) {
             remove(file, &self.path);
         }
-        system::unlock(file);
     }
 }
 
@@ -67,10 +66,10 @@ pub(crate) fn is_waited_for(of: &Path) -> bool {
     // Left behind by a process that died. Whoever comes at this moment makes another one.
     // Its lock, and not a mark: that would look like somebody who waits.
     if matches!(system::try_lock_order(&file), Ok(true)) {
+        let file = LockableFile::new(file);
         if system::is_at(&file, &path) {
             remove(&file, &path);
         }
-        system::unlock(&file);
     }
     false
 }
@@ -88,8 +87,8 @@ fn remove(file: &File, path: &Path) {
 }
 
 /// Marks the caller as waiting, and waits for the head. `None`: the file cannot be made or locked.
-fn stand(path: &Path, on_behind: impl Fn()) -> Option<File> {
-    let (file, _) = system::open(path).ok()?;
+fn stand(path: &Path, on_behind: impl Fn()) -> Option<LockableFile> {
+    let file = LockableFile::new(system::open(path).ok()?.0);
     system::mark(&file).ok()?;
     if !system::try_lock_order(&file).ok()? {
         on_behind();

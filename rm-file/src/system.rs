@@ -5,9 +5,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::ops::Deref;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use rm_process::Process;
 use rustix::fs::FlockOperation;
 
 use crate::error::Holder;
@@ -20,6 +22,47 @@ pub enum Mode {
     Read,
     /// Alone.
     Write,
+}
+
+/// An open file whose locks are released when the process that opened it drops it.
+///
+/// A forked child shares the open file, and with it the locks. The parent therefore has to unlock
+/// explicitly, because closing releases nothing while the child has a copy. The child must only
+/// close its copy, because unlocking would release the parent's locks.
+#[derive(Debug)]
+pub(crate) struct LockableFile {
+    file: File,
+    owner: Process,
+}
+
+impl LockableFile {
+    pub(crate) fn new(file: File) -> Self {
+        let owner = Process::current();
+        Self { file, owner }
+    }
+
+    /// Returns `true` if the file was opened by a process that this one was forked from.
+    pub(crate) fn is_inherited(&self) -> bool {
+        !self.owner.is_current()
+    }
+}
+
+impl Deref for LockableFile {
+    type Target = File;
+
+    fn deref(&self) -> &File {
+        &self.file
+    }
+}
+
+impl Drop for LockableFile {
+    fn drop(&mut self) {
+        if !self.is_inherited() {
+            // Neither call fails for an open file.
+            let _ = description::unlock(&self.file);
+            let _ = rustix::fs::flock(&self.file, FlockOperation::Unlock);
+        }
+    }
 }
 
 /// Opens a file to lock it, and makes it where there is none. The flag says whether it may be locked exclusively.
@@ -87,13 +130,6 @@ pub(crate) fn lock(file: &File, mode: Mode) -> io::Result<()> {
         }
         description::unlock(file)?;
     }
-}
-
-/// Frees it, for all copies of the descriptor.
-pub(crate) fn unlock(file: &File) {
-    // Neither fails for a file that is open, and closing it does the same.
-    let _ = description::unlock(file);
-    let _ = rustix::fs::flock(file, FlockOperation::Unlock);
 }
 
 /// Waits in the kernel for the first of the two alone, exclusively: for a file that others mark by the second.

@@ -3,6 +3,8 @@
 //! A thread that waits in the kernel cannot be called back. So one thread for each file on which such requests wait does that for
 //! them: it stands in the queue of all processes, and at the head tries the file for the first of them that still wants it. It ends
 //! with the last one. One more thread, for all files, ends what is awaited with a time-out.
+//!
+//! A forked child has none of these threads, so it starts with empty statics of its own.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -11,6 +13,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use rm_process::ProcessLocal;
 
 use crate::error::FileLockError;
 use crate::guard::FileGuard;
@@ -21,9 +25,9 @@ use crate::queue::Head;
 const PAUSES: (Duration, Duration) = (Duration::from_micros(50), Duration::from_millis(10));
 
 /// Those who wait, by file. A file is here while its thread runs.
-static FILES: Mutex<BTreeMap<PathBuf, FileQueue>> = Mutex::new(BTreeMap::new());
+static FILES: ProcessLocal<Mutex<BTreeMap<PathBuf, FileQueue>>> = ProcessLocal::new(Mutex::default);
 /// A thread has left the queue of its file, or has found others before it there.
-static SETTLED: Condvar = Condvar::new();
+static SETTLED: ProcessLocal<Condvar> = ProcessLocal::new(Condvar::new);
 
 /// A newcomer waits no longer than this for a thread that is about to leave the queue.
 const LEAVING_MAX: Duration = Duration::from_millis(250);
@@ -37,12 +41,8 @@ struct FileQueue {
 }
 
 /// The times at which requests end.
-static DEADLINES: Mutex<Deadlines> = Mutex::new(Deadlines {
-    all: BTreeMap::new(),
-    count: 0,
-    has_thread: false,
-});
-static EARLIER: Condvar = Condvar::new();
+static DEADLINES: ProcessLocal<Mutex<Deadlines>> = ProcessLocal::new(Mutex::default);
+static EARLIER: ProcessLocal<Condvar> = ProcessLocal::new(Condvar::new);
 
 type Done = Result<FileGuard, FileLockError>;
 
@@ -80,7 +80,7 @@ impl FileWaiter {
     /// # Errors
     /// Where the system gives no thread.
     pub(crate) fn new(request: FileRequest) -> Result<Self, FileLockError> {
-        let path = request.lock.path().to_path_buf();
+        let path = request.lock.path.resolved().to_path_buf();
         let slot = Arc::new(FileSlot {
             request,
             state: Mutex::default(),
@@ -89,9 +89,9 @@ impl FileWaiter {
         let mut files = lock(&FILES);
         let is_new = !files.contains_key(&path);
         if is_new {
-            let of = path.clone();
+            let of = slot.request.lock.path.clone();
             // It looks at the file only when this one lets go of the lock.
-            start("rm-file", move || serve(&of)).map_err(|error| slot.failed(error))?;
+            start("rm-file", move || serve(of.resolved())).map_err(|error| slot.failed(error))?;
         }
         let waiting = files.entry(path).or_default();
         waiting.slots.push_back(Arc::clone(&slot));
@@ -288,6 +288,7 @@ impl FileQueue {
 }
 
 /// Requests that end at a time, each with a number of its own.
+#[derive(Default)]
 struct Deadlines {
     all: BTreeMap<(Instant, u64), Weak<FileSlot>>,
     count: u64,
