@@ -82,10 +82,15 @@ pub enum LostReason {
     /// The node that held it was shut down.
     #[error("this node was shut down")]
     ShutDown,
+    /// The guard was inherited through `fork`. The hold belongs to the parent process.
+    #[error("the guard was inherited through fork and belongs to the parent process")]
+    Inherited,
 }
 
 impl LostReason {
-    /// All of them, in the order of their numbers.
+    /// The reasons that are counted, in the order of their numbers.
+    ///
+    /// [`Inherited`](Self::Inherited) is not among them, because the parent keeps its hold.
     pub const ALL: [Self; 6] = [
         Self::LeaseExpired,
         Self::NotConfirmed,
@@ -105,6 +110,7 @@ impl LostReason {
             Self::Revoked => "revoked",
             Self::SessionEnded => "session_ended",
             Self::ShutDown => "shut_down",
+            Self::Inherited => "inherited",
         }
     }
 }

@@ -51,11 +51,15 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 /// its `tokio::time::timeout` is over as soon as the test only waits, also for a lock. Use
 /// [`timeout`](rm_rwlock::Request::timeout) of the request there.
 ///
-/// After a `fork` the child has none of its parent's threads: what it inherited of clients, locks and guards is not to be
-/// used there. It connects anew.
-///
 /// When the last clone and the last lock of it are dropped, the client says goodbye, and the server takes
 /// back at once what it had.
+///
+/// # Forking
+///
+/// A client belongs to the process that connected it, so a forked child must connect its own. In
+/// the child, inherited guards are invalid, and requests fail with
+/// [`AcquireError::Inherited`](rm_rwlock::AcquireError::Inherited), even for a cached lock.
+/// Dropping or closing an inherited client, lock, request or guard has no effect on the parent.
 #[derive(Clone, Debug)]
 pub struct Client {
     domain: Domain,
@@ -64,6 +68,15 @@ pub struct Client {
     phase: watch::Receiver<ClientPhase>,
     #[cfg(feature = "txn")]
     objects: Arc<ObjectClient>,
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        if self.is_inherited() {
+            // The leaked clone keeps every shared part alive, so none of their destructors runs.
+            std::mem::forget(self.clone());
+        }
+    }
 }
 
 /// The settings of a client that is to connect.
@@ -145,14 +158,9 @@ impl Client {
     #[cfg(feature = "txn")]
     pub async fn outcome(&self, id: TransactionId) -> Result<Fate, CommitError> {
         let objects = Arc::clone(&self.objects);
-        let asked = self
-            .context
-            .executor
-            .run(async move { objects.fate(id, None).await });
-        asked.await.unwrap_or_else(|error| {
-            let text = error.to_string();
-            Err(CommitError::Unavailable { text })
-        })
+        let asked = async move { objects.fate(id, None).await };
+        let asked = self.executor().run(asked).await;
+        asked.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
     }
 
     /// Asks the home that coordinated a transaction for its outcome: [`CommitError::Unknown`] names that home. What it says counts,
@@ -165,10 +173,7 @@ impl Client {
         let (objects, node) = (Arc::clone(&self.objects), node.to_owned());
         let asked = async move { objects.fate(id, Some(&node)).await };
         let asked = self.context.executor.run(asked).await;
-        asked.unwrap_or_else(|error| {
-            let text = error.to_string();
-            Err(CommitError::Unavailable { text })
-        })
+        asked.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
     }
 
     /// Reads objects as they are at one moment. See [`Snapshot`].
@@ -197,6 +202,9 @@ impl Client {
     /// one that published last.
     #[cfg(feature = "metrics")]
     pub fn publish_metrics(&self) {
+        if self.is_inherited() {
+            return;
+        }
         crate::telemetry::publish(&[self.context.counted(&self.domain)]);
     }
 
@@ -205,6 +213,11 @@ impl Client {
     /// # Errors
     /// Where there is no connection, or no answer within 5 s.
     pub async fn inspect(&self, query: Query) -> Result<Answer, InspectError> {
+        let asked = self.context.executor.process().confine(self.ask(query));
+        asked.await.unwrap_or(Err(InspectError::Inherited))
+    }
+
+    async fn ask(&self, query: Query) -> Result<Answer, InspectError> {
         // Of a resource its root knows most; all else any member can tell.
         let root = match &query {
             Query::Show { type_id, key } => {
@@ -234,12 +247,23 @@ impl Client {
     /// Returns whether there is a session with the server at the moment.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        matches!(*self.phase.borrow(), ClientPhase::Connected { .. })
+        self.lease().is_some()
+    }
+
+    /// Returns `true` if the client belongs to a process that this one was forked from.
+    ///
+    /// An inherited client cannot be used. Connect a new one instead.
+    #[must_use]
+    pub fn is_inherited(&self) -> bool {
+        self.domain.is_inherited()
     }
 
     /// The lease length of the server, once it said it.
     #[must_use]
     pub fn lease(&self) -> Option<Duration> {
+        if self.is_inherited() {
+            return None;
+        }
         match *self.phase.borrow() {
             ClientPhase::Connected { lease, .. } => Some(lease),
             ClientPhase::Connecting { .. } | ClientPhase::Closed => None,
@@ -277,11 +301,14 @@ impl Client {
     /// on it, up to a minute; where the connection is broken, it waits for another one, or for another member of the
     /// cluster to take over: for half of the lease, 7.5 s by default.
     pub async fn close(&self) {
-        // Also where nobody waits for the rest of this.
-        let stop = self.context.stopping.clone().drop_guard();
-        self.cluster.settle().await;
-        drop(stop);
-        self.context.see_off(CLOSE_TIMEOUT).await;
+        let closed = async {
+            // Also where nobody waits for the rest of this.
+            let stop = self.context.stopping.clone().drop_guard();
+            self.cluster.settle().await;
+            drop(stop);
+            self.context.see_off(CLOSE_TIMEOUT).await;
+        };
+        self.context.executor.process().confine(closed).await;
     }
 }
 
@@ -299,6 +326,9 @@ impl ClientBuilder {
     ///
     /// All must lead to one server, or to members of one cluster: from any of them the client learns of the others. Two
     /// servers that stand alone know nothing of each other: each would lend the same lock.
+    ///
+    /// A relative socket path is resolved once, by [`connect`](Self::connect). The client reconnects
+    /// to the same socket even if the working directory changes.
     #[must_use]
     pub fn endpoint(mut self, endpoint: impl Into<String>) -> Self {
         self.endpoints.push(endpoint.into());
@@ -358,6 +388,8 @@ impl ClientBuilder {
     /// Then that runtime has to turn, or renewals are late and locks are lost: a task that works for long belongs into
     /// `spawn_blocking`. When it ends, requests fail with [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown), and guards
     /// are lost.
+    ///
+    /// A forked child must not run that runtime, because it would consume the parent's I/O events.
     #[must_use]
     pub const fn without_thread(mut self) -> Self {
         self.threads = Threads::Present;
@@ -378,6 +410,7 @@ impl ClientBuilder {
         for endpoint in &self.endpoints {
             endpoint.parse::<Address>()?;
         }
+        self.transport.fix_socket_paths(&self.endpoints);
         let executor = Executor::for_client(self.threads).map_err(|error| {
             let why = error.to_string();
             ConnectError::NoThread { why }
@@ -414,6 +447,7 @@ impl ClientBuilder {
         let outcome = match executor.within(self.connect_timeout, ready).await {
             Some(Ok(phase)) => phase.clone(),
             Some(Err(_)) => ClientPhase::Closed,
+            None if client.is_inherited() => ClientPhase::Closed,
             None => client.phase.borrow().clone(),
         };
         match outcome {

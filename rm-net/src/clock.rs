@@ -66,10 +66,10 @@ pub(crate) fn recent() -> Time {
 /// The time that a clock of the system shows.
 fn nanos(clock: ClockId) -> u64 {
     let now = clock_gettime(clock);
-    // Neither part is negative: the clock starts at 0 with the machine.
-    let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
-    let nanos = u64::try_from(now.tv_nsec).unwrap_or(0);
-    seconds.saturating_mul(1_000_000_000).saturating_add(nanos)
+    // Neither part is negative, and the kernel keeps each of these clocks below 2^63 nanoseconds.
+    // Every cached acquire under a lease gets here twice, so the arithmetic is unchecked.
+    let (seconds, nanos) = (now.tv_sec as u64, now.tv_nsec as u64);
+    seconds.wrapping_mul(1_000_000_000).wrapping_add(nanos)
 }
 
 /// The time in suspend that [`CLOCK`] does not count, in nanoseconds.

@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 #[cfg(feature = "objects")]
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -405,7 +405,8 @@ impl Host for NodeContext {
     }
 
     fn may_block(&self) -> bool {
-        static TOLD: Once = Once::new();
+        // Not a `Once`, which a forked child may inherit in the locked state.
+        static IS_TOLD: AtomicBool = AtomicBool::new(false);
         let present = tokio::runtime::Handle::try_current().ok();
         let Some(present) = present.filter(|_| is_in_task()) else {
             return true;
@@ -414,11 +415,12 @@ impl Host for NodeContext {
             // It would wait for an answer that this very runtime is to read.
             return false;
         }
-        TOLD.call_once(|| {
+        // Relaxed: the flag guards no data.
+        if !IS_TOLD.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "`blocking` was called in a task, and holds up every other task of its thread: await the request, or call it in `spawn_blocking`"
             );
-        });
+        }
         true
     }
 

@@ -10,6 +10,9 @@ use thiserror::Error;
 
 use crate::address::AddressError;
 
+/// The message of errors about a client, node or operator that a forked child has inherited.
+pub(crate) const INHERITED: &str = "the connection was inherited through fork and belongs to the parent process: connect again in this process";
+
 /// The reason why a node did not start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -232,4 +235,7 @@ pub enum InspectError {
     /// No answer came in time.
     #[error("the server did not answer within {0:?}")]
     Timeout(Duration),
+    /// The client or operator was inherited through `fork` and belongs to the parent process.
+    #[error("{INHERITED}")]
+    Inherited,
 }

@@ -17,6 +17,9 @@
 //!
 //! **Invariant.** Timers here are those of the runtime that the tasks run in, never those of whoever awaits: so everything
 //! may be awaited in any runtime, or outside of one, and a clock that a test has paused pauses nothing here.
+//!
+//! **Fork.** A forked child starts its own threads. It never polls, aborts or drops a task of its
+//! parent, because the task's sockets and the runtime's poller are shared with the parent.
 
 use std::cell::Cell;
 use std::io;
@@ -26,16 +29,18 @@ use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use rm_process::{Process, ProcessBound, ProcessLocal};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 
 use crate::busy_poll;
+use crate::error::INHERITED;
 use crate::suspend::{SuspendWatch, Suspendable};
 
 /// The thread of clients.
-static CLIENTS: LazyExecutor = LazyExecutor::new();
+static CLIENTS: ProcessLocal<LazyExecutor> = ProcessLocal::new(LazyExecutor::default);
 /// The threads of nodes that listen.
-static SERVERS: LazyExecutor = LazyExecutor::new();
+static SERVERS: ProcessLocal<LazyExecutor> = ProcessLocal::new(LazyExecutor::default);
 
 thread_local! {
     /// The mark of the thread of clients.
@@ -47,6 +52,7 @@ thread_local! {
 pub(crate) struct Executor {
     handle: Handle,
     suspend: Arc<SuspendWatch>,
+    process: Process,
 }
 
 /// The threads on which sessions live.
@@ -104,7 +110,17 @@ impl Executor {
 
     fn on(handle: Handle) -> Self {
         let suspend = Arc::default();
-        Self { handle, suspend }
+        let process = Process::current();
+        Self {
+            handle,
+            suspend,
+            process,
+        }
+    }
+
+    /// Returns the process that the tasks run in.
+    pub(crate) const fn process(&self) -> Process {
+        self.process
     }
 
     /// Sees to it that the sessions of `context` are woken when the machine was suspended.
@@ -117,7 +133,13 @@ impl Executor {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        self.handle.spawn(future)
+        let confined = self.process.confine(future);
+        self.handle.spawn(async move {
+            match confined.await {
+                Some(output) => output,
+                None => std::future::pending().await,
+            }
+        })
     }
 
     /// Runs `f` on a thread that may be kept busy.
@@ -128,18 +150,23 @@ impl Executor {
         self.handle.spawn_blocking(f)
     }
 
-    /// Runs `future` here, whoever awaits it; it ends with whoever does. An error where the runtime has ended.
+    /// Runs `future` here, whoever awaits it; it ends with whoever does. Fails if the runtime has ended, or
+    /// in a forked child.
     pub(crate) async fn run<F>(&self, future: F) -> io::Result<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        let mut task = AbortOnDrop::new(self.spawn(future));
-        match (&mut task.0).await {
-            Ok(output) => Ok(output),
-            Err(error) => match error.try_into_panic() {
+        let joined = self.process.confine(async {
+            let mut task = AbortOnDrop::new(self.spawn(future));
+            (&mut *task.0).await
+        });
+        match joined.await {
+            Some(Ok(output)) => Ok(output),
+            Some(Err(error)) => match error.try_into_panic() {
                 Ok(panic) => panic::resume_unwind(panic),
                 Err(_) => Err(io::Error::other("the runtime that it lives in has ended")),
             },
+            None => Err(io::Error::other(INHERITED)),
         }
     }
 
@@ -149,70 +176,62 @@ impl Executor {
     }
 
     /// Waits for `future`, wherever it is awaited, and no longer than `patience` by the clock here. `None`: it took longer, or
-    /// the runtime has ended.
+    /// the runtime has ended, or the caller is a forked child.
     pub(crate) async fn within<F: Future>(
         &self,
         patience: Duration,
         future: F,
     ) -> Option<F::Output> {
-        let mut timer = AbortOnDrop::new(self.spawn(async move {
-            tokio::time::sleep(patience).await;
-        }));
-        tokio::select! {
-            biased;
-            output = future => Some(output),
-            () = timer.ended() => None,
-        }
+        let timed = self.process.confine(async {
+            let mut timer = AbortOnDrop::new(self.spawn(async move {
+                tokio::time::sleep(patience).await;
+            }));
+            tokio::select! {
+                biased;
+                output = future => Some(output),
+                () = timer.ended() => None,
+            }
+        });
+        timed.await.flatten()
     }
 }
 
 /// A task that ends with its owner.
-pub(crate) struct AbortOnDrop<T>(JoinHandle<T>);
+pub(crate) struct AbortOnDrop<T>(ProcessBound<JoinHandle<T>>);
 
 impl<T> AbortOnDrop<T> {
-    pub(crate) const fn new(task: JoinHandle<T>) -> Self {
-        Self(task)
+    pub(crate) fn new(task: JoinHandle<T>) -> Self {
+        Self(ProcessBound::new(task))
     }
 
     /// Waits for its end. May be asked again. Cancel safe.
     pub(crate) async fn ended(&mut self) {
         if !self.0.is_finished() {
-            let _ = (&mut self.0).await;
+            let _ = (&mut *self.0).await;
         }
     }
 }
 
 impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
-        self.0.abort();
+        if !ProcessBound::is_inherited(&self.0) {
+            self.0.abort();
+        }
     }
 }
 
 /// Threads of the library's own, once they were needed.
-struct LazyExecutor(Mutex<Option<StartedExecutor>>);
-
-struct StartedExecutor {
-    /// A process that was forked off has none of its parent's threads.
-    process: u32,
-    executor: Executor,
-}
+#[derive(Default)]
+struct LazyExecutor(Mutex<Option<Executor>>);
 
 impl LazyExecutor {
-    const fn new() -> Self {
-        Self(Mutex::new(None))
-    }
-
     fn executor(&self, start: impl FnOnce() -> io::Result<Handle>) -> io::Result<Executor> {
         let mut started = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let process = std::process::id();
-        if let Some(started) = started.as_ref().filter(|one| one.process == process) {
-            return Ok(started.executor.clone());
+        if let Some(executor) = &*started {
+            return Ok(executor.clone());
         }
         let executor = Executor::on(start()?);
-        *started = Some(StartedExecutor {
-            process,
-            executor: executor.clone(),
-        });
+        *started = Some(executor.clone());
         Ok(executor)
     }
 }

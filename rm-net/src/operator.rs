@@ -199,6 +199,9 @@ impl Operator {
     /// # Errors
     /// Where a rule forbids it, the connection ended, or no answer came within 5 s.
     pub async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
+        if self.stream.is_inherited() {
+            return Err(InspectError::Inherited);
+        }
         let id = self.fresh_id();
         self.aside.push_back(Body::Inspect { id, query });
         let answered = async {
@@ -223,6 +226,9 @@ impl Operator {
     /// # Errors
     /// Where a rule forbids it; or the connection ended, or no answer came within 5 s: then it may have been carried out or not.
     pub async fn order(&mut self, command: Command) -> Result<Outcome, InspectError> {
+        if self.stream.is_inherited() {
+            return Err(InspectError::Inherited);
+        }
         let id = self.fresh_id();
         self.aside.push_back(Body::Command { id, command });
         let answered = async {
@@ -243,6 +249,9 @@ impl Operator {
 
     /// Says goodbye, if the server still listens.
     pub async fn close(mut self) {
+        if self.stream.is_inherited() {
+            return;
+        }
         let mut fx = SessionEffects::new();
         let now = BootClock::new().now();
         self.session.bye(now, "the operator is done", &mut fx);

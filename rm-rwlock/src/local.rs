@@ -7,7 +7,7 @@ use core::pin::pin;
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::sync::{Arc, Condvar, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Instant;
 
@@ -16,6 +16,7 @@ use rm_core::owner::Settings;
 use rm_core::runtime::{AcquireError, Domain, DomainSettings, Host, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
+use rm_process::ProcessLocal;
 
 use crate::credit::RwLockType;
 use crate::lock::RwLock;
@@ -27,10 +28,12 @@ const SWEEP: Duration = Duration::from_secs(1);
 const TURN_MAX: u32 = 1_024;
 
 /// `None` where the system gives no thread.
-static LOCAL: LazyLock<Option<Domain>> = LazyLock::new(|| start().ok());
+static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start().ok());
 
 /// A lock of its own, which nobody else has a name for: it works within this process alone, as those of `tokio` do. For tests, and
 /// for what is not shared with other processes. As there, [`blocking`](crate::Request::blocking) panics in a task.
+///
+/// A forked child cannot use the locks that it inherits, but it can create new ones.
 ///
 /// ```
 /// use rm_rwlock::guarded::Guarded;

@@ -100,16 +100,17 @@ mod imp {
     use core::panic::Location;
     use core::task::Waker;
     use std::collections::HashMap;
-    use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+    use std::sync::{Mutex, MutexGuard, PoisonError};
 
     use rm_core::credit::Credit;
+    use rm_process::ProcessLocal;
 
     use super::{Context, LockMode, Resource, RwLockType};
     use crate::credit::RwCredit;
 
     /// The call sites of the plain reads of each task, for each lock. As many as there are read guards.
-    static READS: LazyLock<Mutex<HashMap<Read, Vec<&'static Location<'static>>>>> =
-        LazyLock::new(Mutex::default);
+    static READS: ProcessLocal<Mutex<HashMap<Read, Vec<&'static Location<'static>>>>> =
+        ProcessLocal::new(Mutex::default);
 
     /// The place in the code where a request was made.
     #[derive(Clone, Copy, Debug)]

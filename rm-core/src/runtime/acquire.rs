@@ -137,7 +137,12 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     #[cold]
     fn end_early(&mut self) -> Poll<Outcome<T, R>> {
         let early = self.rare.take().and_then(|rare| rare.early);
-        Poll::Ready(early.expect("a finished future is not polled again"))
+        Poll::Ready(
+            match early.expect("a finished future is not polled again") {
+                Ok(held) if held.resource.is_inherited() => Err(AcquireError::Inherited),
+                outcome => outcome,
+            },
+        )
     }
 
     #[inline(never)]
@@ -146,6 +151,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             .resource
             .as_deref()
             .expect("a finished future is not polled again");
+        if resource.is_inherited() {
+            return Poll::Ready(Err(AcquireError::Inherited));
+        }
         let decided = match &self.waiting {
             None if self.ask.is_plain() && !Watched::may_be_traced() => {
                 match resource.take_or_start(&self.ask, cx.waker()) {
@@ -157,6 +165,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
                         self.on_started(started, watched)
                     }
                 }
+            }
+            None if self.is_in_inherited_transaction() => {
+                return Poll::Ready(Err(AcquireError::Inherited));
             }
             None => match resource.take_at_once(&self.ask) {
                 Some((claim, fence)) => return Poll::Ready(Ok(self.hold(claim, fence))),
@@ -179,6 +190,14 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             return Poll::Pending;
         };
         Poll::Ready(self.end(answer))
+    }
+
+    fn is_in_inherited_transaction(&self) -> bool {
+        let transaction = self
+            .rare
+            .as_ref()
+            .and_then(|rare| rare.transaction.as_ref());
+        transaction.is_some_and(Transaction::is_inherited)
     }
 
     /// Asks the owner. `None`: it waits.
@@ -252,6 +271,11 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     #[cold]
     fn abandon(&mut self) {
         if let (Some(resource), Some(waiting)) = (&self.resource, self.waiting.take()) {
+            if resource.is_inherited() {
+                // Closing the span would take the subscriber's locks.
+                core::mem::forget(waiting);
+                return;
+            }
             resource.abandon(waiting.token);
             if let Some(watched) = waiting.watched {
                 let waited = resource.context().host.now().since(waiting.since);
@@ -295,6 +319,8 @@ impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Acquire<T, R> {
 /// A granted request: the right to use what was asked for, until it is dropped or lost.
 ///
 /// Dropping it is synchronous, cannot fail, and needs no runtime: the credit stays cached here.
+///
+/// In a forked child the hold is lost with [`LostReason::Inherited`], and dropping it has no effect.
 #[must_use = "dropping it gives the right back"]
 pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
     pub(super) resource: R,
@@ -444,6 +470,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     #[must_use]
     pub fn release_reason(&self) -> Option<Arc<str>> {
         let resource: &Resource<T> = &self.resource;
+        if resource.is_inherited() {
+            return None;
+        }
         let reasons = &resource.context().reasons;
         reasons.of(T::ID, resource.key())
     }

@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rm_process::Process;
 use smallvec::{SmallVec, smallvec};
 
 use super::drain_report::WoundUpTypes;
@@ -41,6 +42,8 @@ const PLAIN_NOTES_MAX: usize = 32;
 /// The context that all resources of a domain share.
 pub(super) struct DomainContext {
     pub(super) host: Arc<dyn Host>,
+    /// The process that created the domain.
+    pub(super) process: Process,
     /// Who counts.
     pub(super) observer: Option<Arc<dyn Observer>>,
     pub(super) name: String,
@@ -117,10 +120,21 @@ impl Silent {
 }
 
 impl DomainContext {
+    /// Returns `true` if the domain belongs to a process that this one was forked from.
+    #[inline]
+    pub(super) fn is_inherited(&self) -> bool {
+        !self.process.is_current()
+    }
+
     /// The place of a request that is made now, and counts as older by `priority`.
     pub(super) fn next_order(&self, class: Class, priority: Duration) -> Order {
         let now = self.host.stamp_now();
-        let stamp = self.stamps.lock().next(now);
+        // A forked child can create a lock transaction, although it cannot use it.
+        let stamp = if self.is_inherited() {
+            Stamp(0)
+        } else {
+            self.stamps.lock().next(now)
+        };
         let shift = priority.min(self.priority_max).as_nanos() as u64;
         Order {
             class,

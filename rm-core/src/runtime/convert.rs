@@ -75,6 +75,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// # Panics
     /// If it came by [`FastPath::Shared`](super::FastPath::Shared), and `keep` is less than that.
     pub fn reduce(&mut self, keep: &T::Credit) {
+        if self.resource.is_inherited() {
+            return;
+        }
         let token = match (self.own(), self.claim) {
             (Some(token), _) | (None, HoldKey::Slot(token)) => token,
             (None, HoldKey::Gate(_)) => {
@@ -100,6 +103,12 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     where
         R: Clone,
     {
+        if self.resource.is_inherited() {
+            let mut part = Self::new(self.resource.clone(), self.claim, self.fence);
+            // Only one of the two may leave the gate.
+            part.is_handed_on = true;
+            return part;
+        }
         let token = self.expect_own();
         let token = self.resource.split(token, part);
         Self::new(self.resource.clone(), HoldKey::Slot(token), self.fence)
@@ -139,6 +148,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// # Panics
     /// If it is a member of a group, or shared: what it has is not its own.
     pub fn keep(mut self) -> Result<(), LostReason> {
+        if self.resource.is_inherited() {
+            return Err(LostReason::Inherited);
+        }
         let token = self.expect_own();
         self.resource.keep(token)?;
         self.is_handed_on = true;
@@ -218,7 +230,10 @@ where
 
     /// Makes the hold part of a transaction from here on, unless it is of one already: a conversion waits on behalf of its hold's.
     pub fn set_transaction(&mut self, of: &Transaction) {
-        if let Some(held) = &mut self.held {
+        if of.is_inherited() {
+            self.withdraw();
+            self.state = ConvertState::Inherited;
+        } else if let Some(held) = &mut self.held {
             let held = held.borrow_mut();
             if let Some(token) = held.own() {
                 held.resource.join(token, of.state());
@@ -242,7 +257,10 @@ where
             && let Some(held) = &mut self.held
         {
             let held = held.borrow_mut();
-            if let Some(fence) = held.resource.withdraw(*token, from) {
+            if held.resource.is_inherited() {
+                // Closing the span would take the subscriber's locks.
+                core::mem::forget(self.watched.take());
+            } else if let Some(fence) = held.resource.withdraw(*token, from) {
                 held.fence = fence;
             }
             if let Some(watched) = self.watched.take() {
@@ -256,6 +274,8 @@ where
 
 enum ConvertState<C> {
     Done,
+    /// The conversion names a transaction that was inherited through `fork`.
+    Inherited,
     New,
     /// Its token, what the hold was, and since when it waits.
     Waiting(Token, C, Time),
@@ -282,8 +302,12 @@ where
         let this = &mut *self;
         let held = this.held.as_mut().expect("only `into_held` takes it");
         let held = held.borrow_mut();
+        if held.resource.is_inherited() {
+            return Poll::Ready(Err(AcquireError::Inherited));
+        }
         let (poll, waited) = match &this.state {
             ConvertState::Done => panic!("a finished future is not polled again"),
+            ConvertState::Inherited => return Poll::Ready(Err(AcquireError::Inherited)),
             ConvertState::New => {
                 if let HoldKey::Slot(token) = held.claim
                     && let Some(fence) = held.resource.convert_at_once(token, &this.to)

@@ -7,16 +7,17 @@
 
 use core::task::{Context, Poll};
 
+use super::context::DomainContext;
 use super::domain::Domain;
-use super::host::Host;
 use super::resource::Resource;
 use crate::resource::ResourceType;
 use crate::sync::IS_MODELLED;
 
 #[track_caller]
-fn assert_may_block(host: &dyn Host) {
+fn assert_may_block(context: &DomainContext) {
+    // An inherited request fails without blocking.
     assert!(
-        host.may_block(),
+        context.is_inherited() || context.host.may_block(),
         "`blocking` would hold up every other task of this thread: await the request, or call it in `spawn_blocking`"
     );
 }
@@ -55,7 +56,7 @@ impl<T: ResourceType> Resource<T> {
     /// If the thread drives tasks of an async runtime.
     #[track_caller]
     pub fn assert_may_block(&self) {
-        assert_may_block(&*self.context().host);
+        assert_may_block(self.context());
     }
 }
 
@@ -66,6 +67,6 @@ impl Domain {
     /// If the thread drives tasks of an async runtime.
     #[track_caller]
     pub fn assert_may_block(&self) {
-        assert_may_block(&*self.context().host);
+        assert_may_block(self.context());
     }
 }

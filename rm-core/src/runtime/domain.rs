@@ -6,6 +6,8 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use rm_process::Process;
+
 use super::any::AnyTable;
 use super::context::{DomainContext, Silent};
 use super::drain_report::{Drains, WoundUpTypes};
@@ -76,6 +78,11 @@ struct Tables {
 impl Drop for User {
     fn drop(&mut self) {
         let types = &self.types;
+        if types.context.is_inherited() {
+            // The tables own every resource and the host, so none of them is ever dropped.
+            core::mem::forget(Arc::clone(types));
+            return;
+        }
         // Release pairs with the acquire in `upgrade`.
         types.is_used.store(false, Ordering::Release);
         for table in types.tables.values() {
@@ -140,6 +147,7 @@ impl Domain {
         let context = DomainContext {
             observer: host.observer(),
             host,
+            process: Process::current(),
             name: settings.name,
             owner_settings: Arc::new(settings.owner),
             policies: settings.policies,
@@ -215,14 +223,27 @@ impl Domain {
         }
     }
 
+    /// Returns `true` if the domain belongs to a process that this one was forked from.
+    ///
+    /// Requests then fail with [`AcquireError::Inherited`], and all guards are invalid. Dropping or
+    /// stopping the domain has no effect on the parent.
+    #[must_use]
+    pub fn is_inherited(&self) -> bool {
+        self.context().is_inherited()
+    }
+
     /// The resource `key` of a registered type.
     ///
     /// # Errors
-    /// [`AcquireError::Refused`] where there are too many resources already.
+    /// [`AcquireError::Refused`] where there are too many resources already, and
+    /// [`AcquireError::Inherited`] in a forked child.
     ///
     /// # Panics
     /// If the type was not registered.
     pub fn resource<T: ResourceType>(&self, key: &ResourceKey) -> Result<Handle<T>, AcquireError> {
+        if self.is_inherited() {
+            return Err(AcquireError::Inherited);
+        }
         let table = self
             .types()
             .tables
@@ -353,6 +374,9 @@ impl Domain {
     /// The view that a debtor goes by.
     #[must_use]
     pub fn view(&self) -> Option<Arc<View>> {
+        if self.is_inherited() {
+            return None;
+        }
         self.context().routes().view().cloned()
     }
 
@@ -488,6 +512,9 @@ impl Domain {
     /// The node stops: its own holds are lost, its own requests denied, now and later. Nothing is granted any
     /// more, here or to debtors.
     pub fn shut_down(&self) {
+        if self.is_inherited() {
+            return;
+        }
         // Release pairs with the acquire in `is_shut`: a resource made after this is shut from the start.
         self.context().is_shut.store(true, Ordering::Release);
         self.tell(NodeEvent::ShutDown);
@@ -563,7 +590,8 @@ impl Domain {
     }
 
     pub(super) fn table(&self, type_id: TypeId) -> Option<&dyn AnyTable> {
-        self.types().tables.get(&type_id).map(|table| &**table)
+        let table = self.types().tables.get(&type_id)?;
+        (!self.is_inherited()).then_some(&**table)
     }
 
     pub(super) fn set_tenure_to(&self, tenure: Arc<History>) {
@@ -583,6 +611,9 @@ impl Domain {
     }
 
     pub(super) fn each(&self, mut f: impl FnMut(&dyn AnyTable)) {
+        if self.is_inherited() {
+            return;
+        }
         self.types().tables.values().for_each(|table| f(&**table));
     }
 }

@@ -33,6 +33,13 @@ pub enum AcquireError {
         /// The parties in the way, as far as they are known.
         holders: Vec<Holder>,
     },
+    /// The client or node was inherited through `fork` and belongs to the parent process.
+    ///
+    /// Retrying does not help. The child must create its own client or node.
+    #[error(
+        "the lock was inherited through fork and belongs to the parent process: create a new client or node in this process, and get the lock from it"
+    )]
+    Inherited,
     /// A rule of the server, or of one above it, forbids it. Asking again does not help before the rules change.
     #[error("not allowed: {why}")]
     NotAllowed {
@@ -94,6 +101,7 @@ impl AcquireError {
             | Self::WouldDeadlock { holders } => holders,
             Self::BadName(_)
             | Self::BadRequest { .. }
+            | Self::Inherited
             | Self::Mismatch { .. }
             | Self::NotAllowed { .. }
             | Self::Refused
@@ -109,7 +117,7 @@ impl From<AcquireError> for io::Error {
     fn from(error: AcquireError) -> Self {
         let kind = match &error {
             AcquireError::BadName(_) | AcquireError::BadRequest { .. } => ErrorKind::InvalidInput,
-            AcquireError::Mismatch { .. } => ErrorKind::Unsupported,
+            AcquireError::Inherited | AcquireError::Mismatch { .. } => ErrorKind::Unsupported,
             AcquireError::Busy { .. } => ErrorKind::ResourceBusy,
             AcquireError::NotAllowed { .. } => ErrorKind::PermissionDenied,
             AcquireError::Refused => ErrorKind::QuotaExceeded,

@@ -19,6 +19,9 @@
 //! ([`Ended`](super::lease_deadline::Ended)). A process that slept in between finds out before it has a guard. The deadline is
 //! the one that was known when the gate was opened; who comes later goes to the lock, which opens it with the present one.
 //!
+//! **Fork.** A gate without a lease stores its process in place of a deadline. The comparison that
+//! skips the clock therefore also refuses a forked child.
+//!
 //! **Shards.** A word that several threads hammer moves between their caches. After [`DUE`] entries the next one goes to the
 //! lock, which looks how fast that was and who was there: a hot gate opens with words of their own for the
 //! threads, and one that has cooled down with the single word again. A holder remembers its word, since it may leave on
@@ -31,6 +34,7 @@
 use std::sync::OnceLock;
 
 use crossbeam_utils::CachePadded;
+use rm_process::Process;
 
 use crate::sync::{AtomicU64, IS_MODELLED, Ordering, thread_number};
 use crate::time::Time;
@@ -68,8 +72,8 @@ const BARS: u64 = CLOSED | INSIDE_ALONE | SHARDED | FULL | OVERDUE;
 /// What bars a sole one.
 const BARS_ALONE: u64 = BARS | COUNT;
 
-/// No deadline.
-pub(super) const FOR_EVER: u64 = u64::MAX;
+/// The latest deadline. Larger values are the numbers of processes.
+pub(super) const DEADLINE_MAX: u64 = Process::NUMBER_MIN - 1;
 
 /// The most words of one gate.
 const SHARDS_MAX: usize = if IS_MODELLED { 2 } else { 16 };
@@ -108,6 +112,8 @@ pub(super) trait Lease {
     fn now(&self) -> Time;
     /// Returns whether that session has ended.
     fn has_ended(&self, session: u64) -> bool;
+    /// Returns `true` if the gate belongs to a process that this one was forked from.
+    fn is_inherited(&self) -> bool;
 }
 
 /// The terms on which a gate is opened.
@@ -120,7 +126,8 @@ pub(super) struct GateTerms {
     /// The fencing clock, and where the numbers end that may be taken without asking.
     pub(super) clock: u64,
     pub(super) clock_end: u64,
-    /// The session on which it rests, and its deadline.
+    /// The session on which it rests, and its deadline. Without a lease, `until` is the number of
+    /// the process.
     pub(super) session: u64,
     pub(super) until: u64,
 }
@@ -146,7 +153,7 @@ pub(super) struct Gate {
     clock: AtomicU64,
     clock_end: AtomicU64,
     session: AtomicU64,
-    /// In nanoseconds of the lease's clock.
+    /// The deadline in nanoseconds of the lease's clock, or the process's number without a lease.
     until: AtomicU64,
     shards: OnceLock<Box<[CachePadded<AtomicU64>]>>,
 }
@@ -232,14 +239,15 @@ impl Gate {
         Ok((Pass::Alone, clock + 1))
     }
 
-    /// Returns whether the gate rests on a lease that is over.
+    /// Returns whether the gate rests on a lease that is over, or was inherited through `fork`.
     #[inline]
     fn is_over(&self, lease: &impl Lease) -> bool {
         // Relaxed: the entry has acquired them. What was written since bounds this one as well.
         let until = self.until.load(Ordering::Relaxed);
-        until != FOR_EVER
+        !Process::is_current_number(until)
             && (lease.now().as_nanos() >= until
-                || lease.has_ended(self.session.load(Ordering::Relaxed)))
+                || lease.has_ended(self.session.load(Ordering::Relaxed))
+                || lease.is_inherited())
     }
 
     /// Leaves. Returns whether the owner is to be told, because the gate is closed and nobody is left inside.

@@ -32,6 +32,9 @@ impl Domain {
         names: &PeerNames<'_>,
         is_visible: &Visible<'_>,
     ) -> Answer {
+        if self.is_inherited() {
+            return Answer::Unknown;
+        }
         answer(self.tables(), self.context(), query, names, is_visible)
     }
 
@@ -88,6 +91,9 @@ impl Domain {
     /// Looks at each resource, as that does: for people and metrics, now and then.
     #[must_use]
     pub fn totals_by_type(&self) -> Vec<(&'static str, Totals)> {
+        if self.is_inherited() {
+            return Vec::new();
+        }
         let tables = self.tables().values();
         tables
             .map(|table| (table.type_name(), table.totals()))

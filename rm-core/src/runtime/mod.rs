@@ -35,6 +35,11 @@
 //!
 //! **Lost.** A hold whose lease ran out is lost for good. Every use compares the clock with the lease's deadline
 //! first, so a process that slept past it finds out before it acts, whatever its timers do.
+//!
+//! **Fork.** A domain belongs to the process that created it. In a forked child, any of its mutexes
+//! may be locked by a thread that does not exist there, and its sessions are the parent's. So each
+//! method that a user can reach checks `is_inherited` before it locks anything. An inherited domain
+//! looks empty, its holds are lost, its requests fail, and its memory is leaked.
 
 mod acquire;
 mod any;

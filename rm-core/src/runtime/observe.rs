@@ -101,7 +101,9 @@ impl Outcome {
 impl From<&AcquireError> for Outcome {
     fn from(error: &AcquireError) -> Self {
         match error {
-            AcquireError::BadName(_) | AcquireError::BadRequest { .. } => Self::BadRequest,
+            AcquireError::BadName(_)
+            | AcquireError::BadRequest { .. }
+            | AcquireError::Inherited => Self::BadRequest,
             AcquireError::Busy { .. } => Self::Busy,
             AcquireError::NotAllowed { .. } => Self::NotAllowed,
             AcquireError::Mismatch { .. } | AcquireError::Refused => Self::Refused,

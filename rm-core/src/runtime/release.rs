@@ -64,6 +64,9 @@ impl Domain {
     /// [`REASONS_MAX`](super::REASONS_MAX) others were taken away since.
     #[must_use]
     pub fn release_reason(&self, type_id: TypeId, key: &ResourceKey) -> Option<Arc<str>> {
+        if self.is_inherited() {
+            return None;
+        }
         self.context().reasons.of(type_id, key)
     }
 }

@@ -135,6 +135,12 @@ impl<T: ResourceType> Resource<T> {
         &self.capital
     }
 
+    /// Returns `true` if the resource belongs to a process that this one was forked from.
+    #[inline]
+    pub(super) fn is_inherited(&self) -> bool {
+        self.context.is_inherited()
+    }
+
     /// Takes `ask` if it is cached and nobody waits for it. Sends nothing.
     pub(super) fn take(
         &self,
@@ -146,6 +152,9 @@ impl<T: ResourceType> Resource<T> {
         let path = path.filter(|_| label.is_none() && !sees_cached);
         if let Some((pass, fence)) = path.and_then(|path| self.pass(path)) {
             return Some((HoldKey::Gate(pass), fence));
+        }
+        if self.is_inherited() {
+            return None;
         }
         let mut transition = self.enter(ClockPrecision::Recent);
         let note = label.map(|label| self.note(ask, label, None));
@@ -319,6 +328,9 @@ impl<T: ResourceType> Resource<T> {
     /// A holder is done.
     #[inline(never)]
     pub(super) fn release(&self, token: Token) {
+        if self.is_inherited() {
+            return;
+        }
         let mut parting = None;
         if !self.put_back_at_once(token, &mut parting) {
             let mut transition = self.enter(ClockPrecision::Exact);
@@ -346,6 +358,9 @@ impl<T: ResourceType> Resource<T> {
         if self.is_good_inside(claim) {
             return None;
         }
+        if self.is_inherited() {
+            return Some(LostReason::Inherited);
+        }
         let transition = self.enter(ClockPrecision::Recent);
         let lost = transition.inner.why_lost(transition.inner.token(claim));
         self.leave(transition);
@@ -360,6 +375,9 @@ impl<T: ResourceType> Resource<T> {
         watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<LostReason> {
+        if self.is_inherited() {
+            return Poll::Ready(LostReason::Inherited);
+        }
         let mut transition = self.enter(ClockPrecision::Exact);
         let token = transition.inner.token(claim);
         let poll = match transition.inner.why_lost(token) {
@@ -375,6 +393,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// Removes a watcher that no longer waits for the loss of a hold.
     pub(super) fn unwatch(&self, claim: HoldKey, watch: WatcherId) {
+        if self.is_inherited() {
+            return;
+        }
         let mut transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         transition.inner.slots.unwatch(token, Some(watch));
@@ -388,6 +409,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns how long a hold may be used if its lease is not extended: zero once it was lost; `None` at a root, for ever.
     pub(super) fn valid_for(&self, claim: HoldKey) -> Option<Duration> {
+        if self.is_inherited() {
+            return Some(Duration::ZERO);
+        }
         let transition = self.enter(ClockPrecision::Exact);
         let token = transition.inner.token(claim);
         let valid_for = match (transition.inner.why_lost(token), &transition.inner.link) {
@@ -421,6 +445,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// Sends back what is cached and nobody here waits for.
     pub fn return_spare(&self) {
+        if self.is_inherited() {
+            return;
+        }
         self.input(|inner, now| inner.owner.return_spare(now, &mut inner.fx));
     }
 

@@ -96,6 +96,9 @@ impl Losses {
     /// The number of holds that were lost for that cause.
     #[must_use]
     pub const fn count(&self, why: LostReason) -> u64 {
+        if matches!(why, LostReason::Inherited) {
+            return 0;
+        }
         self.0[why as usize]
     }
 }

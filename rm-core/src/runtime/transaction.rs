@@ -7,6 +7,8 @@ use core::fmt;
 use core::time::Duration;
 use std::sync::Arc;
 
+use rm_process::ProcessBound;
+
 use super::context::DomainContext;
 use super::transaction_state::TransactionState;
 use crate::id::{Class, Order};
@@ -23,7 +25,7 @@ use crate::id::{Class, Order};
 ///
 /// Cheap to clone. It ends with its last request, guard and clone.
 #[derive(Clone)]
-pub struct Transaction(Arc<LabelledTransaction>);
+pub struct Transaction(Arc<ProcessBound<LabelledTransaction>>);
 
 /// A transaction and the label that this handle gives it.
 struct LabelledTransaction {
@@ -40,21 +42,26 @@ impl Transaction {
 
     fn born(context: &Arc<DomainContext>, born: Order, label: &str) -> Self {
         let (timers, looks) = (&context.timers, &context.looks);
-        Self(Arc::new(LabelledTransaction {
+        Self::bind(LabelledTransaction {
             label: label.into(),
             context: Arc::clone(context),
             state: TransactionState::new(born, timers, looks),
-        }))
+        })
+    }
+
+    fn bind(transaction: LabelledTransaction) -> Self {
+        let owner = transaction.context.process;
+        Self(Arc::new(ProcessBound::owned_by(owner, transaction)))
     }
 
     /// Gives the transaction a label for people: that of each request which has none of its own.
     #[must_use]
     pub fn label(self, label: impl Into<String>) -> Self {
-        Self(Arc::new(LabelledTransaction {
+        Self::bind(LabelledTransaction {
             label: label.into().into(),
             context: Arc::clone(&self.0.context),
             state: Arc::clone(&self.0.state),
-        }))
+        })
     }
 
     /// The next attempt of one that was denied: another transaction, with its label, and as old as this one. So it is the
@@ -63,10 +70,15 @@ impl Transaction {
     /// Drop the guards of this one first: else the next attempt waits for them.
     #[must_use]
     pub fn retry(&self) -> Self {
-        let LabelledTransaction { label, context, .. } = &*self.0;
+        let LabelledTransaction { label, context, .. } = &**self.0;
         let next = context.next_order(Class::New, Duration::ZERO);
         let stamp = self.state().born.stamp;
         Self::born(context, Order { stamp, ..next }, label)
+    }
+
+    /// Returns `true` if the transaction belongs to a process that this one was forked from.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.0.context.is_inherited()
     }
 
     pub(super) fn name(&self) -> &str {

@@ -51,6 +51,9 @@ impl Future for WindUp {
     type Output = WindUpReport;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<WindUpReport> {
+        if self.domain.is_inherited() {
+            return Poll::Ready(WindUpReport::default());
+        }
         let mut state = self.drain.state.lock();
         let Some(end) = state.end else {
             let former = state.waker.replace(cx.waker().clone());
@@ -219,6 +222,9 @@ impl<T: ResourceType> Resource<T> {
     /// asked of it; what waits is denied, and holders stay. Its name begins anew at the first [sweep](Domain::sweep) after nobody
     /// here uses it any more.
     pub fn close(&self) {
+        if self.is_inherited() {
+            return;
+        }
         let order = self.context().next_order(Class::New, Duration::ZERO);
         self.wind_up(order, None);
     }
@@ -226,7 +232,7 @@ impl<T: ResourceType> Resource<T> {
     /// Returns whether the resource was [closed](Self::close), or is winding up with its node.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.with_owner(Owner::is_winding_up)
+        self.is_inherited() || self.with_owner(Owner::is_winding_up)
     }
 }
 
@@ -263,6 +269,13 @@ impl Domain {
             own: own.clone(),
             state: Mutex::default(),
         });
+        if self.is_inherited() {
+            return WindUp {
+                domain: self.clone(),
+                scope,
+                drain,
+            };
+        }
         self.drains().add(Arc::clone(&drain) as Arc<dyn Draining>);
         match &scope {
             Scope::Everything => {

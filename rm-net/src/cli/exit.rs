@@ -147,7 +147,9 @@ impl From<InspectError> for Failure {
     fn from(error: InspectError) -> Self {
         let exit = match &error {
             InspectError::NotAllowed { .. } => Exit::DENIED,
-            InspectError::Unavailable | InspectError::Timeout(_) => Exit::UNAVAILABLE,
+            InspectError::Inherited | InspectError::Unavailable | InspectError::Timeout(_) => {
+                Exit::UNAVAILABLE
+            }
         };
         Self::new(exit, error)
     }

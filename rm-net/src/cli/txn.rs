@@ -129,7 +129,7 @@ impl From<CommitError> for Failure {
             CommitError::Fenced { .. } => Exit::LOST,
             CommitError::NotAllowed { .. } => Exit::DENIED,
             CommitError::Unavailable { .. } => Exit::UNAVAILABLE,
-            CommitError::Invalid { .. } => Exit::USAGE,
+            CommitError::Inherited | CommitError::Invalid { .. } => Exit::USAGE,
             CommitError::Unknown { .. } => Exit::UNKNOWN,
         };
         Self::new(exit, tame(&error.to_string()))

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rm_process::ProcessBound;
 use rm_txn::{HomeId, TransactionId};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
@@ -37,7 +38,7 @@ pub(crate) struct ObjectClient {
     number: u64,
     /// The stamp of the last one.
     stamp: AtomicU64,
-    known: Mutex<KnownHomes>,
+    known: ProcessBound<Mutex<KnownHomes>>,
 }
 
 #[derive(Debug, Default)]
@@ -110,7 +111,7 @@ impl ObjectClient {
             executor,
             number: fresh_ticket().boot().0,
             stamp: AtomicU64::new(0),
-            known: Mutex::default(),
+            known: ProcessBound::new(Mutex::default()),
         })
     }
 

@@ -5,6 +5,8 @@ use thiserror::Error;
 
 use super::wire::pb;
 use super::{MARK, Object};
+use crate::error::INHERITED;
+use crate::executor::Executor;
 
 /// The reason why a transaction did nothing; or, for [`Unknown`](Self::Unknown) alone, that nobody knows whether it did.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -66,6 +68,9 @@ pub enum CommitError {
         /// Why.
         text: String,
     },
+    /// The client was inherited through `fork` and belongs to the parent process.
+    #[error("{INHERITED}")]
+    Inherited,
     /// Its coordinator cannot be reached any more, and may have carried it out.
     #[error(
         "whether transaction {id} was carried out is not known: ask 'rmctl txn show {id} --at {node}' when that server is back"
@@ -79,6 +84,16 @@ pub enum CommitError {
 }
 
 impl CommitError {
+    /// Converts the error of [`Executor::run`].
+    pub(crate) fn not_run(executor: &Executor, error: &std::io::Error) -> Self {
+        if executor.process().is_current() {
+            let text = error.to_string();
+            Self::Unavailable { text }
+        } else {
+            Self::Inherited
+        }
+    }
+
     /// Returns what a home says of a transaction of which it did nothing.
     pub(crate) fn of(failure: pb::Failure) -> Self {
         use pb::failure::Code;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use rm_core::message::BlockerKind;
 use rm_core::runtime::AcquireError;
+use rm_process::ProcessBound;
 use rm_rwlock::all::{AllGuards, LockAllError, Named};
 use rm_txn::TransactionId;
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,8 @@ pub struct OperationRequest {
 }
 
 /// An operation that has begun. Dropping it lets its entities go; what its journal says stays, as after a crash.
+///
+/// In a forked child the operation is over, and dropping it has no effect on the parent.
 #[derive(Debug)]
 #[must_use = "dropping it ends the operation"]
 pub struct Operation {
@@ -64,9 +67,9 @@ pub struct Operation {
     id: OperationId,
     name: String,
     journal: Vec<Object>,
-    guards: Arc<Mutex<Option<AllGuards>>>,
+    guards: ProcessBound<Arc<Mutex<Option<AllGuards>>>>,
     /// Whether it may still go on.
-    is_open: watch::Receiver<bool>,
+    is_open: ProcessBound<watch::Receiver<bool>>,
     deadline: Option<Instant>,
 }
 
@@ -217,8 +220,8 @@ impl OperationRequest {
             id,
             name: self.name.clone(),
             journal,
-            guards: Arc::new(Mutex::new(Some(guards))),
-            is_open,
+            guards: ProcessBound::new(Arc::new(Mutex::new(Some(guards)))),
+            is_open: ProcessBound::new(is_open),
             deadline: Instant::now()
                 .checked_add(self.limit)
                 .filter(|_| self.limit < LIMIT_MAX),
@@ -378,6 +381,9 @@ impl Operation {
     /// Returns whether the operation may still work on its entities.
     #[must_use]
     pub fn is_valid(&self) -> bool {
+        if self.client.is_inherited() {
+            return false;
+        }
         let is_in_time = self
             .deadline
             .is_none_or(|deadline| Instant::now() < deadline);
@@ -388,6 +394,9 @@ impl Operation {
     /// The time for which it may still work on its entities, if its leases are not extended; `None`: nothing bounds it.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
+        if self.client.is_inherited() {
+            return Some(Duration::ZERO);
+        }
         let now = Instant::now();
         let left = self
             .deadline
@@ -401,9 +410,12 @@ impl Operation {
 
     /// Waits until its time has run out, or a lock was lost. Cancel safe.
     pub async fn over(&self) {
-        let mut is_open = self.is_open.clone();
-        // Whoever tells ends when it is over.
-        let _ = is_open.wait_for(|is_open| !is_open).await;
+        let over = async {
+            let mut is_open = watch::Receiver::clone(&self.is_open);
+            // The sender is only dropped when the operation is over.
+            let _ = is_open.wait_for(|is_open| !is_open).await;
+        };
+        self.client.executor().process().confine(over).await;
     }
 
     /// Each entity with its fencing token; none once it is over. [`Transaction::under_operation`] uses them.

@@ -297,7 +297,7 @@ mod tests {
     fn connected(max: usize) -> (Outlet, Inlet, Arc<Stream>, UnixStream) {
         let (near, far) = UnixStream::pair().expect("a pair");
         let (outlet, inlet) = outlet(max);
-        (outlet, inlet, Arc::new(Stream::Unix(near)), far)
+        (outlet, inlet, Arc::new(Stream::unix(near)), far)
     }
 
     async fn next(far: &mut UnixStream, input: &mut BytesMut) -> u64 {

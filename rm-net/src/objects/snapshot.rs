@@ -138,17 +138,16 @@ impl IntoFuture for Snapshot {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let executor = self.client.executor.clone();
-            let looked = executor.run(timeout(TIMEOUT * 2, self.look())).await;
+            let looked = executor
+                .run(async { timeout(TIMEOUT * 2, self.look()).await })
+                .await;
             match looked {
                 Ok(Ok(seen)) => seen,
                 Ok(Err(_)) => {
                     let text = "there was no time left".into();
                     Err(CommitError::Timeout { by: None, text })
                 }
-                Err(error) => {
-                    let text = error.to_string();
-                    Err(CommitError::Unavailable { text })
-                }
+                Err(error) => Err(CommitError::not_run(&executor, &error)),
             }
         })
     }

@@ -270,18 +270,33 @@ impl Transaction {
 
     /// Brings it to its coordinator, and again where the connection breaks, until it is decided.
     pub(super) async fn run(self) -> Result<TransactionEnd, CommitError> {
-        self.check()?;
         let client = Arc::clone(&self.client);
+        if !client.executor.process().is_current() {
+            return Err(CommitError::Inherited);
+        }
+        self.check()?;
+        let (id, node) = (self.id, self.coordinator_node());
         let ended = client.executor.run(self.bring());
         ended.await.unwrap_or_else(|error| {
-            let text = error.to_string();
-            Err(CommitError::Unavailable { text })
+            Err(match CommitError::not_run(&client.executor, &error) {
+                // The process forked after the transaction had started, so the parent may commit it.
+                CommitError::Inherited => CommitError::Unknown {
+                    id,
+                    node: node.to_string(),
+                },
+                error => error,
+            })
         })
     }
 
-    async fn bring(self) -> Result<TransactionEnd, CommitError> {
+    /// Returns the name of the object server that decides the transaction.
+    fn coordinator_node(&self) -> Arc<str> {
         let first = self.steps.keys().next().expect("it does something");
-        let node = Arc::clone(self.coordinator.as_ref().unwrap_or(first));
+        Arc::clone(self.coordinator.as_ref().unwrap_or(first))
+    }
+
+    async fn bring(self) -> Result<TransactionEnd, CommitError> {
+        let node = self.coordinator_node();
         let until = Instant::now() + self.timeout;
         // The home that may have carried it out.
         let mut asked = None;

@@ -13,6 +13,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rm_core::access::Identity;
+use rm_process::ProcessBound;
+#[cfg(feature = "tls")]
+use rm_process::ProcessLocal;
+use rustix::net::{Shutdown, shutdown};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 #[cfg(feature = "tls")]
 use tokio::sync::Semaphore;
@@ -35,12 +39,12 @@ pub(crate) const HANDSHAKES_MAX: usize = 8_192;
 const HANDSHAKE_TIME: Duration = Duration::from_millis(2_500);
 
 #[cfg(feature = "tls")]
-static HANDSHAKES: Semaphore = Semaphore::const_new(HANDSHAKES_MAX);
+static HANDSHAKES: ProcessLocal<Semaphore> = ProcessLocal::new(|| Semaphore::new(HANDSHAKES_MAX));
 
 /// All that a server listens on.
 #[derive(Debug)]
 pub(crate) struct Listeners {
-    sockets: Vec<Listener>,
+    sockets: ProcessBound<Vec<Listener>>,
     addresses: Vec<Address>,
     /// Whose turn it is.
     turn: AtomicUsize,
@@ -57,6 +61,16 @@ enum Listener {
         /// Unless its name is abstract. Removed with it.
         _file: Option<SocketFile>,
     },
+}
+
+impl Drop for Listener {
+    /// Stops listening. Closing the socket would not, while a forked child has a copy.
+    fn drop(&mut self) {
+        let _ = match self {
+            Self::Tcp(socket) => shutdown(socket, Shutdown::Both),
+            Self::Unix { socket, .. } => shutdown(socket, Shutdown::Both),
+        };
+    }
 }
 
 /// A caller that was not spoken with yet.
@@ -142,7 +156,7 @@ impl Listeners {
             sockets.push(socket);
         }
         Ok(Self {
-            sockets,
+            sockets: ProcessBound::new(sockets),
             addresses,
             turn: AtomicUsize::new(0),
             #[cfg(feature = "tls")]
@@ -209,7 +223,7 @@ impl Caller {
         match self.socket {
             Socket::Unix(stream) => {
                 let identity = unix::identity(&stream).map_err(failed)?;
-                Ok((Stream::Unix(stream), identity))
+                Ok((Stream::unix(stream), identity))
             }
             #[cfg(feature = "tls")]
             Socket::Tcp(stream) if self.transport.answers_by_tls() => {
@@ -247,7 +261,7 @@ async fn open_tls(
     drop(permit);
     let late = |_| unopened("the handshake took too long".into());
     let (stream, identity) = answered.map_err(late)?.map_err(unopened)?;
-    Ok((Stream::Tls(Box::new(stream)), identity))
+    Ok((Stream::tls(stream), identity))
 }
 
 /// The reason why an address is not listened on.

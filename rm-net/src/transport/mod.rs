@@ -24,11 +24,12 @@
 use std::io;
 use std::path::Path;
 
+use rm_process::{FixedPath, Process};
 use thiserror::Error;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::ConnectError;
+use crate::error::{ConnectError, INHERITED};
 use crate::executor::Executor;
 
 mod listener;
@@ -61,6 +62,8 @@ pub struct Transport {
     #[cfg(feature = "tls")]
     tls: Option<TlsConfig>,
     plain: Plain,
+    /// The relative socket paths that were resolved at startup.
+    sockets: Vec<FixedPath>,
 }
 
 /// The range in which plain text may be spoken.
@@ -140,7 +143,7 @@ fn is_denied(error: &io::Error) -> bool {
 async fn dial_unix(path: impl AsRef<Path>) -> Result<Stream, DialError> {
     match UnixStream::connect(path).await {
         Err(error) if is_denied(&error) => Err(DialError::Socket(error)),
-        connected => Ok(Stream::Unix(connected?)),
+        connected => Ok(Stream::unix(connected?)),
     }
 }
 
@@ -168,16 +171,40 @@ impl Transport {
         self.tls.as_ref()
     }
 
+    /// Resolves the relative socket paths among `endpoints`, so that later connections to them do
+    /// not depend on the working directory.
+    pub(crate) fn fix_socket_paths<'a>(&mut self, endpoints: impl IntoIterator<Item = &'a String>) {
+        for endpoint in endpoints {
+            if let Ok(Address::Unix(path)) = endpoint.parse()
+                && path.is_relative()
+            {
+                self.sockets
+                    .push(FixedPath::with_max_len(path, UNIX_PATH_BYTES_MAX));
+            }
+        }
+    }
+
     /// Connects. Cancel safe. How long that may take is for the caller to say.
     pub(crate) async fn dial(&self, endpoint: &str) -> Result<Stream, DialError> {
-        match endpoint.parse()? {
+        // Dropping an unfinished connection in a forked child would deregister the parent's socket.
+        let dialed = Process::current().confine(self.dial_address(endpoint.parse()?));
+        dialed
+            .await
+            .unwrap_or_else(|| Err(io::Error::other(INHERITED).into()))
+    }
+
+    async fn dial_address(&self, address: Address) -> Result<Stream, DialError> {
+        match address {
             Address::Tcp(address) => match self.dial_tcp(&address).await {
                 Err(DialError::System(error)) if is_denied(&error) => {
                     Err(DialError::Network(error))
                 }
                 dialled => dialled,
             },
-            Address::Unix(path) => dial_unix(path).await,
+            Address::Unix(path) => {
+                let fixed = self.sockets.iter().find(|fixed| fixed.given() == path);
+                dial_unix(fixed.map_or(path.as_path(), FixedPath::resolved)).await
+            }
             Address::Abstract(name) => dial_unix(unix::abstract_path(&name)).await,
         }
     }
@@ -190,7 +217,7 @@ impl Transport {
             let stream = resolve::connect(address).await?;
             let _ = stream.set_nodelay(true);
             let stream = tls.call(client, stream, address.host()).await?;
-            return Ok(Stream::Tls(Box::new(stream)));
+            return Ok(Stream::tls(stream));
         }
         if self.plain == Plain::Anywhere {
             return Ok(Stream::tcp(resolve::connect(address).await?));

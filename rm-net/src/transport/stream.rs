@@ -4,6 +4,10 @@
 //! socket is not ready. **Invariant:** after [`Stream::try_read_buf`] nothing that was read stays behind in the stream
 //! unless [`Stream::readable`] says at once that there is something; after [`Stream::try_flush`] nothing that was written
 //! stays behind at all.
+//!
+//! **Fork.** A forked child shares the socket and its registration with the poller. The child can
+//! therefore neither use nor drop an inherited stream. The parent shuts the socket down before it
+//! closes it, so that the peer sees the end even while a child has a copy.
 
 use std::cell::Cell;
 use std::io;
@@ -12,19 +16,24 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::time::SystemTime;
 
 use bytes::BytesMut;
+use rm_process::ProcessBound;
 use rustix::net::{Shutdown, shutdown};
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
 #[cfg(feature = "tls")]
 use super::tls::TlsStream;
+use crate::error::INHERITED;
 
 /// What [`Stream::read_buf`] reads at most.
 const ONE_READ_BYTES: usize = 4 << 10;
 
 /// A connection. All of its methods may be used from several threads at once.
 #[derive(Debug)]
-pub(crate) enum Stream {
+pub(crate) struct Stream(ProcessBound<StreamKind>);
+
+#[derive(Debug)]
+enum StreamKind {
     Tcp(TcpStream),
     Unix(UnixStream),
     #[cfg(feature = "tls")]
@@ -35,16 +44,38 @@ impl Stream {
     /// Plain TCP.
     pub(crate) fn tcp(stream: TcpStream) -> Self {
         let _ = stream.set_nodelay(true);
-        Self::Tcp(stream)
+        Self(ProcessBound::new(StreamKind::Tcp(stream)))
+    }
+
+    pub(crate) fn unix(stream: UnixStream) -> Self {
+        Self(ProcessBound::new(StreamKind::Unix(stream)))
+    }
+
+    #[cfg(feature = "tls")]
+    pub(super) fn tls(stream: TlsStream) -> Self {
+        Self(ProcessBound::new(StreamKind::Tls(Box::new(stream))))
+    }
+
+    /// Returns `true` if the stream belongs to a process that this one was forked from.
+    pub(crate) fn is_inherited(&self) -> bool {
+        ProcessBound::is_inherited(&self.0)
+    }
+
+    /// Returns the connection for I/O, which only the process that opened it may do.
+    fn usable(&self) -> io::Result<&StreamKind> {
+        if self.is_inherited() {
+            return Err(io::Error::other(INHERITED));
+        }
+        Ok(&self.0)
     }
 
     /// The addresses of its ends, this one first; `None` where they have none.
     pub(crate) fn ends(&self) -> Option<(SocketAddr, SocketAddr)> {
-        let socket = match self {
-            Self::Tcp(stream) => stream,
-            Self::Unix(_) => return None,
+        let socket = match &*self.0 {
+            StreamKind::Tcp(stream) => stream,
+            StreamKind::Unix(_) => return None,
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.socket(),
+            StreamKind::Tls(stream) => stream.socket(),
         };
         // One that listens to both families has the older in the clothes of the newer.
         let plain = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
@@ -59,67 +90,67 @@ impl Stream {
 
     /// The name in the other side's certificate, and until when it is good; if it showed one.
     pub(crate) fn certificate(&self) -> Option<(String, SystemTime)> {
-        match self {
-            Self::Tcp(_) | Self::Unix(_) => None,
+        match &*self.0 {
+            StreamKind::Tcp(_) | StreamKind::Unix(_) => None,
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.certificate(),
+            StreamKind::Tls(stream) => stream.certificate(),
         }
     }
 
     /// Waits until there may be something to read. Cancel safe.
     pub(crate) async fn readable(&self) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => stream.readable().await,
-            Self::Unix(stream) => stream.readable().await,
+        match self.usable()? {
+            StreamKind::Tcp(stream) => stream.readable().await,
+            StreamKind::Unix(stream) => stream.readable().await,
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.readable().await,
+            StreamKind::Tls(stream) => stream.readable().await,
         }
     }
 
     /// Waits until something may be written. Cancel safe.
     pub(crate) async fn writable(&self) -> io::Result<()> {
-        match self {
-            Self::Tcp(stream) => stream.writable().await,
-            Self::Unix(stream) => stream.writable().await,
+        match self.usable()? {
+            StreamKind::Tcp(stream) => stream.writable().await,
+            StreamKind::Unix(stream) => stream.writable().await,
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.socket().writable().await,
+            StreamKind::Tls(stream) => stream.socket().writable().await,
         }
     }
 
     /// Reads what there is, without waiting, up to `room` bytes; of what is encrypted, as many more as came in one record.
     /// 0 is the end.
     pub(crate) fn try_read_buf(&self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
-        match self {
-            Self::Tcp(stream) => {
+        match self.usable()? {
+            StreamKind::Tcp(stream) => {
                 let try_io = |read: Read<'_>| stream.try_io(Interest::READABLE, read);
                 drain(stream, try_io, input, room)
             }
-            Self::Unix(stream) => {
+            StreamKind::Unix(stream) => {
                 let try_io = |read: Read<'_>| stream.try_io(Interest::READABLE, read);
                 drain(stream, try_io, input, room)
             }
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.try_read_buf(input, room),
+            StreamKind::Tls(stream) => stream.try_read_buf(input, room),
         }
     }
 
     /// Takes some of `bytes` to write, without waiting. Some of what it took may stay behind until the next
     /// [`try_flush`](Self::try_flush).
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Tcp(stream) => stream.try_write(bytes),
-            Self::Unix(stream) => stream.try_write(bytes),
+        match self.usable()? {
+            StreamKind::Tcp(stream) => stream.try_write(bytes),
+            StreamKind::Unix(stream) => stream.try_write(bytes),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.try_write(bytes),
+            StreamKind::Tls(stream) => stream.try_write(bytes),
         }
     }
 
     /// Hands the system what stayed behind, without waiting.
     pub(crate) fn try_flush(&self) -> io::Result<()> {
-        match self {
-            Self::Tcp(_) | Self::Unix(_) => Ok(()),
+        match self.usable()? {
+            StreamKind::Tcp(_) | StreamKind::Unix(_) => Ok(()),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.try_flush(),
+            StreamKind::Tls(stream) => stream.try_flush(),
         }
     }
 
@@ -134,12 +165,15 @@ impl Stream {
     }
 
     fn shut(&self, how: Shutdown) {
+        let Ok(kind) = self.usable() else {
+            return;
+        };
         // A connection that broke is closed already.
-        let _ = match self {
-            Self::Tcp(stream) => shutdown(stream, how),
-            Self::Unix(stream) => shutdown(stream, how),
+        let _ = match kind {
+            StreamKind::Tcp(stream) => shutdown(stream, how),
+            StreamKind::Unix(stream) => shutdown(stream, how),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => {
+            StreamKind::Tls(stream) => {
                 stream.say_end();
                 shutdown(stream.socket(), how)
             }
@@ -180,13 +214,21 @@ impl Stream {
     }
 }
 
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if !self.is_inherited() {
+            let _ = shutdown(&*self, Shutdown::Write);
+        }
+    }
+}
+
 impl AsFd for Stream {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        match self {
-            Self::Tcp(stream) => stream.as_fd(),
-            Self::Unix(stream) => stream.as_fd(),
+        match &*self.0 {
+            StreamKind::Tcp(stream) => stream.as_fd(),
+            StreamKind::Unix(stream) => stream.as_fd(),
             #[cfg(feature = "tls")]
-            Self::Tls(stream) => stream.socket().as_fd(),
+            StreamKind::Tls(stream) => stream.socket().as_fd(),
         }
     }
 }
@@ -240,7 +282,7 @@ mod tests {
     async fn a_read_takes_memory_for_what_has_come_and_not_for_its_room() {
         let (mut theirs, ours) = UnixStream::pair().expect("sockets");
         theirs.write_all(b"hello").await.expect("written");
-        let (stream, mut input) = (Stream::Unix(ours), BytesMut::new());
+        let (stream, mut input) = (Stream::unix(ours), BytesMut::new());
         stream.readable().await.expect("readable");
         stream.try_read_buf(&mut input, 64 << 10).expect("read");
         assert_eq!(&input[..], b"hello");

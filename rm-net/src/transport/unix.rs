@@ -18,6 +18,7 @@ use std::os::unix::fs::{
 use std::path::{Path, PathBuf};
 
 use rm_core::access::Identity;
+use rm_process::{FixedPath, Process};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
@@ -27,22 +28,28 @@ pub const SOCKET_MODE_DEFAULT: u32 = 0o600;
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1024;
 
-/// The file of a socket that is listened on. Removed with its owner.
+/// The file of a socket that is listened on. The process that created it removes it on drop.
 #[derive(Debug)]
 pub(crate) struct SocketFile {
-    path: PathBuf,
+    path: FixedPath,
+    owner: Process,
     /// Device and number of the file.
     id: (u64, u64),
     /// Locked.
-    _lock: File,
+    lock: File,
 }
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        let present = fs::symlink_metadata(&self.path);
-        if present.is_ok_and(|file| (file.dev(), file.ino()) == self.id) {
-            let _ = fs::remove_file(&self.path);
+        if !self.owner.is_current() {
+            return;
         }
+        let present = fs::symlink_metadata(self.path.resolved());
+        if present.is_ok_and(|file| (file.dev(), file.ino()) == self.id) {
+            let _ = fs::remove_file(self.path.resolved());
+        }
+        // Closing the file would not unlock it while a forked child has a copy.
+        let _ = flock(&self.lock, FlockOperation::Unlock);
     }
 }
 
@@ -69,9 +76,10 @@ pub(crate) async fn place<S>(
     let socket = bind(path)?;
     let file = fs::symlink_metadata(path)?;
     let file = SocketFile {
-        path: path.to_owned(),
+        path: FixedPath::new(path),
+        owner: Process::current(),
         id: (file.dev(), file.ino()),
-        _lock: lock,
+        lock,
     };
     // Nobody can connect before it listens, and nobody else can put something else there.
     fs::set_permissions(path, Permissions::from_mode(mode))?;

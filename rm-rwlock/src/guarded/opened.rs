@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use rm_core::runtime::{Handle, Resource, ResourceRef};
 use rm_core::sync::{AtomicU64, Ordering};
+use rm_process::ProcessBound;
 use tokio::sync::OwnedMutexGuard;
 
 use super::borrow::{Changes, Looks, Whole};
@@ -32,7 +33,8 @@ where
     R: ResourceRef<RwLockType>,
 {
     /// First: the data is free when the lock is.
-    pub(super) borrow: B,
+    /// Ending a borrow takes a mutex of the cell, which a forked child may find locked.
+    pub(super) borrow: ProcessBound<B>,
     pub(super) guard: Guard<M, R>,
     pub(super) current: Arc<AtomicU64>,
     data: PhantomData<fn() -> *const T>,
@@ -87,7 +89,11 @@ where
         }
     }
 
-    pub(super) const fn new(borrow: B, guard: Guard<M, R>, current: Arc<AtomicU64>) -> Self {
+    pub(super) fn new(borrow: B, guard: Guard<M, R>, current: Arc<AtomicU64>) -> Self {
+        Self::bound(ProcessBound::new(borrow), guard, current)
+    }
+
+    const fn bound(borrow: ProcessBound<B>, guard: Guard<M, R>, current: Arc<AtomicU64>) -> Self {
         Self {
             borrow,
             guard,
@@ -141,9 +147,18 @@ where
             current,
             ..
         } = self;
+        let (owner, borrow) = ProcessBound::into_parts(borrow);
         match find(borrow) {
-            Ok(part) => Ok(Opened::new(part, guard, current)),
-            Err(all) => Err(Self::new(all, guard, current)),
+            Ok(part) => Ok(Opened::bound(
+                ProcessBound::owned_by(owner, part),
+                guard,
+                current,
+            )),
+            Err(all) => Err(Self::bound(
+                ProcessBound::owned_by(owner, all),
+                guard,
+                current,
+            )),
         }
     }
 }
@@ -252,9 +267,10 @@ impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Opened<T, M, R> {
     /// # }).unwrap();
     /// ```
     pub fn downgrade(this: Self) -> Opened<T, Read, R> {
-        let borrow = M::downgrade(this.borrow);
+        let (owner, borrow) = ProcessBound::into_parts(this.borrow);
+        let borrow = ProcessBound::owned_by(owner, M::downgrade(borrow));
         let guard = reduced(this.guard.into_held(), &RwCredit::READ);
-        Opened::new(borrow, guard, this.current)
+        Opened::bound(borrow, guard, this.current)
     }
 }
 

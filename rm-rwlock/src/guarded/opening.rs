@@ -12,6 +12,7 @@ use std::time::Instant;
 use rm_core::id::GroupId;
 use rm_core::runtime::{AcquireError, Options, ResourceRef, WaitLimit, block_on};
 use rm_core::sync::AtomicU64;
+use rm_process::ProcessBound;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::error::OpenRefused;
@@ -99,7 +100,7 @@ impl<O: Open> fmt::Debug for Opening<O> {
 #[must_use = "an upgrade does nothing unless awaited, and has the guard: dropping it releases the lock"]
 pub struct OpenUpgrade<T: ?Sized, R: ResourceRef<RwLockType>> {
     /// There until the end.
-    borrow: Option<OwnedRwLockReadGuard<T>>,
+    borrow: Option<ProcessBound<OwnedRwLockReadGuard<T>>>,
     upgrade: Upgrade<R>,
     place: Place<RwLock<T>>,
 }
@@ -107,7 +108,7 @@ pub struct OpenUpgrade<T: ?Sized, R: ResourceRef<RwLockType>> {
 impl<T: ?Sized, R: ResourceRef<RwLockType>> OpenUpgrade<T, R> {
     pub(super) fn new(
         upgrade: Upgrade<R>,
-        borrow: OwnedRwLockReadGuard<T>,
+        borrow: ProcessBound<OwnedRwLockReadGuard<T>>,
         current: Arc<AtomicU64>,
     ) -> Self {
         let cell = Arc::clone(OwnedRwLockReadGuard::rwlock(&borrow));

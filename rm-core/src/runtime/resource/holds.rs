@@ -22,6 +22,9 @@ use crate::time::Time;
 impl<T: ResourceType> Resource<T> {
     /// The credit that a hold has. Nothing, once it was lost.
     pub(in crate::runtime) fn credit_of(&self, claim: HoldKey) -> T::Credit {
+        if self.is_inherited() {
+            return T::Credit::empty();
+        }
         let transition = self.enter(ClockPrecision::Recent);
         let held = transition.inner.held(transition.inner.token(claim));
         self.leave(transition);
@@ -30,6 +33,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// The token of a claim's hold, with a slot of its own from here on; `None` where others share it.
     pub(in crate::runtime) fn own(&self, claim: HoldKey) -> Option<Token> {
+        if self.is_inherited() {
+            return None;
+        }
         let mut inner = self.lock();
         let token = inner.adopt(self, claim);
         self.unlock(inner);
@@ -180,6 +186,9 @@ impl<T: ResourceType> Resource<T> {
     /// The credit that the node keeps without a caller: see [`Held::keep`](crate::runtime::Held::keep).
     #[must_use]
     pub fn kept(&self) -> T::Credit {
+        if self.is_inherited() {
+            return T::Credit::empty();
+        }
         let transition = self.enter(ClockPrecision::Exact);
         let kept = transition.inner.kept();
         self.leave(transition);
@@ -191,6 +200,9 @@ impl<T: ResourceType> Resource<T> {
     /// # Errors
     /// What the node keeps, where `part` is no part of it. Then nothing was given back.
     pub fn give_back(&self, part: &T::Credit) -> Result<(), T::Credit> {
+        if self.is_inherited() {
+            return Err(T::Credit::empty());
+        }
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         let kept = transition.inner.kept();

@@ -21,6 +21,9 @@ impl<T: ResourceType> Resource<T> {
         watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<Result<Waiter, LostReason>> {
+        if self.is_inherited() {
+            return Poll::Ready(Err(LostReason::Inherited));
+        }
         let mut transition = self.enter(ClockPrecision::Exact);
         let inner = &mut *transition.inner;
         let token = inner.token(claim);
@@ -57,6 +60,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns whether somebody waits for a hold.
     pub(in crate::runtime) fn is_wanted(&self, claim: HoldKey) -> bool {
+        if self.is_inherited() {
+            return false;
+        }
         let inner = self.lock();
         let hold = inner.owner.hold(inner.token(claim));
         let is_wanted = hold.is_some_and(Hold::is_wanted);
@@ -66,6 +72,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns how often credit has left.
     pub(in crate::runtime) fn departures(&self) -> u64 {
+        if self.is_inherited() {
+            return 0;
+        }
         self.wake().slots.departures()
     }
 
@@ -75,6 +84,9 @@ impl<T: ResourceType> Resource<T> {
         watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<()> {
+        if self.is_inherited() {
+            return Poll::Ready(());
+        }
         let mut transition = self.enter(ClockPrecision::Recent);
         let slots = &mut transition.inner.slots;
         let poll = if slots.departures() == seen {
@@ -88,6 +100,9 @@ impl<T: ResourceType> Resource<T> {
     }
 
     pub(in crate::runtime) fn unwatch_leaving(&self, watch: WatcherId) {
+        if self.is_inherited() {
+            return;
+        }
         let mut transition = self.enter(ClockPrecision::Recent);
         transition.inner.slots.unwatch_leaving(watch);
         self.leave(transition);

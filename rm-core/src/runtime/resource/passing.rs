@@ -8,12 +8,14 @@
 //! after which there is still nothing to decide, if it was open before. A gate whose holders were lost stays closed until
 //! the last of them has left: nobody else shares their hold.
 
-use crate::id::Token;
+use std::sync::Arc;
+
+use crate::id::{LoanId, Token};
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
 use crate::runtime::gate::{
-    Contention, FOR_EVER, FastPath, Gate, GateRefusal, GateTerms, Inside, Lease, Pass,
+    Contention, DEADLINE_MAX, FastPath, Gate, GateRefusal, GateTerms, Inside, Lease, Pass,
 };
 use crate::runtime::slots::SlotState;
 use crate::time::Time;
@@ -72,6 +74,11 @@ impl Lease for DomainContext {
     fn has_ended(&self, session: u64) -> bool {
         self.ended.has_ended(session)
     }
+
+    #[inline]
+    fn is_inherited(&self) -> bool {
+        Self::is_inherited(self)
+    }
 }
 
 impl<T: ResourceType> Resource<T> {
@@ -107,6 +114,7 @@ impl<T: ResourceType> Resource<T> {
                 claim
             }
             HoldKey::Gate(Pass::Alone) => panic!("who is inside alone shares with nobody"),
+            HoldKey::Slot(_) if self.is_inherited() => claim,
             HoldKey::Slot(token) => {
                 let mut inner = self.lock();
                 inner.slots.share(token);
@@ -125,6 +133,9 @@ impl<T: ResourceType> Resource<T> {
     /// The last of those inside has left, and the gate is closed.
     #[cold]
     fn settle(&self) {
+        if self.is_inherited() {
+            return;
+        }
         let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);
         if let Some(Booked { token, .. }) = inner.passing.booked
@@ -240,10 +251,10 @@ impl<T: ResourceType> ResourceState<T> {
             return None;
         }
         let (session, until) = match &self.link {
-            None => (0, FOR_EVER),
+            None => (0, resource.context.process.number()),
             Some(link) => {
                 let deadline = link.lease.deadline()?.as_nanos();
-                (link.session, deadline.min(FOR_EVER - 1))
+                (link.session, deadline.min(DEADLINE_MAX))
             }
         };
         let opening = GateTerms {
@@ -345,6 +356,8 @@ pub(super) fn level_of<T: ResourceType>(path: FastPath, capital: &T::Credit) -> 
 /// The owner is only looked at.
 impl<T: ResourceType> Resource<T> {
     /// Runs `f` on the owner as it is, for people and tests.
+    ///
+    /// In a forked child, `f` sees an owner without credit, holders or waiters.
     pub fn with_owner<R>(&self, f: impl FnOnce(&Owner<T>) -> R) -> R {
         self.with_holders(|owner, _| f(owner))
     }
@@ -354,6 +367,11 @@ impl<T: ResourceType> Resource<T> {
         &self,
         f: impl FnOnce(&Owner<T>, &dyn Fn(Token) -> u32) -> R,
     ) -> R {
+        if self.is_inherited() {
+            let settings = Arc::clone(&self.context.owner_settings);
+            let empty = Owner::debtor(settings, self.capital.clone(), 0, LoanId::default());
+            return f(&empty, &|_| 0);
+        }
         let inner = self.lock();
         let result = f(&inner.owner, &|token| inner.guards(token, &self.gate));
         self.unlock(inner);

@@ -15,6 +15,9 @@ impl<T: ResourceType> Resource<T> {
         &self,
         claim: HoldKey,
     ) -> Result<Option<Arc<Value>>, LostReason> {
+        if self.is_inherited() {
+            return Err(LostReason::Inherited);
+        }
         let transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let value = match transition.inner.why_lost(token) {
@@ -30,6 +33,9 @@ impl<T: ResourceType> Resource<T> {
         &self,
         claim: HoldKey,
     ) -> Result<Option<Arc<Value>>, LostReason> {
+        if self.is_inherited() {
+            return Err(LostReason::Inherited);
+        }
         let transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let value = match transition.inner.why_lost(token) {
@@ -42,6 +48,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// Makes the value doubtful, for a holder who may write it.
     pub(in crate::runtime) fn doubt_value(&self, claim: HoldKey) -> Result<(), WriteError> {
+        if self.is_inherited() {
+            return Err(LostReason::Inherited.into());
+        }
         let mut transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let doubted = match transition.inner.why_lost(token) {
@@ -58,6 +67,9 @@ impl<T: ResourceType> Resource<T> {
         claim: HoldKey,
         bytes: &[u8],
     ) -> Result<(), WriteError> {
+        if self.is_inherited() {
+            return Err(LostReason::Inherited.into());
+        }
         let mut transition = self.enter(ClockPrecision::Recent);
         let token = transition.inner.token(claim);
         let written = match transition.inner.why_lost(token) {

@@ -73,7 +73,9 @@ impl From<InspectError> for Unseen {
         let text = error.to_string();
         match error {
             InspectError::NotAllowed { .. } => Self::NotAllowed(text),
-            InspectError::Unavailable | InspectError::Timeout(_) => Self::Unwilling(text),
+            InspectError::Inherited | InspectError::Unavailable | InspectError::Timeout(_) => {
+                Self::Unwilling(text)
+            }
         }
     }
 }

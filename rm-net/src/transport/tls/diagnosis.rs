@@ -86,7 +86,7 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
             };
             let file = file
                 .as_ref()
-                .map_or_else(String::new, |file| file.display().to_string());
+                .map_or_else(String::new, |file| file.given().display().to_string());
             format!(
                 "{whose} is signed by none of the authorities in {file}: give the one that signed it with {flag}"
             )

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rm_core::access::Identity;
+use rm_process::FixedPath;
 use rustls::RootCertStore;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
@@ -96,16 +97,17 @@ pub(super) struct Validity {
 
 /// A certificate and its key.
 pub(super) fn own(
-    cert: &Path,
-    key: &Path,
+    cert: &FixedPath,
+    key: &FixedPath,
     views: &mut Vec<CertificateView>,
 ) -> Result<OwnCertificate, TlsError> {
     let chain = certificates(cert)?;
     if let Some(first) = chain.first() {
-        views.push(view(first, CertificateRole::Own, cert)?);
+        views.push(view(first, CertificateRole::Own, cert.given())?);
     }
     let text = read(key)?;
-    let is_open = fs::metadata(key).is_ok_and(|file| file.mode() & 0o004 != 0);
+    let is_open = fs::metadata(key.resolved()).is_ok_and(|file| file.mode() & 0o004 != 0);
+    let (cert, key) = (cert.given(), key.given());
     let parsed = PrivateKeyDer::from_pem_slice(&text);
     let parsed = parsed.map_err(|_| useless(key, mend::no_key(&text, key)))?;
     let spans = go_together(&chain, cert, &parsed, key)?;
@@ -164,12 +166,13 @@ fn go_together(
 
 /// The authorities in a file.
 pub(super) fn authorities(
-    file: &Path,
+    path: &FixedPath,
     role: CertificateRole,
     views: &mut Vec<CertificateView>,
 ) -> Result<RootCertStore, TlsError> {
     let mut store = RootCertStore::empty();
-    for certificate in certificates(file)? {
+    let file = path.given();
+    for certificate in certificates(path)? {
         views.push(view(&certificate, role, file)?);
         let added = store.add(certificate);
         added.map_err(|error| useless(file, format!("it holds no authority: {error}")))?;
@@ -177,8 +180,8 @@ pub(super) fn authorities(
     Ok(store)
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let text = read(file)?;
+fn certificates(path: &FixedPath) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let (file, text) = (path.given(), read(path)?);
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text)
         .take(CERTIFICATES_MAX + 1)
         .collect();
@@ -194,12 +197,13 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     }
 }
 
-fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
+fn read(path: &FixedPath) -> Result<Vec<u8>, TlsError> {
+    let file = path.given();
     let failed = |source| TlsError::Read {
         file: file.into(),
         source,
     };
-    let opened = File::open(file).map_err(failed)?;
+    let opened = File::open(path.resolved()).map_err(failed)?;
     let mut bytes = Vec::new();
     let mut limited = opened.take(FILE_BYTES_MAX + 1);
     limited.read_to_end(&mut bytes).map_err(failed)?;

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, Once, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use rm_core::access::Identity;
+use rm_process::FixedPath;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -44,11 +45,14 @@ const ALPN: &[u8] = b"rm/1";
 const LOOK: Duration = Duration::from_secs(5);
 
 /// The paths of certificates and keys. All are in PEM form.
+///
+/// A relative path is resolved when it is set, so a reload reads the same file even if the working
+/// directory has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    identity: Option<(PathBuf, PathBuf)>,
-    ca: Option<PathBuf>,
-    client_ca: Option<PathBuf>,
+    identity: Option<(FixedPath, FixedPath)>,
+    ca: Option<FixedPath>,
+    client_ca: Option<FixedPath>,
     server_name: Option<String>,
 }
 
@@ -57,21 +61,21 @@ impl TlsFiles {
     /// clients where the server wants to know them. Both files change together.
     #[must_use]
     pub fn identity(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        self.identity = Some((cert.into(), key.into()));
+        self.identity = Some((FixedPath::new(cert), FixedPath::new(key)));
         self
     }
 
     /// The authorities that sign the certificates of servers. With them, every server over TCP is spoken to by TLS.
     #[must_use]
     pub fn ca(mut self, file: impl Into<PathBuf>) -> Self {
-        self.ca = Some(file.into());
+        self.ca = Some(FixedPath::new(file));
         self
     }
 
     /// The authorities that sign the certificates of clients. With them, whoever calls over TCP needs a certificate.
     #[must_use]
     pub fn client_ca(mut self, file: impl Into<PathBuf>) -> Self {
-        self.client_ca = Some(file.into());
+        self.client_ca = Some(FixedPath::new(file));
         self
     }
 
@@ -85,7 +89,7 @@ impl TlsFiles {
     fn all(&self) -> impl Iterator<Item = &Path> {
         let identity = self.identity.iter().flat_map(|(cert, key)| [cert, key]);
         let authorities = self.ca.iter().chain(&self.client_ca);
-        identity.chain(authorities).map(PathBuf::as_path)
+        identity.chain(authorities).map(FixedPath::resolved)
     }
 }
 
@@ -357,7 +361,7 @@ impl Loaded {
             Some((cert, key)) => Some(files::own(cert, key, &mut certificates)?),
             None => None,
         };
-        let mut authorities = |file: &Option<PathBuf>, role| match file {
+        let mut authorities = |file: &Option<FixedPath>, role| match file {
             Some(file) => files::authorities(file, role, &mut certificates).map(Some),
             None => Ok(None),
         };

@@ -1,0 +1,56 @@
+//! Servers in a process that forks.
+
+use std::io::Read as _;
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
+
+use rm_net::Node;
+
+use crate::harness::{IdleChild, TIMEOUT, TestServer, builder, in_child, isolated, until, wait};
+
+#[test]
+fn a_child_that_drops_an_inherited_server_leaves_it_running() {
+    isolated(|| {
+        let TestServer { node, dir } = TestServer::start();
+        let node = in_child(node, drop);
+        let server = TestServer { node, dir };
+        assert!(wait(server.client().rw_lock("lock").write()).is_ok());
+        assert!(wait(builder(server.dir.path()).start()).is_err());
+    });
+}
+
+#[test]
+fn a_stopped_server_frees_its_addresses_while_a_child_keeps_its_sockets_open() {
+    isolated(|| {
+        let server = TestServer::with(|builder| builder.listen("127.0.0.1:0"));
+        let address = server.node.local_addr().expect("a TCP address");
+        let _child = IdleChild::start();
+        wait(server.node.stop());
+
+        until("the port is closed", || {
+            TcpStream::connect(address).is_err()
+        });
+        let data = tempfile::tempdir().expect("a directory");
+        let successor = || {
+            Node::builder()
+                .listen(server.endpoint())
+                .data_dir(data.path())
+        };
+        until("the socket is free", || wait(successor().start()).is_ok());
+    });
+}
+
+#[test]
+fn a_peer_sees_a_connection_end_while_a_child_keeps_it_open() {
+    isolated(|| {
+        let server = TestServer::start();
+        let mut peer = UnixStream::connect(server.dir.path().join("socket")).expect("connected");
+        // The server accepts connections in order, so it has accepted the one above.
+        let _client = server.client();
+        let _child = IdleChild::start();
+        wait(server.node.stop());
+
+        peer.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        peer.read_to_end(&mut Vec::new()).expect("the end");
+    });
+}
