@@ -434,6 +434,25 @@ fn hold_says_when_the_lock_is_lost() {
 }
 
 #[test]
+fn hold_reports_a_loss_that_happened_before_it_was_told_to_release() {
+    let daemon = Daemon::start_with_lease("2s");
+    // Each process sees the loss and the request to release together, and could act on either.
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    let mut holders = names.map(|name| Running::start(daemon.rmctl(&["hold", name])));
+    for holder in &holders {
+        assert!(holder.lines.find("held").is_some());
+        holder.signal(Signal::STOP);
+    }
+    for (name, holder) in names.into_iter().zip(&mut holders) {
+        assert_eq!(code(&daemon.run(&["lock", name, "--", "true"])), Some(0));
+        holder.close_stdin();
+        holder.signal(Signal::TERM);
+        holder.signal(Signal::CONT);
+        assert_eq!(holder.end().code(), Some(113));
+    }
+}
+
+#[test]
 fn bench_measures_and_leaves_nothing_behind() {
     let daemon = Daemon::start();
     let output = daemon.run(&["--json", "bench", "--seconds", "0.3"]);

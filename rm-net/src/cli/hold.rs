@@ -87,13 +87,15 @@ async fn hold(
         }
     };
     say(&held(&taken), output)?;
-    tokio::select! {
-        reason = taken.lost() => {
-            say(&HoldEvent::Lost { reason }, output)?;
-            return Ok(Exit::LOST);
-        }
-        _ = &mut closed => {}
-        _ = until_ending(signals) => {}
+    let loss = tokio::select! {
+        reason = taken.lost() => Some(reason),
+        _ = &mut closed => None,
+        _ = until_ending(signals) => None,
+    };
+    // A process that was suspended can see a loss and a request to release at the same time.
+    if let Some(reason) = loss.or_else(|| taken.why_lost()) {
+        say(&HoldEvent::Lost { reason }, output)?;
+        return Ok(Exit::LOST);
     }
     drop(taken);
     // So that whoever reads the line finds the locks free.
