@@ -4,6 +4,12 @@
  * EINPROG until then; after that the routine for outcomes is run. The functions with _wait return when the outcome is there.
  *
  * Functions return 0, or -1 with the reason in errno. A status block stays where it is until the lock is gone.
+ *
+ * After fork, the parent and the child share each open handle and its locks. Closing a handle
+ * closes only the caller's copy, and the locks are released with the last copy. Make calls on a
+ * shared handle from one process only, because each notice goes to the process that reads it
+ * first. Threads are not inherited: the child may start its own. The child may also open new
+ * handles. Handles are closed on exec.
  */
 #ifndef __LIBDLM_H
 #define __LIBDLM_H
@@ -44,47 +50,59 @@ struct dlm_lksb {
 #define LKM_PWMODE 4
 #define LKM_EXMODE 5
 
-/* Flags of calls. */
-#define LKF_NOQUEUE 0x00000001     /* do not wait: EAGAIN */
-#define LKF_CANCEL 0x00000002      /* unlock: withdraw what is asked for */
+/* Flags of calls. An unknown flag, or one that the function does not take, fails with EINVAL.
+ * Unlock functions take CANCEL, FORCEUNLOCK, VALBLK, IVVALBLK and WAIT. Lock functions take every
+ * flag except CANCEL and FORCEUNLOCK.
+ */
+#define LKF_NOQUEUE 0x00000001     /* fail with EAGAIN instead of waiting */
+#define LKF_CANCEL 0x00000002      /* withdraw the pending request or conversion */
 #define LKF_CONVERT 0x00000004     /* change the mode of the lock in sb_lkid */
 #define LKF_VALBLK 0x00000008      /* read or write the value block */
-#define LKF_QUECVT 0x00000010      /* conversions are served in order: it is always so */
-#define LKF_IVVALBLK 0x00000020    /* make the value block invalid instead of writing it */
-#define LKF_CONVDEADLK 0x00000040  /* go down to NL rather than be denied for a deadlock */
-#define LKF_PERSISTENT 0x00000080  /* stay held when the process ends */
-#define LKF_NODLCKWT 0x00000100    /* without effect */
-#define LKF_NODLCKBLK 0x00000200   /* without effect */
-#define LKF_EXPEDITE 0x00000400    /* NL is granted at once: it is always so */
-#define LKF_NOQUEUEBAST 0x00000800 /* with NOQUEUE: holders are told all the same */
-#define LKF_HEADQUE 0x00001000     /* go before requests that are up to a second older */
-#define LKF_NOORDER 0x00002000     /* wait only for what is in the way: it is always so */
-#define LKF_ORPHAN 0x00004000      /* take over a lock that a process left behind */
-#define LKF_ALTPR 0x00008000       /* PR will do */
-#define LKF_ALTCW 0x00010000       /* CW will do */
-#define LKF_FORCEUNLOCK 0x00020000 /* unlock: whatever the lock is doing */
-#define LKF_TIMEOUT 0x00040000     /* dlm_ls_lockx: wait for *timeout hundredths of a second */
-#define LKF_WAIT 0x80000000        /* without effect */
+#define LKF_QUECVT 0x00000010      /* wait behind earlier conflicting conversions, which is also the default */
+#define LKF_IVVALBLK 0x00000020    /* invalidate the value block instead of writing it */
+#define LKF_CONVDEADLK 0x00000040  /* resolve a conversion deadlock by going down to NL */
+#define LKF_PERSISTENT 0x00000080  /* keep the lock when the process exits */
+#define LKF_NODLCKWT 0x00000100    /* exclude the lock from deadlock detection between xids */
+#define LKF_NODLCKBLK 0x00000200   /* the same as NODLCKWT */
+#define LKF_EXPEDITE 0x00000400    /* grant a new NL lock although requests wait, which is also the default */
+#define LKF_NOQUEUEBAST 0x00000800 /* with NOQUEUE: still send blocking notices to the holders */
+#define LKF_HEADQUE 0x00001000     /* go before waiting requests; see below */
+#define LKF_NOORDER 0x00002000     /* do not wait for waiting requests, even those with HEADQUE; see below */
+#define LKF_ORPHAN 0x00004000      /* adopt a persistent lock of a process that has exited */
+#define LKF_ALTPR 0x00008000       /* request PR if the mode is not available immediately */
+#define LKF_ALTCW 0x00010000       /* request CW if the mode is not available immediately */
+#define LKF_FORCEUNLOCK 0x00020000 /* unlock even if a request or conversion is pending */
+#define LKF_TIMEOUT 0x00040000     /* wait at most *timeout hundredths of a second; no limit without one */
+#define LKF_WAIT 0x80000000        /* wait like the _wait functions; astaddr is not called */
 
-/* Flags of dlm_new_lockspace. */
-#define DLM_LSFL_TIMEWARN 0x00000002 /* without effect */
-#define DLM_LSFL_FS 0x00000004       /* without effect */
-#define DLM_LSFL_NEWEXCL 0x00000008  /* this host must not have joined it: EEXIST */
+/* HEADQUE and NOORDER pass new requests and conversions from NL that are up to a second older.
+ * Conversions from other modes always go first, in the order in which they were requested.
+ */
+
+/* Flags of dlm_new_lockspace. It also accepts 0x1 (NODIR in older headers), which has no effect.
+ * Other flags fail with EINVAL.
+ */
+#define DLM_LSFL_TIMEWARN 0x00000002 /* no effect, as in Linux's libdlm 4.2 */
+#define DLM_LSFL_FS 0x00000004       /* no effect: in Linux it only matters to kernel file systems */
+#define DLM_LSFL_NEWEXCL 0x00000008  /* fail with EEXIST if this host has already joined */
 
 /* An open lockspace. */
 typedef void *dlm_lshandle_t;
 
-/* Joins a lockspace, which this host is in then until it is released as often; and opens it. */
+/* Joins and opens a lockspace. The other hosts see the join before it returns. The host stays in
+ * the lockspace until each join has been released. mode is not used: the permissions of the agent's
+ * socket control access.
+ */
 extern dlm_lshandle_t dlm_create_lockspace(const char *name, mode_t mode);
 extern dlm_lshandle_t dlm_new_lockspace(const char *name, mode_t mode, uint32_t flags);
 /* Opens one that this host has joined. */
 extern dlm_lshandle_t dlm_open_lockspace(const char *name);
-/* Closes it: its locks go that are not persistent. */
+/* Closes a handle. Closing its last copy releases its locks, except the persistent ones. */
 extern int dlm_close_lockspace(dlm_lshandle_t ls);
 /* Closes and leaves it. Without force it is EBUSY where others have locks in it. */
 extern int dlm_release_lockspace(const char *name, dlm_lshandle_t ls, int force);
 
-/* Locks. parent, range and xid are not used. */
+/* Locks. parent and range are not used. xid names a transaction for deadlock detection. */
 extern int dlm_ls_lock(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32_t flags, const void *name,
 		       unsigned int namelen, uint32_t parent, void (*astaddr)(void *astarg), void *astarg,
 		       void (*bastaddr)(void *astarg), void *range);
@@ -96,7 +114,9 @@ extern int dlm_ls_lock_wait(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *l
 			    void *range);
 extern int dlm_ls_unlock(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb, void *astarg);
 extern int dlm_ls_unlock_wait(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb);
-/* Withdraws a request, with the outcome EDEADLK. */
+/* Withdraws a request, with the outcome EDEADLK. Takes the flags CANCEL, VALBLK and IVVALBLK, which
+ * change nothing here or in Linux.
+ */
 extern int dlm_ls_deadlock_cancel(dlm_lshandle_t ls, uint32_t lkid, uint32_t flags);
 /* Releases what a process of this host left behind; pid 0: what all did. */
 extern int dlm_ls_purge(dlm_lshandle_t ls, int nodeid, int pid);

@@ -12,11 +12,12 @@
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use core::ptr;
 use core::slice;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use rustix::io::Errno;
 
 use crate::block::{Lksb, NO_BLOCK, StatusBlock, address};
+use crate::handles;
 use crate::packet::{Callback, Leave, Lock, NAME_MAX, Name, Purge, Request, Unlock};
 use crate::space::{self, EINPROG, EUNLOCK, OpenSpace, PendingStatus};
 
@@ -24,17 +25,17 @@ use crate::space::{self, EINPROG, EUNLOCK, OpenSpace, PendingStatus};
 const CANCEL: u32 = 0x2;
 const CONVERT: u32 = 0x4;
 const VALBLK: u32 = 0x8;
+const IVVALBLK: u32 = 0x20;
 const ORPHAN: u32 = 0x4000;
 const FORCEUNLOCK: u32 = 0x2_0000;
-/// Programs may pass it on from `libdlm.h`; the daemon does not know it.
+/// Makes a call wait for its outcome. The library implements it, so the agent never sees it.
 const WAIT: u32 = 0x8000_0000;
 /// Of a new lockspace: it must not be there.
 const NEWEXCL: u32 = 0x8;
+/// The other lockspace flags (`NODIR`, `TIMEWARN` and `FS`), which only tune the kernel's internals.
+const KERNEL_TUNING: u32 = 0x7;
 /// The version of the kernel's interface for which programs take this. At 6.0.1 LVM works around a fault.
 const KERNEL: [u32; 3] = [6, 0, 2];
-
-/// The lockspace of the functions that name none.
-static DEFAULT: Mutex<Option<usize>> = Mutex::new(None);
 
 /// The result of a function that returns a number.
 fn answer(result: Result<(), Errno>) -> c_int {
@@ -59,21 +60,12 @@ fn handle(opened: Result<usize, Errno>) -> *mut c_void {
 }
 
 fn find(handle: *mut c_void) -> Result<Arc<OpenSpace>, Errno> {
-    space::find(handle.addr())
+    handles::find(handle.addr())
 }
 
 /// The default lockspace, which is opened when it is first needed.
 fn default_handle() -> Result<*mut c_void, Errno> {
-    let mut default = DEFAULT.lock().unwrap_or_else(PoisonError::into_inner);
-    let handle = match *default {
-        Some(handle) => handle,
-        None => match space::open(b"default", 0) {
-            Err(Errno::NOENT) => space::open(b"default", 1)?,
-            opened => opened?,
-        },
-    };
-    *default = Some(handle);
-    Ok(ptr::without_provenance_mut(handle))
+    handles::default().map(ptr::without_provenance_mut)
 }
 
 /// The default lockspace, or a handle that is none.
@@ -87,13 +79,6 @@ unsafe fn name_of<'a>(name: *const c_char) -> Result<&'a [u8], Errno> {
     }
     // SAFETY: `libdlm.h` wants a text there.
     Ok(unsafe { CStr::from_ptr(name) }.to_bytes())
-}
-
-/// The manner of a function: it waits for the outcome of its call, or not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CallMode {
-    Yes,
-    No,
 }
 
 /// Waits until the status of a call is another than these, and returns as the library does that this is.
@@ -119,13 +104,18 @@ unsafe fn lock(
     lksb: *mut c_void,
     (name, len): (*const c_void, c_uint),
     mut call: Lock,
-    waits: CallMode,
 ) -> Result<(), Errno> {
     let space = find(handle)?;
     if lksb.is_null() {
         return Err(Errno::INVAL);
     }
+    let waits = call.flags & WAIT != 0;
     call.flags &= !WAIT;
+    if waits {
+        // As in libdlm, the wait replaces the completion routine.
+        call.callback.completion = 0;
+        space.prepare_to_wait()?;
+    }
     call.callback.status = address(lksb);
     // SAFETY: `libdlm.h` wants one there, until the lock is gone.
     let block = unsafe { StatusBlock::at(call.callback.status) };
@@ -155,10 +145,10 @@ unsafe fn lock(
     }
     // The outcome may come now, and the program may free the block then.
     drop(blocks);
-    match waits {
-        CallMode::Yes => wait(&space, block, &[EINPROG]),
-        CallMode::No => Ok(()),
+    if waits {
+        wait(&space, block, &[EINPROG])?;
     }
+    Ok(())
 }
 
 unsafe fn unlock(
@@ -167,16 +157,19 @@ unsafe fn unlock(
     flags: u32,
     lksb: *mut c_void,
     argument: *mut c_void,
-    waits: CallMode,
 ) -> Result<(), Errno> {
     let space = find(handle)?;
     if number == 0 {
         return Err(Errno::INVAL);
     }
+    let waits = flags & WAIT != 0;
+    if waits {
+        space.prepare_to_wait()?;
+    }
     let is_plain = flags & (CANCEL | FORCEUNLOCK) == 0;
     let mut own = Lksb::of(number);
     // Who waits needs a block. One that ends another call leaves the outcome to the block of that.
-    let lksb = if lksb.is_null() && is_plain && waits == CallMode::Yes {
+    let lksb = if lksb.is_null() && is_plain && waits {
         (&raw mut own).cast()
     } else {
         lksb
@@ -212,12 +205,13 @@ unsafe fn unlock(
         return Ok(());
     }
     drop(blocks);
-    match waits {
-        CallMode::Yes if lksb.is_null() => Ok(()),
-        CallMode::Yes if flags & CANCEL != 0 => wait(&space, block, &[EINPROG]),
-        // A grant of which nobody has read may come first.
-        CallMode::Yes => wait(&space, block, &[EINPROG, 0]),
-        CallMode::No => Ok(()),
+    if !waits || lksb.is_null() {
+        Ok(())
+    } else if flags & CANCEL != 0 {
+        wait(&space, block, &[EINPROG])
+    } else {
+        // An unread grant may arrive first.
+        wait(&space, block, &[EINPROG, 0])
     }
 }
 
@@ -259,7 +253,7 @@ pub unsafe extern "C" fn dlm_ls_lock(
 ) -> c_int {
     let call = call(mode, flags, astaddr, astarg, bastaddr);
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(unsafe { lock(ls, lksb, (name, namelen), call, CallMode::No) })
+    answer(unsafe { lock(ls, lksb, (name, namelen), call) })
 }
 
 /// Asks for a lock, in the name of a transaction and for a time.
@@ -288,7 +282,7 @@ pub unsafe extern "C" fn dlm_ls_lockx(
         call.transaction = unsafe { xid.read_unaligned() };
     }
     // SAFETY: as above.
-    answer(unsafe { lock(ls, lksb, (name, namelen), call, CallMode::No) })
+    answer(unsafe { lock(ls, lksb, (name, namelen), call) })
 }
 
 /// Asks for a lock, and waits for the outcome.
@@ -305,9 +299,9 @@ pub unsafe extern "C" fn dlm_ls_lock_wait(
     bastaddr: *const c_void,
     _range: *mut c_void,
 ) -> c_int {
-    let call = call(mode, flags, ptr::null(), bastarg, bastaddr);
+    let call = call(mode, flags | WAIT, ptr::null(), bastarg, bastaddr);
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(unsafe { lock(ls, lksb, (name, namelen), call, CallMode::Yes) })
+    answer(unsafe { lock(ls, lksb, (name, namelen), call) })
 }
 
 /// Releases a lock, or withdraws what is being asked for.
@@ -320,7 +314,7 @@ pub unsafe extern "C" fn dlm_ls_unlock(
     astarg: *mut c_void,
 ) -> c_int {
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(unsafe { unlock(ls, lkid, flags, lksb, astarg, CallMode::No) })
+    answer(unsafe { unlock(ls, lkid, flags, lksb, astarg) })
 }
 
 /// Releases a lock, and waits for the outcome.
@@ -332,12 +326,16 @@ pub unsafe extern "C" fn dlm_ls_unlock_wait(
     lksb: *mut c_void,
 ) -> c_int {
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(unsafe { unlock(ls, lkid, flags, lksb, ptr::null_mut(), CallMode::Yes) })
+    answer(unsafe { unlock(ls, lkid, flags | WAIT, lksb, ptr::null_mut()) })
 }
 
 /// Withdraws a request that the program has found in a deadlock.
 #[unsafe(no_mangle)]
-pub extern "C" fn dlm_ls_deadlock_cancel(ls: *mut c_void, lkid: u32, _flags: u32) -> c_int {
+pub extern "C" fn dlm_ls_deadlock_cancel(ls: *mut c_void, lkid: u32, flags: u32) -> c_int {
+    // A canceled request never writes the value block, so the flags for it change nothing.
+    if flags & !(CANCEL | VALBLK | IVVALBLK) != 0 {
+        return answer(Err(Errno::INVAL));
+    }
     let cancelled = find(ls).and_then(|space| space.call(&Request::Deadlock(lkid)));
     answer(cancelled.map(drop))
 }
@@ -365,7 +363,7 @@ pub extern "C" fn dlm_ls_get_fd(ls: *mut c_void) -> c_int {
 /// Runs the routines for the notices that are there.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_dispatch(fd: c_int) -> c_int {
-    let space = space::find_by_notices(fd);
+    let space = handles::find_by_notices(fd);
     answer(space.and_then(|space| space.dispatch()))
 }
 
@@ -383,9 +381,12 @@ pub unsafe extern "C" fn dlm_new_lockspace(
     _mode: c_uint,
     flags: u32,
 ) -> *mut c_void {
+    if flags & !(NEWEXCL | KERNEL_TUNING) != 0 {
+        return handle(Err(Errno::INVAL));
+    }
     let how = if flags & NEWEXCL != 0 { 2 } else { 1 };
     // SAFETY: the caller keeps to `libdlm.h`.
-    handle(unsafe { name_of(name) }.and_then(|name| space::open(name, how)))
+    handle(unsafe { name_of(name) }.and_then(|name| handles::open(name, how)))
 }
 
 /// Joins a lockspace, and opens it.
@@ -399,13 +400,13 @@ pub unsafe extern "C" fn dlm_create_lockspace(name: *const c_char, mode: c_uint)
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dlm_open_lockspace(name: *const c_char) -> *mut c_void {
     // SAFETY: the caller keeps to `libdlm.h`.
-    handle(unsafe { name_of(name) }.and_then(|name| space::open(name, 0)))
+    handle(unsafe { name_of(name) }.and_then(|name| handles::open(name, 0)))
 }
 
 /// Closes a lockspace. This host stays in it.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_close_lockspace(ls: *mut c_void) -> c_int {
-    answer(space::close(ls.addr()))
+    answer(handles::close(ls.addr()))
 }
 
 /// Closes a lockspace, and leaves it.
@@ -423,11 +424,18 @@ pub unsafe extern "C" fn dlm_release_lockspace(
         Ok(Request::Leave(Leave { is_forced, name }))
     });
     let left = leave.and_then(|leave| match find(ls) {
+        // On the shared connection, the request would also release the other process's locks.
+        Ok(space) if handles::is_shared(ls.addr()) => {
+            let path = space.path().to_owned();
+            drop(space);
+            handles::close(ls.addr())?;
+            space::call_once(&path, &leave)
+        }
         Ok(space) => space.call(&leave),
-        Err(_) => space::leave(&leave),
+        Err(_) => space::call_once(&space::agent_path(), &leave),
     });
-    // It may have been none.
-    let _ = space::close(ls.addr());
+    // The handle may be invalid or already closed.
+    let _ = handles::close(ls.addr());
     answer(left.map(drop))
 }
 
@@ -468,10 +476,7 @@ pub unsafe extern "C" fn dlm_lock(
 ) -> c_int {
     let call = call(mode, flags, astaddr, astarg, bastaddr);
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(
-        default_handle()
-            .and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call, CallMode::No) }),
-    )
+    answer(default_handle().and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call) }))
 }
 
 /// Asks for a lock of the default lockspace, and waits for the outcome.
@@ -487,12 +492,9 @@ pub unsafe extern "C" fn dlm_lock_wait(
     bastaddr: *const c_void,
     _range: *mut c_void,
 ) -> c_int {
-    let call = call(mode, flags, ptr::null(), bastarg, bastaddr);
+    let call = call(mode, flags | WAIT, ptr::null(), bastarg, bastaddr);
     // SAFETY: the caller keeps to `libdlm.h`.
-    answer(
-        default_handle()
-            .and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call, CallMode::Yes) }),
-    )
+    answer(default_handle().and_then(|ls| unsafe { lock(ls, lksb, (name, namelen), call) }))
 }
 
 /// Releases a lock of the default lockspace.
@@ -534,11 +536,7 @@ pub extern "C" fn dlm_pthread_init() -> c_int {
 #[cfg(not(feature = "lt"))]
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_pthread_cleanup() -> c_int {
-    let default = DEFAULT
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .take();
-    answer(default.map_or(Ok(()), space::close))
+    answer(handles::close_default())
 }
 
 /// Takes a lock of the default lockspace, and waits for it.
@@ -565,15 +563,14 @@ pub unsafe extern "C" fn lock_resource(
     let name = (name.as_ptr().cast(), name.len() as c_uint);
     let call = call(
         mode.cast_unsigned(),
-        flags.cast_unsigned(),
+        flags.cast_unsigned() | WAIT,
         ptr::null(),
         ptr::null_mut(),
         ptr::null(),
     );
     // SAFETY: all that the call points to lasts until it is over. After that the daemon knows the block of a lock only to tell of
     // calls that name another.
-    let asked =
-        default_handle().and_then(|ls| unsafe { lock(ls, lksb, name, call, CallMode::Yes) });
+    let asked = default_handle().and_then(|ls| unsafe { lock(ls, lksb, name, call) });
     answer(asked.and_then(|()| block.result(0)).inspect(|()| {
         // SAFETY: as above.
         unsafe { lockid.write_unaligned(block.lock().cast_signed()) }
@@ -588,15 +585,6 @@ pub extern "C" fn unlock_resource(lockid: c_int) -> c_int {
     let lksb = (&raw mut block).cast();
     let number = lockid.cast_unsigned();
     // SAFETY: the block lasts until the call is over, and the lock is gone then.
-    let asked = unsafe {
-        unlock(
-            default_or_none(),
-            number,
-            0,
-            lksb,
-            ptr::null_mut(),
-            CallMode::Yes,
-        )
-    };
+    let asked = unsafe { unlock(default_or_none(), number, WAIT, lksb, ptr::null_mut()) };
     answer(asked.and_then(|()| block.result(EUNLOCK)))
 }

@@ -4,15 +4,17 @@
 //! host (`rmd --agent --dlm`) instead of the kernel. `RM_DLM_SOCKET` says where that listens, if not at `/run/rm/dlm.sock`.
 //!
 //! ```text
-//! exports   the functions of libdlm.h
-//! space     an open lockspace: its calls, its notices, and who reads them
-//! block     the status block of a lock, in the memory of the program
-//! packet    what is said to the daemon: the file of that name in rm-dlm
+//! exports      the functions of libdlm.h
+//! handles      the table of open lockspaces, and fork
+//! space        an open lockspace: its calls, its notices, and who reads them
+//! block        the status block of a lock, in the memory of the program
+//! kill_switch  lets an unprivileged agent kill a process whose locks are lost
+//! packet       the messages to the agent: the file of that name in rm-dlm
 //! ```
 //!
-//! **Unsafe code** is in `exports` and `block`, and nowhere else in the project. It reads and writes what the program points to,
-//! and calls its routines. Each such place rests on what `libdlm.h` asks of programs; nothing that they pass is taken to be
-//! aligned.
+//! **Unsafe code** in `exports` and `block` reads and writes the program's memory and calls its
+//! routines. It relies on what `libdlm.h` requires of programs, and assumes no alignment. In
+//! `handles` and `kill_switch`, unsafe code calls the C library and takes over descriptors.
 //!
 //! **Threads.** The library has none, unless the program asks for one (`dlm_pthread_init`). Notices are read by whoever waits: a
 //! call that waits reads them itself if nobody else does, and runs the routines of others that come before its own. One thread
@@ -23,6 +25,8 @@
 
 mod block;
 pub mod exports;
+mod handles;
+mod kill_switch;
 mod space;
 
 #[path = "../../rm-dlm/src/packet.rs"]

@@ -1,18 +1,21 @@
 //! An open lockspace: its two sockets, and who reads its notices.
 
 use core::ffi::c_int;
-use std::collections::BTreeMap;
-use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
-use std::path::PathBuf;
+use std::io::IoSlice;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle, ThreadId};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, Shutdown, SocketAddrUnix, SocketFlags};
-use rustix::net::{SocketType, connect, recv, send, shutdown, socket_with};
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, connect, recv, sendmsg, socket_with};
+use rustix::process::{Pid, getpid};
 
 use crate::block::{StatusBlock, tell};
+use crate::kill_switch;
 use crate::packet::{
     Answer, Code, Notice, Open, PACKET_MAX, Request, SOCKET, SOCKET_VARIABLE, VERSION,
 };
@@ -22,22 +25,16 @@ pub(crate) const ECANCEL: c_int = 0x10001;
 pub(crate) const EUNLOCK: c_int = 0x10002;
 pub(crate) const EINPROG: c_int = 0x10003;
 
-/// The lockspaces that the program has open, by the handles that it has. One that it has closed is not found, so no harm is done.
-static OPEN: Mutex<Handles> = Mutex::new(Handles {
-    last: 0,
-    spaces: BTreeMap::new(),
-});
-
-#[derive(Debug)]
-struct Handles {
-    last: usize,
-    spaces: BTreeMap<usize, Arc<OpenSpace>>,
-}
-
-/// An open lockspace.
+/// An open lockspace in one process.
 #[derive(Debug)]
 pub(crate) struct OpenSpace {
-    calls: Mutex<OwnedFd>,
+    /// The agent's socket.
+    path: PathBuf,
+    process: Pid,
+    /// `None` after the lockspace was closed.
+    calls: Mutex<Option<CallSocket>>,
+    /// The descriptor in `calls`, for a forked child, which cannot lock that mutex.
+    calls_fd: RawFd,
     notices: OwnedFd,
     /// Whoever reads or writes status blocks has it, and keeps it through a call: so no outcome comes in between.
     blocks: Mutex<()>,
@@ -45,6 +42,14 @@ pub(crate) struct OpenSpace {
     /// Somebody has read a notice: it may be that of another.
     changed: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// The socket for calls. The agent releases the locks when the last process closes it.
+#[derive(Debug)]
+struct CallSocket {
+    socket: OwnedFd,
+    /// This process's end of its [`kill_switch`], if the agent needs one.
+    kill_switch: Option<OwnedFd>,
 }
 
 /// The turn to read notices, which one thread has at a time.
@@ -55,6 +60,8 @@ struct ReadTurn {
     dispatcher: Option<ThreadId>,
     /// No more notices come: the daemon is gone, or the lockspace was closed.
     is_over: bool,
+    /// An event that wakes the reader when the lockspace is closed. Created by the first wait.
+    closed: Option<Arc<OwnedFd>>,
 }
 
 impl ReadTurn {
@@ -63,96 +70,52 @@ impl ReadTurn {
         let own = thread::current().id();
         !self.is_taken && self.dispatcher.is_none_or(|dispatcher| dispatcher == own)
     }
-}
 
-/// The manner of a reader: it waits for a notice, or not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ReadMode {
-    Yes,
-    No,
+    fn closed_event(&mut self) -> Result<Arc<OwnedFd>, Errno> {
+        let closed = match self.closed.take() {
+            Some(closed) => closed,
+            None => Arc::new(eventfd(0, EventfdFlags::CLOEXEC)?),
+        };
+        Ok(Arc::clone(self.closed.insert(closed)))
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The open lockspace that a handle stands for.
-pub(crate) fn find(handle: usize) -> Result<Arc<OpenSpace>, Errno> {
-    let open = lock(&OPEN);
-    open.spaces.get(&handle).cloned().ok_or(Errno::NOTCONN)
-}
-
-/// The open lockspace whose notices come by that descriptor.
-pub(crate) fn find_by_notices(fd: RawFd) -> Result<Arc<OpenSpace>, Errno> {
-    let open = lock(&OPEN);
-    let mut spaces = open.spaces.values();
-    let found = spaces.find(|space| space.notices.as_raw_fd() == fd);
-    found.cloned().ok_or(Errno::BADF)
-}
-
-/// Leaves a lockspace of which the program has no handle.
-pub(crate) fn leave(request: &Request) -> Result<u64, Errno> {
-    call(&dial()?, request)
-}
-
-/// Opens a lockspace. `how` is that of [`Open`].
-pub(crate) fn open(name: &[u8], how: u32) -> Result<usize, Errno> {
-    let name = crate::packet::Name::new(name).ok_or(Errno::NAMETOOLONG)?;
-    let (calls, notices) = (dial()?, dial()?);
-    let open = Open {
-        version: VERSION,
-        how,
-        name,
-    };
-    let number = call(&calls, &Request::Open(open))?;
-    call(&notices, &Request::Attach(number))?;
-    let space = Arc::new(OpenSpace {
-        calls: Mutex::new(calls),
-        notices,
-        blocks: Mutex::default(),
-        turn: Mutex::default(),
-        changed: Condvar::new(),
-        thread: Mutex::default(),
-    });
-    let mut open = lock(&OPEN);
-    open.last += 1;
-    let handle = open.last;
-    open.spaces.insert(handle, space);
-    Ok(handle)
-}
-
-/// Closes a lockspace: all its locks go that are not persistent.
-pub(crate) fn close(handle: usize) -> Result<(), Errno> {
-    let space = lock(&OPEN).spaces.remove(&handle).ok_or(Errno::NOTCONN)?;
-    // Whoever reads notices finds their end.
-    let _ = shutdown(&space.notices, Shutdown::Both);
-    let thread = lock(&space.thread).take();
-    if let Some(thread) = thread
-        && thread.thread().id() != thread::current().id()
-    {
-        // It panics where a routine of the program does, and has said so.
-        drop(thread.join());
-    }
-    let _ = shutdown(&*lock(&space.calls), Shutdown::Both);
-    Ok(())
-}
-
-fn dial() -> Result<OwnedFd, Errno> {
+/// Returns the path of the agent's socket.
+pub(crate) fn agent_path() -> PathBuf {
     let path = std::env::var_os(SOCKET_VARIABLE).filter(|path| !path.is_empty());
-    let path = path.map_or_else(|| PathBuf::from(SOCKET), PathBuf::from);
+    path.map_or_else(|| PathBuf::from(SOCKET), PathBuf::from)
+}
+
+/// Makes one call on a new connection.
+pub(crate) fn call_once(path: &Path, request: &Request) -> Result<u64, Errno> {
+    call(&dial(path)?, request, &[])
+}
+
+fn dial(path: &Path) -> Result<OwnedFd, Errno> {
     let flags = SocketFlags::CLOEXEC;
     let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
     connect(&socket, &SocketAddrUnix::new(path)?)?;
     Ok(socket)
 }
 
-/// Makes one call, and returns its result.
-fn call(calls: &OwnedFd, request: &Request) -> Result<u64, Errno> {
+/// Sends a request with the descriptors `fds`, and returns the result.
+fn call(calls: &OwnedFd, request: &Request, fds: &[BorrowedFd<'_>]) -> Result<u64, Errno> {
     let lost = |error| match error {
         Errno::PIPE | Errno::CONNRESET => Errno::NOTCONN,
         error => error,
     };
-    send(calls, &request.encode(), SendFlags::NOSIGNAL).map_err(lost)?;
+    let mut control = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut control);
+    if !fds.is_empty() {
+        control.push(SendAncillaryMessage::ScmRights(fds));
+    }
+    let packet = request.encode();
+    let packet = [IoSlice::new(&packet)];
+    sendmsg(calls, &packet, &mut control, SendFlags::NOSIGNAL).map_err(lost)?;
     let mut room = [0; PACKET_MAX];
     let len = receive(calls, &mut room, RecvFlags::empty()).map_err(lost)?;
     let answer = Answer::decode(&room[..len]).ok_or(Errno::NOTCONN)?;
@@ -192,9 +155,85 @@ fn status(code: Option<Code>) -> c_int {
 }
 
 impl OpenSpace {
+    /// Opens a lockspace. `how` is as in [`Open`].
+    pub(crate) fn open(name: &[u8], how: u32) -> Result<Self, Errno> {
+        let name = crate::packet::Name::new(name).ok_or(Errno::NAMETOOLONG)?;
+        let path = agent_path();
+        let (calls, notices) = (dial(&path)?, dial(&path)?);
+        let open = Open {
+            version: VERSION,
+            how,
+            name,
+        };
+        let number = call(&calls, &Request::Open(open), &[])?;
+        call(&notices, &Request::Attach(number), &[])?;
+        Ok(Self::new(path, [calls, notices]))
+    }
+
+    /// Creates this process's state for sockets that are connected to the agent at `path`.
+    pub(crate) fn new(path: PathBuf, [calls, notices]: [OwnedFd; 2]) -> Self {
+        Self {
+            path,
+            process: getpid(),
+            calls_fd: calls.as_raw_fd(),
+            calls: Mutex::new(Some(CallSocket {
+                socket: calls,
+                kill_switch: None,
+            })),
+            notices,
+            blocks: Mutex::default(),
+            turn: Mutex::default(),
+            changed: Condvar::new(),
+            thread: Mutex::default(),
+        }
+    }
+
+    /// Returns the path of the agent's socket.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the descriptors for calls and for notices, without locking a mutex.
+    pub(crate) fn fds(&self) -> [RawFd; 2] {
+        [self.calls_fd, self.fd()]
+    }
+
+    /// Ends all waits in this process and closes its copy of the connection.
+    ///
+    /// This must not call `shutdown`, which would also disconnect a parent or a child that shares
+    /// the sockets.
+    pub(crate) fn close(&self) {
+        let mut turn = lock(&self.turn);
+        turn.is_over = true;
+        if let Some(closed) = &turn.closed {
+            // Adding 1 to an event fails only if its counter overflows.
+            let _ = rustix::io::write(closed, &1_u64.to_ne_bytes());
+        }
+        drop(turn);
+        self.changed.notify_all();
+        let thread = lock(&self.thread).take();
+        if let Some(thread) = thread
+            && thread.thread().id() != thread::current().id()
+        {
+            // The thread panics only if a routine does, which has already been reported.
+            drop(thread.join());
+        }
+        *lock(&self.calls) = None;
+    }
+
     /// Makes a call, and returns its result.
     pub(crate) fn call(&self, request: &Request) -> Result<u64, Errno> {
-        call(&lock(&self.calls), request)
+        let mut calls = lock(&self.calls);
+        let calls = calls.as_mut().ok_or(Errno::NOTCONN)?;
+        match call(&calls.socket, request, &[]) {
+            // The agent grants no lock to a process that it cannot kill.
+            Err(Errno::ACCESS) if matches!(request, Request::Lock(_)) => {
+                let (own, agents) = kill_switch::create()?;
+                calls.kill_switch = Some(own);
+                call(&calls.socket, request, &[agents.as_fd()])
+            }
+            result => result,
+        }
     }
 
     /// The right to read and write the status blocks of its locks. No routine of the program may run meanwhile.
@@ -207,6 +246,12 @@ impl OpenSpace {
         self.notices.as_raw_fd()
     }
 
+    /// Allocates the descriptor that a wait needs, so that the wait itself cannot fail for lack of
+    /// one after the agent has accepted a call.
+    pub(crate) fn prepare_to_wait(&self) -> Result<(), Errno> {
+        lock(&self.turn).closed_event().map(drop)
+    }
+
     /// Waits until notices have made an end to `is_pending`, and takes them if nobody else does.
     pub(crate) fn wait_while(&self, is_pending: impl Fn() -> bool) -> Result<(), Errno> {
         let mut turn = lock(&self.turn);
@@ -215,7 +260,8 @@ impl OpenSpace {
                 return Err(Errno::NOTCONN);
             }
             if turn.is_free() {
-                self.take_notice(turn, ReadMode::Yes)?;
+                let closed = turn.closed_event()?;
+                self.take_notice(turn, Some(&closed))?;
                 turn = lock(&self.turn);
             } else {
                 let changed = self.changed.wait(turn);
@@ -235,7 +281,7 @@ impl OpenSpace {
             if !turn.is_free() {
                 return Ok(());
             }
-            match self.take_notice(turn, ReadMode::No) {
+            match self.take_notice(turn, None) {
                 Err(Errno::AGAIN) => return Ok(()),
                 taken => taken?,
             }
@@ -249,6 +295,7 @@ impl OpenSpace {
         if thread.is_some() {
             return Err(Errno::EXIST);
         }
+        self.prepare_to_wait()?;
         let space = Arc::clone(self);
         let dispatch = move || {
             lock(&space.turn).dispatcher = Some(thread::current().id());
@@ -259,11 +306,17 @@ impl OpenSpace {
         Ok(())
     }
 
-    /// Takes one notice, and runs its routine without any lock.
-    fn take_notice(&self, mut turn: MutexGuard<'_, ReadTurn>, wait: ReadMode) -> Result<(), Errno> {
+    /// Takes one notice and runs its routine without holding a mutex.
+    ///
+    /// Waits for a notice only if `until` is given, and only until that event is signaled.
+    fn take_notice(
+        &self,
+        mut turn: MutexGuard<'_, ReadTurn>,
+        until: Option<&OwnedFd>,
+    ) -> Result<(), Errno> {
         turn.is_taken = true;
         drop(turn);
-        let notice = self.read(wait);
+        let notice = self.read(until);
         // Before others look, who may wait for just this.
         let routine = notice.map(|notice| {
             let _blocks = self.blocks();
@@ -275,28 +328,32 @@ impl OpenSpace {
         drop(turn);
         self.changed.notify_all();
         routine?.run();
+        // If the routine forked, the child must not continue with the parent's mutexes.
+        if getpid() != self.process {
+            return Err(Errno::AGAIN);
+        }
         Ok(())
     }
 
-    fn read(&self, wait: ReadMode) -> Result<Notice, Errno> {
-        let flags = match wait {
-            ReadMode::Yes => RecvFlags::empty(),
-            ReadMode::No => RecvFlags::DONTWAIT,
-        };
+    fn read(&self, until: Option<&OwnedFd>) -> Result<Notice, Errno> {
         let mut room = [0; PACKET_MAX];
         let len = loop {
-            match receive(&self.notices, &mut room, flags) {
-                // The program has the descriptor, and may have made it one that does not wait.
-                Err(Errno::AGAIN) if wait == ReadMode::Yes => self.wait_for_notice()?,
-                received => break received?,
+            match (
+                receive(&self.notices, &mut room, RecvFlags::DONTWAIT),
+                until,
+            ) {
+                (Err(Errno::AGAIN), Some(closed)) => self.wait_for_notice(closed)?,
+                (received, _) => break received?,
             }
         };
-        // None at all: the daemon is gone, or the lockspace is closed.
+        // An empty packet means that the agent has closed the connection.
         Notice::decode(&room[..len]).ok_or(Errno::NOTCONN)
     }
 
-    fn wait_for_notice(&self) -> Result<(), Errno> {
-        match poll(&mut [PollFd::new(&self.notices, PollFlags::IN)], None) {
+    fn wait_for_notice(&self, closed: &OwnedFd) -> Result<(), Errno> {
+        let mut fds = [&self.notices, closed].map(|fd| PollFd::new(fd, PollFlags::IN));
+        match poll(&mut fds, None) {
+            Ok(_) if !fds[1].revents().is_empty() => Err(Errno::NOTCONN),
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error),
         }

@@ -4,6 +4,10 @@
 mod block;
 #[path = "../../src/exports.rs"]
 pub mod exports;
+#[path = "../../src/handles.rs"]
+mod handles;
+#[path = "../../src/kill_switch.rs"]
+mod kill_switch;
 #[path = "../../src/space.rs"]
 mod space;
 

@@ -1,0 +1,162 @@
+//! The table of open lockspaces, and what happens to it in a forked child.
+//!
+//! A child inherits the sockets of every open lockspace and may keep using them, as it may with the
+//! kernel's lock manager. It does not inherit the threads that used them, so their mutexes may be
+//! locked forever. The child's first call therefore replaces each inherited [`OpenSpace`] with a
+//! new one for the same sockets.
+
+#![expect(unsafe_code, reason = "fork handlers and inherited descriptors")]
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::mem;
+use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rustix::io::Errno;
+use rustix::process::{Pid, getpid};
+
+use crate::space::OpenSpace;
+
+/// The name of the lockspace that functions without a handle use.
+const DEFAULT: &[u8] = b"default";
+
+/// Never locked during a call to the agent, because `fork` waits for this mutex.
+static OPEN: Mutex<Handles> = Mutex::new(Handles {
+    process: None,
+    last: 0,
+    last_before_fork: 0,
+    default: None,
+    spaces: BTreeMap::new(),
+});
+
+thread_local! {
+    /// The guard of [`OPEN`] while this thread forks.
+    static FORKING: RefCell<Option<MutexGuard<'static, Handles>>> = const { RefCell::new(None) };
+}
+
+/// The open lockspaces, by handle. Handles are never reused.
+#[derive(Debug)]
+struct Handles {
+    /// The process that created the entries of `spaces`.
+    process: Option<Pid>,
+    last: usize,
+    /// Handles up to this one may also be open in another process.
+    last_before_fork: usize,
+    default: Option<usize>,
+    spaces: BTreeMap<usize, Arc<OpenSpace>>,
+}
+
+impl Handles {
+    /// Replaces the entries that were inherited from the parent process.
+    fn inherit(&mut self) {
+        self.last_before_fork = self.last;
+        for space in self.spaces.values_mut() {
+            // SAFETY: the descriptors stay open while their lockspace is in the table. Their
+            // former owner is leaked below and cannot be closed, so it never closes them.
+            let sockets = space.fds().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
+            let own = OpenSpace::new(space.path().to_owned(), sockets);
+            mem::forget(mem::replace(space, Arc::new(own)));
+        }
+    }
+}
+
+fn lock_table() -> MutexGuard<'static, Handles> {
+    OPEN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Locks the table, and makes sure that its entries belong to this process.
+fn handles() -> MutexGuard<'static, Handles> {
+    // Not a `Once`, which a fork could leave running forever. Relaxed: it publishes nothing.
+    static HAS_FORK_HANDLERS: AtomicBool = AtomicBool::new(false);
+    if !HAS_FORK_HANDLERS.swap(true, Ordering::Relaxed) {
+        // SAFETY: the handlers take no arguments and do not unwind. The C library removes them if
+        // this library is unloaded.
+        unsafe { libc::pthread_atfork(Some(before_fork), Some(in_parent), Some(in_child)) };
+    }
+    let mut handles = lock_table();
+    let process = Some(getpid());
+    if mem::replace(&mut handles.process, process) != process {
+        handles.inherit();
+    }
+    handles
+}
+
+extern "C" fn before_fork() {
+    let mut handles = lock_table();
+    handles.last_before_fork = handles.last;
+    let _ = FORKING.try_with(|forking| forking.replace(Some(handles)));
+}
+
+extern "C" fn in_parent() {
+    drop(FORKING.try_with(RefCell::take));
+}
+
+extern "C" fn in_child() {
+    if let Ok(Some(mut handles)) = FORKING.try_with(RefCell::take) {
+        // In a new PID namespace, the child may have the same ID as its parent.
+        handles.process = None;
+    }
+}
+
+/// Opens a lockspace and returns its handle. `how` is as in [`crate::packet::Open`].
+pub(crate) fn open(name: &[u8], how: u32) -> Result<usize, Errno> {
+    let space = Arc::new(OpenSpace::open(name, how)?);
+    let mut handles = handles();
+    handles.last += 1;
+    let handle = handles.last;
+    handles.spaces.insert(handle, space);
+    Ok(handle)
+}
+
+/// Returns the handle of the default lockspace, which is opened on first use.
+pub(crate) fn default() -> Result<usize, Errno> {
+    if let Some(handle) = handles().default {
+        return Ok(handle);
+    }
+    let opened = match open(DEFAULT, 0) {
+        Err(Errno::NOENT) => open(DEFAULT, 1)?,
+        opened => opened?,
+    };
+    let handle = *handles().default.get_or_insert(opened);
+    if handle != opened {
+        // Another thread opened it first.
+        close(opened)?;
+    }
+    Ok(handle)
+}
+
+/// Closes the default lockspace if it is open.
+#[cfg(not(feature = "lt"))]
+pub(crate) fn close_default() -> Result<(), Errno> {
+    let default = handles().default.take();
+    default.map_or(Ok(()), close)
+}
+
+/// Returns the lockspace of a handle.
+pub(crate) fn find(handle: usize) -> Result<Arc<OpenSpace>, Errno> {
+    let space = handles().spaces.get(&handle).cloned();
+    space.ok_or(Errno::NOTCONN)
+}
+
+/// Returns the lockspace whose notices arrive on `fd`.
+pub(crate) fn find_by_notices(fd: RawFd) -> Result<Arc<OpenSpace>, Errno> {
+    let handles = handles();
+    // Newest first: a child that closed all inherited descriptors reuses their numbers.
+    let mut spaces = handles.spaces.values().rev();
+    let found = spaces.find(|space| space.fd() == fd);
+    found.cloned().ok_or(Errno::BADF)
+}
+
+/// Returns `true` if a parent or a child of this process may also have the handle open.
+pub(crate) fn is_shared(handle: usize) -> bool {
+    handle <= handles().last_before_fork
+}
+
+/// Closes this process's copy of a handle.
+pub(crate) fn close(handle: usize) -> Result<(), Errno> {
+    let space = handles().spaces.remove(&handle);
+    space.ok_or(Errno::NOTCONN)?.close();
+    Ok(())
+}
