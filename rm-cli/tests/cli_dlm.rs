@@ -1,5 +1,19 @@
 //! Programs that were written for `libdlm`, at the agents of two hosts: what they are answered, and what their end leaves.
 
+#[path = "cli_dlm/flags.rs"]
+mod flags;
+#[path = "cli_dlm/fork.rs"]
+mod fork;
+#[path = "cli_dlm/hosts.rs"]
+mod hosts;
+#[path = "cli_dlm/loss.rs"]
+mod loss;
+#[path = "cli_dlm/package.rs"]
+mod package;
+#[path = "cli_dlm/program.rs"]
+mod program;
+#[path = "cli_dlm/stop.rs"]
+mod stop;
 mod support;
 
 use std::collections::BTreeSet;

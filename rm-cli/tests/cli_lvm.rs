@@ -225,6 +225,21 @@ fn volumes_of_a_host_that_died_are_free_when_its_lease_is_over() {
 }
 
 #[test]
+fn an_active_volume_stays_locked_when_the_agent_of_its_host_is_stopped() {
+    let Some(disk) = Disk::new() else { return };
+    let server = Daemon::start_with_lease("120s");
+    let (mut one, other) = two_hosts(&server, &disk, "15s");
+    one.succeeds("lvcreate -an -Zn -L 8M -n home vg0");
+    one.succeeds("lvchange -aey vg0/home");
+    // The second signal skips the wait for holders.
+    support::send(&one.agent.child, Signal::TERM);
+    support::send(&one.agent.child, Signal::INT);
+    let ended = one.agent.child.wait().expect("waited for");
+    assert_eq!(ended.code(), Some(113));
+    other.fails("lvchange -aey vg0/home", "by other host");
+}
+
+#[test]
 fn a_volume_group_is_removed_when_the_others_have_left_it_and_its_name_can_be_used_again() {
     let Some(disk) = Disk::new() else { return };
     let server = Daemon::start();

@@ -503,6 +503,25 @@ async fn a_node_knows_whether_it_is_alone_in_a_lockspace() {
 }
 
 #[tokio::test]
+async fn a_join_waits_until_a_node_that_was_alone_drops_its_census() {
+    let domain = domain();
+    let (one, other) = (manager_of(&domain), manager_of(&domain));
+    let here = space(&one).await;
+    let census = here.census().await;
+    assert!(census.is_alone());
+    let mut join = std::pin::pin!(space_with_others(&domain, &other));
+    tokio::select! {
+        biased;
+        _ = &mut join => panic!("the join did not wait for the census"),
+        () = census.outdated() => {}
+    }
+    drop(census);
+    let there = join.await;
+    let census = there.census().await;
+    assert!(!census.is_alone() && census.others_have_noticed());
+}
+
+#[tokio::test]
 async fn a_lockspace_is_left_when_nothing_is_held_there_or_by_force() {
     let manager = manager();
     let space = space(&manager).await;

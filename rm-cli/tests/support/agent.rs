@@ -21,12 +21,23 @@ impl Agent {
 
     /// The same, with those flags.
     pub(crate) fn with(server: &Daemon, lease: &str, flags: &[&str]) -> Self {
-        let runtime_dir = tempfile::tempdir().expect("a directory");
-        Self::start(runtime_dir, server, lease, flags)
+        Self::wrapped(&[], server, lease, flags)
     }
 
-    fn start(runtime_dir: TempDir, server: &Daemon, lease: &str, flags: &[&str]) -> Self {
-        let mut command = agent(&runtime_dir);
+    /// Starts an agent through `wrapper`, a command that executes its arguments.
+    pub(crate) fn wrapped(wrapper: &[&str], server: &Daemon, lease: &str, flags: &[&str]) -> Self {
+        let runtime_dir = tempfile::tempdir().expect("a directory");
+        Self::start(wrapper, runtime_dir, server, lease, flags)
+    }
+
+    fn start(
+        wrapper: &[&str],
+        runtime_dir: TempDir,
+        server: &Daemon,
+        lease: &str,
+        flags: &[&str],
+    ) -> Self {
+        let mut command = wrapped_agent(wrapper, &runtime_dir);
         command.args(["--creditor", &server.address, "--lease", lease]);
         command.args(flags);
         let mut child = command.stdout(Stdio::piped()).spawn().expect("started");
@@ -45,7 +56,7 @@ impl Agent {
     pub(crate) fn start_again(&mut self, server: &Daemon, lease: &str, flags: &[&str]) {
         let new = tempfile::tempdir().expect("a directory");
         let old = std::mem::replace(&mut self.runtime_dir, new);
-        *self = Self::start(old, server, lease, flags);
+        *self = Self::start(&[], old, server, lease, flags);
     }
 
     pub(crate) fn kill(&mut self) {
@@ -74,7 +85,13 @@ impl Drop for Agent {
 
 /// `rmd --agent` that listens where it does when nothing else is said.
 pub(crate) fn agent(runtime_dir: &TempDir) -> Command {
-    let mut command = program(&RMD);
+    wrapped_agent(&[], runtime_dir)
+}
+
+fn wrapped_agent(wrapper: &[&str], runtime_dir: &TempDir) -> Command {
+    let words = [wrapper, &[RMD.as_str()]].concat();
+    let mut command = program(words[0]);
+    command.args(&words[1..]);
     for name in [
         "RM_LISTEN",
         "RM_CREDITOR",

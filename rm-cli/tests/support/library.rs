@@ -43,6 +43,11 @@ impl Library {
 
     /// Compiles `every_function.c` for it, into a folder.
     pub(crate) fn compile(self, into: &Path) -> PathBuf {
+        self.compile_file("every_function.c", into)
+    }
+
+    /// Compiles a file of `tests/c` for this library, into a folder.
+    pub(crate) fn compile_file(self, source: &str, into: &Path) -> PathBuf {
         let package = Path::new(env!("CARGO_MANIFEST_DIR"));
         let compiled = into.join("program");
         let compiler = Command::new("cc")
@@ -53,7 +58,7 @@ impl Library {
             })
             .arg("-I")
             .arg(package.join("../rm-libdlm/include"))
-            .arg(package.join("tests/c/every_function.c"))
+            .arg(package.join("tests/c").join(source))
             .arg(self.path())
             .arg("-o")
             .arg(&compiled)

@@ -12,6 +12,7 @@ mod passing;
 mod release;
 mod roots;
 mod transition;
+mod validity;
 mod value;
 mod visit;
 mod waits;

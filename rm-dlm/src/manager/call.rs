@@ -42,9 +42,10 @@ bitflags! {
         const EXPEDITE = 0x400;
         /// With [`NOQUEUE`](Self::NOQUEUE): tell those in the way all the same.
         const NOQUEUEBAST = 0x800;
-        /// Go before requests that are little older.
+        /// Go before waiting requests that are older by up to the node's `priority_max`. A waiting
+        /// conversion is passed only if it is from NL.
         const HEADQUE = 0x1000;
-        /// Wait only for what is in the way. It is always so.
+        /// As [`HEADQUE`](Self::HEADQUE), and also pass waiting requests that have either flag.
         const NOORDER = 0x2000;
         /// Adopt a lock that an owner left behind.
         const ORPHAN = 0x4000;

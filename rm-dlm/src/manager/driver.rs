@@ -17,15 +17,18 @@ use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The time by which a request counts as older that wants to go first: nodes allow so much, unless set otherwise.
-const HEAD_START: Duration = Duration::from_secs(1);
+/// The priority of a request that goes to the head of the queue. The node's `priority_max` limits it.
+const HEAD_START: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// The flags that put a request at the head of the queue.
+const GOES_FIRST: Flags = Flags::HEADQUE.union(Flags::NOORDER);
 
 /// Asks for a lock, and does what its owner wants, until it is gone.
 ///
 /// `label` tells people whose it is.
-pub(super) async fn drive(lock: Arc<Lock>, resource: DlmLock, request: ValidCall, label: String) {
-    let asked = lock.unless_stopped(ask(&resource, &request, &label)).await;
-    drop(label);
+pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
+    let asked = lock
+        .unless_stopped(ask(lock.resource(), &request, &label))
+        .await;
     let mut guard = match asked.unwrap_or(Err(Status::Cancelled)) {
         // Another incarnation of the lockspace may have begun.
         Ok(_) if !lock.is_in_space() => {
@@ -38,8 +41,11 @@ pub(super) async fn drive(lock: Arc<Lock>, resource: DlmLock, request: ValidCall
     loop {
         match lock.event(&guard).await {
             LockEvent::Work(Work::Convert(request)) => {
-                let outcome = convert(&lock, &mut guard, &request).await;
+                let outcome = convert(&lock, &mut guard, &request, &label).await;
                 let is_held = outcome.mode.is_some();
+                if !is_held {
+                    lock.record_loss();
+                }
                 lock.decided(outcome);
                 if !is_held {
                     return;
@@ -57,7 +63,10 @@ pub(super) async fn drive(lock: Arc<Lock>, resource: DlmLock, request: ValidCall
                 });
             }
             LockEvent::Wanted(mode) => lock.wanted(mode),
-            LockEvent::Lost => return lock.lost(),
+            LockEvent::Lost => {
+                lock.record_loss();
+                return lock.lost();
+            }
         }
     }
 }
@@ -112,13 +121,17 @@ async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<Own
             Some(transaction) => asked.transaction(transaction),
             None => asked,
         };
-        if request.flags.contains(Flags::HEADQUE) {
+        if request.flags.contains(Flags::NOORDER) && patience == Patience::Try {
+            // Also pass the requests that went to the head of the queue and wait there.
+            asked.priority(HEAD_START * 2)
+        } else if request.flags.intersects(GOES_FIRST) {
             asked.priority(HEAD_START)
         } else {
             asked
         }
     };
-    let asked = match request.other {
+    let tries_first = request.flags.contains(Flags::NOORDER) && request.patience != Patience::Try;
+    let asked = match request.other.or(tries_first.then_some(request.mode)) {
         Some(other) => {
             let now = ask(request.mode, Patience::Try);
             now.or(ask(other, request.patience)).await
@@ -139,7 +152,12 @@ impl ValidCall {
 }
 
 /// Changes the mode of a lock, and sees to its value.
-async fn convert(lock: &Lock, guard: &mut OwnedGuard, request: &ValidCall) -> StepOutcome {
+async fn convert(
+    lock: &Lock,
+    guard: &mut OwnedGuard,
+    request: &ValidCall,
+    label: &str,
+) -> StepOutcome {
     let from = guard.mode();
     let mut flags = GrantFlags::empty();
     if Transfer::of(from, request.mode) == Transfer::Write {
@@ -150,7 +168,15 @@ async fn convert(lock: &Lock, guard: &mut OwnedGuard, request: &ValidCall) -> St
             None => flags,
         };
     }
-    let mut asked = lock.unless_stopped(change(guard, request)).await;
+    let first = async {
+        if from == Mode::Nl && guard.is_valid() && request.flags.intersects(GOES_FIRST) {
+            // A conversion from NL queues with new requests, and only those can have a priority.
+            *guard = ask(lock.resource(), request, label).await?;
+            return Ok(());
+        }
+        change(guard, request).await
+    };
+    let mut asked = lock.unless_stopped(first).await;
     if asked == Some(Err(Status::Deadlock)) && request.flags.contains(Flags::CONVDEADLK) {
         lock.demoted();
         flags |= GrantFlags::DEMOTED;

@@ -16,6 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rm_core::runtime::AcquireError;
 use thiserror::Error;
 
+use super::census::{Census, CensusHold};
+use super::events::EventCount;
 use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
@@ -45,8 +47,9 @@ pub enum JoinError {
 #[derive(Debug)]
 pub(super) struct Presence {
     guard: Arc<OwnedGuard>,
-    /// CR on a second lock, by which each can find out whether it is alone. Out while it is asked.
-    census: Mutex<Option<OwnedGuard>>,
+    census: CensusHold,
+    /// Counts the requests for EX by which other nodes announce that they join or have left.
+    changes: Arc<EventCount>,
     departure: Arc<Mutex<LeaveSignal>>,
 }
 
@@ -64,10 +67,11 @@ impl Presence {
         census: DlmLock,
     ) -> Result<(Self, Incarnation, impl Future<Output = ()> + Send + 'static), AcquireError> {
         let (guard, incarnation) = enter(&lock).await?;
-        let census = census.lock_owned(Mode::Cr).await?;
+        let census = CensusHold::acquire(census).await?;
         let presence = Self {
             guard: Arc::new(guard),
-            census: Mutex::new(Some(census)),
+            census,
+            changes: Arc::default(),
             departure: Arc::default(),
         };
         let task = restore_value(
@@ -75,21 +79,14 @@ impl Presence {
             incarnation,
             Arc::clone(&presence.guard),
             Arc::clone(&presence.departure),
+            Arc::clone(&presence.changes),
         );
         Ok((presence, incarnation, task))
     }
 
-    /// Returns whether no other node is there. Where that cannot be found out, there are others.
-    pub(super) async fn is_alone(&self) -> bool {
-        let Some(guard) = lock(&self.census).take() else {
-            return false;
-        };
-        let mut asked = BorrowedGuard {
-            guard: Some(guard),
-            back: &self.census,
-        };
-        let guard = asked.guard.as_mut().expect("it was put there above");
-        guard.try_convert(Mode::Ex).await.is_ok()
+    /// Checks whether other nodes are in the lockspace.
+    pub(super) async fn census(&self) -> Census<'_> {
+        self.census.take(&self.changes).await
     }
 
     /// The hold that stands for it.
@@ -110,20 +107,9 @@ impl Drop for Presence {
     }
 }
 
-/// A guard that goes back where it was, also when its future is dropped: without it others would not count this node.
-struct BorrowedGuard<'a> {
-    guard: Option<OwnedGuard>,
-    back: &'a Mutex<Option<OwnedGuard>>,
-}
-
-impl Drop for BorrowedGuard<'_> {
-    fn drop(&mut self) {
-        if let Some(mut guard) = self.guard.take() {
-            // It was EX for a moment. What was lost cannot become weaker, and counts no more.
-            drop(guard.reduce(Mode::Cr));
-            *lock(self.back) = Some(guard);
-        }
-    }
+/// Sends the nodes in a lockspace a blocking notice, which makes them repeat their census.
+pub(super) async fn announce(lock: &DlmLock) {
+    drop(lock.lock(Mode::Ex).timeout(TELL).await);
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -167,6 +153,7 @@ async fn restore_value(
     incarnation: Incarnation,
     guard: Arc<OwnedGuard>,
     departure: Arc<Mutex<LeaveSignal>>,
+    changes: Arc<EventCount>,
 ) {
     loop {
         let mut wanted = pin!(guard.wanted());
@@ -177,6 +164,7 @@ async fn restore_value(
         if !is_in.await {
             return;
         }
+        changes.record();
         // Who asked has given up by then. If this fails, it asks again.
         let writer = lock.lock_owned(Mode::Pw).timeout(TELL * 10).await;
         if let Ok(writer) = writer

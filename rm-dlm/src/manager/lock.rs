@@ -3,6 +3,7 @@
 use core::future::{Future, poll_fn};
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
+use core::time::Duration;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rm_core::value::Value;
@@ -13,6 +14,7 @@ use super::notice::{Completion, GrantFlags, Notice, Status};
 use super::session::LockOwner;
 use super::space::Space;
 use crate::guard::OwnedGuard;
+use crate::lock::DlmLock;
 use crate::mode::Mode;
 
 /// One lock of an owner.
@@ -20,6 +22,7 @@ use crate::mode::Mode;
 pub(super) struct Lock {
     id: LockId,
     name: Box<[u8]>,
+    resource: DlmLock,
     /// It lasts as long as its locks.
     space: Arc<Space>,
     state: Mutex<LockState>,
@@ -69,6 +72,7 @@ impl Lock {
         });
         Self {
             id,
+            resource: space.resource(&name),
             name,
             space,
             state,
@@ -81,6 +85,31 @@ impl Lock {
 
     pub(super) fn name(&self) -> &[u8] {
         &self.name
+    }
+
+    pub(super) const fn resource(&self) -> &DlmLock {
+        &self.resource
+    }
+
+    /// Returns how long the lock stays valid if no lease is renewed, or `None` if it is not held
+    /// or no lease limits it.
+    ///
+    /// In a cluster, the lock and its lockspace may depend on leases with different servers.
+    pub(super) fn valid_for(&self) -> Option<Duration> {
+        let resource = self.resource.resource().filter(|_| self.is_held())?;
+        let leases = [resource.lease_valid_for(), self.space.valid_for()];
+        leases.into_iter().flatten().min()
+    }
+
+    /// Counts the loss of this lock, unless its owner has already released it.
+    pub(super) fn record_loss(&self) {
+        let state = self.state();
+        let (owner, is_held) = (state.owner.upgrade(), state.machine.is_held());
+        drop(state);
+        if is_held {
+            self.space.record_loss();
+            owner.inspect(|owner| owner.record_loss());
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, LockState> {

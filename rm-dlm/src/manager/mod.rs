@@ -58,7 +58,9 @@
 //! ```
 
 mod call;
+mod census;
 mod driver;
+mod events;
 mod incarnation;
 mod lock;
 mod machine;
@@ -69,6 +71,7 @@ mod transactions;
 mod transfer;
 
 pub use self::call::{Call, CallError, Callback, Flags, LockId, NAME_MAX, Unlock};
+pub use self::census::Census;
 pub use self::incarnation::JoinError;
 pub use self::machine::Follows;
 pub use self::notice::{Completion, GrantFlags, Notice, Status};

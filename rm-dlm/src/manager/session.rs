@@ -2,6 +2,7 @@
 
 use core::future::poll_fn;
 use core::task::{Context, Poll, Waker};
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,6 +10,7 @@ use rm_core::runtime::block_on;
 
 use super::call::{Call, CallError, CallTarget, Callback, Flags, LockId, Unlock, ValidCall};
 use super::driver::drive;
+use super::events::EventCount;
 use super::lock::Lock;
 use super::machine::{Follows, Left};
 use super::notice::{Completion, Notice, NoticeQueue};
@@ -30,6 +32,8 @@ pub(super) struct LockOwner {
     /// The process that it stands for; 0: that of nobody alone.
     process: u32,
     state: Mutex<LockOwnerState>,
+    /// Counts the locks that were lost while this owner held them.
+    losses: EventCount,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +65,7 @@ impl Session {
             space,
             process,
             state: Mutex::default(),
+            losses: EventCount::default(),
         }))
     }
 
@@ -108,18 +113,12 @@ impl Session {
         if state.locks.len() + state.queue.len() >= LOCKS_MAX {
             return Err(CallError::TooMany);
         }
-        let id = space.new_id();
-        let resource = space.resource(&name);
-        let flags = request.flags;
         let owner = Arc::downgrade(&self.owner);
-        let lock = Arc::new(Lock::new(
-            id,
-            name,
-            Arc::clone(space),
-            owner,
-            callback,
-            flags,
-        ));
+        let lock = Arc::new_cyclic(|lock| {
+            let (id, space) = (space.new_id(lock), Arc::clone(space));
+            Lock::new(id, name, space, owner, callback, request.flags)
+        });
+        let id = lock.id();
         let owned = Owned::new(Arc::clone(&lock), space);
         state.locks.insert(id, owned);
         drop(state);
@@ -127,7 +126,7 @@ impl Session {
             0 => "a group".into(),
             process => format!("process {process}"),
         };
-        space.spawn(drive(lock, resource, request, label));
+        space.spawn(drive(lock, request, label));
         Ok(id)
     }
 
@@ -162,6 +161,32 @@ impl Session {
     #[must_use]
     pub fn holds_any(&self) -> bool {
         self.owner.locks().iter().any(|lock| lock.is_held())
+    }
+
+    /// Returns `true` if a lock has expired or been revoked while the session held it.
+    #[must_use]
+    pub fn has_lost_a_lock(&self) -> bool {
+        self.owner.losses.get() > 0
+    }
+
+    /// Waits until [`has_lost_a_lock`](Self::has_lost_a_lock) is `true`, without taking a notice
+    /// from the queue. Cancel safe.
+    pub async fn lock_lost(&self) {
+        self.owner.losses.exceeds(0).await;
+    }
+
+    /// Returns how long the lockspace and all locks of the session stay valid if no lease is
+    /// renewed, or `None` if no lease limits them. Returns zero once a lock has been lost.
+    ///
+    /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each lock.
+    #[must_use]
+    pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
+        let owner = &self.owner;
+        let valid_for = owner.space.valid_with(exact_within, || owner.locks());
+        if self.has_lost_a_lock() {
+            return Some(Duration::ZERO);
+        }
+        valid_for
     }
 
     /// Releases the orphans of that process; 0: of all. Its own locks too, where it is the owner's process. No notice follows.
@@ -218,6 +243,11 @@ impl LockOwner {
         let state = self.state();
         let locks = state.locks.values();
         locks.map(|owned| Arc::clone(&owned.lock)).collect()
+    }
+
+    /// Counts a lock that was lost while this owner held it.
+    pub(super) fn record_loss(&self) {
+        self.losses.record();
     }
 
     /// A lock is over.

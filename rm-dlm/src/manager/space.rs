@@ -4,7 +4,8 @@ use core::fmt;
 use core::num::NonZero;
 use core::pin::Pin;
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rm_core::error::LostReason;
@@ -12,7 +13,10 @@ use rm_core::runtime::{Domain, Transaction};
 use thiserror::Error;
 
 use super::call::{CallError, LockId, NAME_MAX};
-use super::incarnation::{Incarnation, JoinError, Presence};
+use super::census::Census;
+use super::events::EventCount;
+use super::incarnation::{self, Incarnation, JoinError, Presence};
+use super::lock::Lock;
 use super::session::{LockOwner, Owned, Session};
 use super::transactions::Transactions;
 use crate::lock::DlmLock;
@@ -36,6 +40,40 @@ struct ManagerHost {
     domain: Domain,
     spawn: Box<dyn Fn(Task) + Send + Sync>,
     transactions: Transactions,
+    /// All lockspaces that exist, including those that were left or lost and still have locks.
+    spaces: Mutex<Vec<Weak<Space>>>,
+    /// Counts the locks that were lost while they were held.
+    losses: EventCount,
+}
+
+impl ManagerHost {
+    fn spaces(&self) -> MutexGuard<'_, Vec<Weak<Space>>> {
+        self.spaces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add_space(&self, space: &Arc<Space>) {
+        let mut spaces = self.spaces();
+        spaces.retain(|space| space.strong_count() > 0);
+        spaces.push(Arc::downgrade(space));
+    }
+
+    fn locks(&self) -> impl Iterator<Item = Arc<Lock>> {
+        let spaces: Vec<_> = self.spaces().iter().filter_map(Weak::upgrade).collect();
+        spaces.into_iter().flat_map(|space| space.all_locks())
+    }
+
+    /// Returns the shortest validity of all of the node's leases if that is above `exact_within`.
+    /// Otherwise returns `exact()`, which can ignore the leases that cover no lock of interest.
+    fn valid_for(
+        &self,
+        exact_within: Duration,
+        exact: impl FnOnce() -> Option<Duration>,
+    ) -> Option<Duration> {
+        match self.domain.trusted_for() {
+            Some(bound) if bound <= exact_within => exact(),
+            bound => bound,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -76,6 +114,8 @@ impl Manager {
                 domain,
                 spawn: Box::new(spawn),
                 transactions: Transactions::default(),
+                spaces: Mutex::default(),
+                losses: EventCount::default(),
             }),
             joined: Mutex::default(),
         }
@@ -108,6 +148,7 @@ impl Manager {
             incarnation,
             presence,
         ));
+        self.node.add_space(&space);
         let mut all = self.joined();
         // Another may have joined it meanwhile.
         if let Some(space) = join_again(&mut all, name, how)? {
@@ -161,6 +202,43 @@ impl Manager {
             left.space.purge(0);
         }
         Ok(())
+    }
+
+    /// Notifies the other nodes of a lockspace that this node has left it, so that their
+    /// [`Census`] is outdated immediately. Takes up to 100 ms.
+    ///
+    /// Call this after [`leave`](Self::leave), when the handles and sessions of the lockspace have
+    /// been dropped. Cancel safe.
+    pub async fn announce_leave(&self, name: impl AsRef<[u8]>) {
+        let lock = DlmLock::new(&self.node.domain, [name.as_ref(), b"/"].concat());
+        incarnation::announce(&lock).await;
+    }
+
+    /// Returns `true` if any lock is held, by a session or as an orphan.
+    #[must_use]
+    pub fn holds_any(&self) -> bool {
+        self.node.locks().any(|lock| lock.is_held())
+    }
+
+    /// Returns how long all held locks stay valid if no lease is renewed, or `None` if no lease
+    /// limits them.
+    ///
+    /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each lock.
+    #[must_use]
+    pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
+        let exact = || self.node.locks().filter_map(|lock| lock.valid_for()).min();
+        self.node.valid_for(exact_within, exact)
+    }
+
+    /// Returns the number of held locks that have expired or been revoked, including orphans.
+    #[must_use]
+    pub fn losses(&self) -> u64 {
+        self.node.losses.get()
+    }
+
+    /// Waits until [`losses`](Self::losses) is above `seen`. Cancel safe.
+    pub async fn losses_exceed(&self, seen: u64) {
+        self.node.losses.exceeds(seen).await;
     }
 }
 
@@ -236,14 +314,23 @@ impl Lockspace {
     /// The time for which its locks may still be used if the lease of this node is not extended; `None`: no lease bounds them.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
-        self.space.presence.guard().valid_for()
+        self.space.valid_for()
     }
 
     /// Returns whether no other node is in it. Cancel safe.
     ///
     /// It waits for nobody. Where that cannot be found out at the moment, there are others.
     pub async fn is_alone(&self) -> bool {
-        self.space.presence.is_alone().await
+        self.census().await.is_alone()
+    }
+
+    /// Checks whether other nodes are in the lockspace. If there are none, no node can complete a
+    /// join until the result is dropped.
+    ///
+    /// While a census exists, any other census of this node reports that it is not alone. Cancel
+    /// safe.
+    pub async fn census(&self) -> Census<'_> {
+        self.space.presence.census().await
     }
 
     /// Waits until this node is in it no longer, since its lease is over, and says why. All its locks are lost then.
@@ -270,7 +357,7 @@ pub(super) struct Space {
 #[derive(Debug, Default)]
 struct LockIds {
     last: u32,
-    used: BTreeSet<LockId>,
+    used: BTreeMap<LockId, Weak<Lock>>,
 }
 
 /// A lock that an owner left behind.
@@ -325,6 +412,31 @@ impl Space {
         self.presence.guard().is_valid()
     }
 
+    /// Returns how long this node stays in the lockspace if no lease is renewed.
+    pub(super) fn valid_for(&self) -> Option<Duration> {
+        self.presence.guard().valid_for()
+    }
+
+    /// Returns how long the lockspace and `locks` stay valid. See [`Manager::valid_for`].
+    pub(super) fn valid_with(
+        &self,
+        exact_within: Duration,
+        locks: impl FnOnce() -> Vec<Arc<Lock>>,
+    ) -> Option<Duration> {
+        let exact = || locks().iter().filter_map(|lock| lock.valid_for()).min();
+        let of_locks = self.node.valid_for(exact_within, exact);
+        of_locks.into_iter().chain(self.valid_for()).min()
+    }
+
+    fn all_locks(&self) -> Vec<Arc<Lock>> {
+        self.ids().used.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Counts a lock that was lost while it was held.
+    pub(super) fn record_loss(&self) {
+        self.node.losses.record();
+    }
+
     /// The lock of the cluster that a name stands for in this incarnation.
     pub(super) fn resource(&self, name: &[u8]) -> DlmLock {
         let incarnation = format!("/{:x}/", self.incarnation);
@@ -344,13 +456,14 @@ impl Space {
     }
 
     /// A number that no lock of it has.
-    pub(super) fn new_id(&self) -> LockId {
+    pub(super) fn new_id(&self, lock: &Weak<Lock>) -> LockId {
         let mut ids = self.ids();
         loop {
             ids.last = ids.last.wrapping_add(1);
             if let Some(id) = NonZero::new(ids.last).map(LockId)
-                && ids.used.insert(id)
+                && let Entry::Vacant(entry) = ids.used.entry(id)
             {
+                entry.insert(Weak::clone(lock));
                 return id;
             }
         }

@@ -86,8 +86,9 @@ pub(crate) async fn run(
     while began.elapsed() < args.timeout + LAST_STEPS {
         match look(&address, &mut others, &args.node).await {
             DrainStatus::Gone => {
-                let had_loans = last.as_ref().is_some_and(|last| last.loans > 0);
-                let clean = began.elapsed() < args.timeout || !had_loans;
+                // The holds of an agent are the locks of its libdlm programs.
+                let had_locks = last.is_some_and(|last| last.loans > 0 || last.holds > 0);
+                let clean = began.elapsed() < args.timeout || !had_locks;
                 let node = args.node.clone();
                 let event = DrainEvent::Drained { node, clean };
                 output.print(&event, || event.in_words())?;
@@ -174,7 +175,7 @@ impl DrainEvent {
                 format!("{}: drained, everything had come back", tame(node))
             }
             Self::Drained { node, .. } => format!(
-                "{}: it stopped when its time was over, with loans still out: they end with their leases",
+                "{}: it stopped when its time was over, with locks still in use: they end with their leases",
                 tame(node)
             ),
             Self::NotDrained(progress) => format!(

@@ -26,10 +26,7 @@ impl Files {
     pub(super) fn create(socket: &Path, cluster: &str) -> io::Result<Self> {
         let root = Self::root(socket);
         let files = Self { root };
-        match fs::remove_dir_all(files.own()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        ignore_absent(fs::remove_dir_all(files.own()))?;
         let own = files.cluster().join(format!("comms/{HOST_NUMBER}"));
         fs::create_dir_all(&own)?;
         fs::create_dir_all(files.spaces())?;
@@ -55,36 +52,27 @@ impl Files {
     /// Shows a lockspace, and whether other hosts are in it.
     pub(super) fn show(&self, name: &str, is_alone: bool) -> io::Result<()> {
         let nodes = self.spaces().join(name).join("nodes");
-        fs::create_dir_all(nodes.join(HOST_NUMBER.to_string()))?;
         let others = nodes.join((HOST_NUMBER + 1).to_string());
-        match if is_alone {
-            fs::remove_dir(others)
+        if is_alone {
+            ignore_absent(fs::remove_dir(others))?;
         } else {
-            fs::create_dir(others)
-        } {
-            Err(error) if !is_done(&error) => Err(error),
-            _ => Ok(()),
+            fs::create_dir_all(others)?;
         }
+        fs::create_dir_all(nodes.join(HOST_NUMBER.to_string()))
     }
 
-    /// Takes away all lockspaces but these.
-    pub(super) fn retain(&self, is_there: impl Fn(&str) -> bool) -> io::Result<()> {
-        for space in fs::read_dir(self.spaces())? {
-            let space = space?;
-            if !space.file_name().to_str().is_some_and(&is_there) {
-                fs::remove_dir_all(space.path())?;
-            }
-        }
-        Ok(())
+    /// Removes a lockspace.
+    pub(super) fn hide(&self, name: &str) -> io::Result<()> {
+        ignore_absent(fs::remove_dir_all(self.spaces().join(name)))
     }
 }
 
-/// Returns whether the error says that there was nothing to do: the file was gone, or there, already.
-fn is_done(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists
-    )
+/// Treats the removal of a file that does not exist as a success.
+fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 impl Drop for Files {
@@ -110,7 +98,7 @@ mod tests {
             files.show("lvm_vg0", is_alone).expect("written");
             assert_eq!(hosts(), expected);
         }
-        files.retain(|name| name != "lvm_vg0").expect("removed");
+        files.hide("lvm_vg0").expect("removed");
         assert!(!nodes.exists());
         drop(files);
         assert!(!Files::root(&socket).exists());

@@ -1,103 +1,134 @@
-//! The end of programs whose locks are lost, and of a host that goes on without them.
+//! What happens to programs, and to the host, when locks are lost.
 //!
-//! No function of `libdlm` can say that a lock is lost, so programs that hold any must not go on without this host's lease. An
-//! eighth of a lease before its end they are told to end, and at the end they are killed. What goes on without its program, such
-//! as an active volume, only an operator's command can end. It runs at the first of these times, also where the program is gone
-//! and has left its locks behind.
+//! `libdlm` has no way to report a lost lock, so a program must not keep running without its locks.
+//! It gets `SIGTERM` an eighth of a lease before one of them expires, and `SIGKILL` when one
+//! expires or is revoked. Only the operator's command can stop what outlives a program, such as an
+//! active volume. The command runs at the first of these times, even if the program has exited and
+//! left orphaned locks.
+//!
+//! All of this depends only on this host's clock, and needs no message from a server.
 
 use std::convert::Infallible;
+use std::process::{Child, Command};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rm_core::runtime::Domain;
-use rm_dlm::manager::{Lockspace, Manager, Session};
-use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use tokio::process::Command;
-use tokio::sync::watch::Receiver;
+use rm_dlm::manager::{Lockspace, Session};
+use rustix::process::Signal;
 
-use super::server::{Ending, LOOK_AT_END};
+use super::processes::Processes;
+use super::server::{DlmContext, Ending, LOOK_AT_END};
 use crate::cli::args::{LossPolicy, OnLost};
 use crate::cli::lock::watch::LeaseWatch;
 
-/// The longest time between two looks at the lease, and the shortest.
-const LOOKS: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1)];
+/// The longest and the shortest time between two checks of the lease.
+const CHECK_INTERVALS: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1)];
 
-/// Watches the lease for a program, and returns when the program's locks are lost, or are about to be as the daemon ends; then also
-/// where nobody has any in its lockspace.
+/// The length of this host's lease, which the servers decide.
+#[derive(Debug)]
+pub(super) struct LeaseLength {
+    domain: Domain,
+    longest: Mutex<Duration>,
+}
+
+impl LeaseLength {
+    pub(super) fn new(domain: Domain) -> Self {
+        let longest = Mutex::default();
+        Self { domain, longest }
+    }
+
+    /// Returns the longest remaining validity that any call has observed.
+    fn get(&self) -> Duration {
+        let left = self.domain.trusted_for().unwrap_or_default();
+        let mut longest = self.longest.lock().unwrap_or_else(PoisonError::into_inner);
+        *longest = left.max(*longest);
+        *longest
+    }
+}
+
+/// Supervises a program, and returns when its connection should be closed.
+///
+/// Closing the connection releases the program's locks. So if a killed program still has valid
+/// locks, this waits, and the kernel closes the connection when the last process has exited.
 pub(super) async fn watch_program(
+    shared: &DlmContext,
     space: &Lockspace,
     session: &Session,
-    process: Pid,
-    on_lost: &LossPolicy,
-    mut ending: Receiver<Ending>,
+    processes: &Processes,
 ) {
-    // By a number alone another process might be meant.
-    let program = pidfd_open(process, PidfdFlags::empty());
+    let may_signal = shared.on_lost != LossPolicy::Close;
     let send = |signal| {
-        if *on_lost == LossPolicy::Close || !session.holds_any() {
-            return;
-        }
-        tracing::error!(%process, ?signal, "a program loses its locks, or is about to");
-        let program = program.as_ref().map_err(|error| *error);
-        match program.and_then(|program| pidfd_send_signal(program, signal)) {
-            Ok(()) | Err(Errno::SRCH) => {}
-            Err(error) => tracing::error!(%process, %error, "the program cannot be told"),
+        if may_signal && (session.holds_any() || session.has_lost_a_lock()) {
+            processes.signal(signal);
         }
     };
-    let lease = space.valid_for().unwrap_or(Duration::MAX);
+    let mut ending = shared.ending.subscribe();
+    let lease = shared.lease.get();
+    let lease = lease.max(space.valid_for().unwrap_or_default());
     let mut watch = LeaseWatch::new(OnLost::Kill, lease);
-    while !watch.is_over() {
-        let left = space.valid_for();
+    loop {
+        let left = session.valid_for(lease / 8);
         if let Some(signal) = watch.look(left).and_then(|action| action.signal) {
             send(signal);
         }
         let now = *ending.borrow_and_update();
         let pause = match now {
+            _ if watch.is_over() && !may_signal => return,
+            _ if watch.is_over() => break,
             Ending::Serves => watch.pause(left),
-            // It goes on, and can open the lockspace of the next daemon.
+            // The program keeps running, and can open the lockspace at the next agent.
             Ending::WindsUp if space.locks() == 0 => return,
             Ending::WindsUp => watch.pause(left).min(LOOK_AT_END),
-            Ending::Ends => return send(Signal::KILL),
+            Ending::Ends => break send(Signal::KILL),
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
+            () = session.lock_lost() => {}
             _ = ending.changed() => {}
         }
     }
-}
-
-/// Runs the operator's command, if there is one, when this host is about to lose locks.
-pub(super) async fn watch_host(
-    domain: &Domain,
-    manager: &Manager,
-    on_lost: &LossPolicy,
-) -> Infallible {
-    let LossPolicy::Command(command) = on_lost else {
-        return std::future::pending().await;
-    };
-    let (mut lease, mut was_good, mut had_locks) = (Duration::ZERO, true, false);
-    loop {
-        let left = domain.trusted_for().unwrap_or(Duration::MAX);
-        lease = lease.max(left);
-        let until_due = left.saturating_sub(lease / 8);
-        let is_good = !until_due.is_zero();
-        let has_locks = manager.all().iter().any(|space| space.locks() > 0);
-        // After a sleep of the machine they are gone already.
-        if was_good && !is_good && (has_locks || had_locks) {
-            start(command);
-        }
-        (was_good, had_locks) = (is_good, has_locks);
-        let [longest, shortest] = LOOKS;
-        let pause = if is_good { until_due } else { longest };
-        tokio::time::sleep(pause.clamp(shortest, longest)).await;
+    while session.holds_any() {
+        tokio::time::sleep(LOOK_AT_END).await;
     }
 }
 
-/// Starts the command. It goes on whatever becomes of the daemon.
-fn start(command: &str) {
+/// Runs the operator's command, if there is one, when this host loses a lock or is about to.
+pub(super) async fn watch_host(shared: &DlmContext) -> Infallible {
+    let manager = &shared.manager;
+    let [longest, shortest] = CHECK_INTERVALS;
+    let (mut losses, mut was_due) = (0, false);
+    loop {
+        // This also keeps the lease length current for `watch_program`.
+        let margin = shared.lease.get() / 8;
+        let left = manager.valid_for(margin).unwrap_or(Duration::MAX);
+        let until_due = left.saturating_sub(margin);
+        let losses_before = std::mem::replace(&mut losses, manager.losses());
+        // A revocation, or a suspend of the machine, ends locks without warning.
+        let is_due = until_due.is_zero() || losses > losses_before;
+        if is_due
+            && !was_due
+            && let Some(mut command) = start_command(&shared.on_lost)
+        {
+            // Reaps the command. A blocking task would delay the agent's exit.
+            drop(std::thread::Builder::new().spawn(move || command.wait()));
+        }
+        was_due = is_due;
+        let pause = if is_due { longest } else { until_due };
+        tokio::select! {
+            () = tokio::time::sleep(pause.clamp(shortest, longest)) => {}
+            () = manager.losses_exceed(losses) => {}
+        }
+    }
+}
+
+/// Starts the operator's command, if there is one.
+pub(super) fn start_command(on_lost: &LossPolicy) -> Option<Child> {
+    let LossPolicy::Command(command) = on_lost else {
+        return None;
+    };
     tracing::error!(command, "this host is about to lose locks");
     let started = Command::new("/bin/sh").args(["-c", command]).spawn();
-    if let Err(error) = started {
-        tracing::error!(command, %error, "the command cannot be run");
-    }
+    let report = |error: &_| tracing::error!(command, %error, "cannot run the on-lost command");
+    started.inspect_err(report).ok()
 }

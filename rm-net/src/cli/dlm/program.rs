@@ -18,8 +18,10 @@ use rustix::process::Pid;
 use tokio::sync::oneshot;
 
 use super::lost;
-use super::server::DlmContext;
+use super::processes::Processes;
+use super::server::{DlmContext, Ending};
 use super::socket::PacketSocket;
+use crate::cli::args::LossPolicy;
 
 /// Serves a connection until its program closes it, or says what is no call.
 pub(super) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::Result<()> {
@@ -48,7 +50,7 @@ pub(super) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::
                 drop(program.send(socket));
                 return Ok(());
             }
-            Some(Request::Leave(leave)) => answer(self::leave(&shared, &leave)),
+            Some(Request::Leave(leave)) => answer(self::leave(&shared, &leave).await),
             Some(Request::List(list)) if list.version == packet::VERSION => {
                 shared.next_space(&list)
             }
@@ -72,12 +74,24 @@ fn answer(result: Result<u64, Code>) -> Answer {
 /// Opens a lockspace, which this host joins if that is wanted.
 async fn enter(shared: &DlmContext, open: &packet::Open) -> Result<Lockspace, Code> {
     let name = open.name.as_slice();
-    let how = match open.how {
-        0 => return shared.manager.find(name).ok_or(Code::NotFound),
-        1 => Join::Any,
-        2 => Join::New,
+    let space = match open.how {
+        0 => shared.manager.find(name).ok_or(Code::NotFound)?,
+        1 => join(shared, name, Join::Any).await?,
+        2 => join(shared, name, Join::New).await?,
         _ => return Err(Code::Invalid),
     };
+    if let Err(error) = shared.membership.show(&space).await {
+        // Without the files, lvmlockd would conclude that no other host is in the lockspace.
+        tracing::error!(%error, "cannot create the files of a lockspace; refusing the join");
+        if open.how != 0 {
+            let _ = shared.leave(name, false).await;
+        }
+        return Err(Code::NotConnected);
+    }
+    Ok(space)
+}
+
+async fn join(shared: &DlmContext, name: &[u8], how: Join) -> Result<Lockspace, Code> {
     let joined = shared.manager.join(name, how).await;
     joined.map_err(|error| match error {
         JoinError::BadName => Code::Invalid,
@@ -87,10 +101,9 @@ async fn enter(shared: &DlmContext, open: &packet::Open) -> Result<Lockspace, Co
     })
 }
 
-fn leave(shared: &DlmContext, leave: &packet::Leave) -> Result<u64, Code> {
-    let left = shared
-        .manager
-        .leave(leave.name.as_slice(), leave.is_forced != 0);
+async fn leave(shared: &DlmContext, leave: &packet::Leave) -> Result<u64, Code> {
+    let name = leave.name.as_slice();
+    let left = shared.leave(name, leave.is_forced != 0).await;
     left.map(|()| 0).map_err(|error| match error {
         LeaveError::Busy => Code::Busy,
         _ => Code::NotFound,
@@ -102,7 +115,9 @@ struct Program {
     shared: Arc<DlmContext>,
     space: Lockspace,
     session: Session,
+    /// The process that opened the lockspace.
     process: Pid,
+    processes: Processes,
 }
 
 impl Program {
@@ -113,6 +128,7 @@ impl Program {
             shared,
             space,
             process,
+            processes: Processes::default(),
         }
     }
 
@@ -120,9 +136,9 @@ impl Program {
         let (send, attached) = oneshot::channel();
         let waiting = self.shared.wait_for_notices(self.process, send);
         calls.send(&answer(Ok(waiting.number())).encode()).await?;
-        let ending = self.shared.ending.subscribe();
-        let on_lost = &self.shared.on_lost;
-        let lost = lost::watch_program(&self.space, &self.session, self.process, on_lost, ending);
+        // The list is empty, so it is below its limit.
+        let _ = self.processes.add(self.process, None);
+        let lost = lost::watch_program(&self.shared, &self.space, &self.session, &self.processes);
         let leaves = tokio::select! {
             leaves = self.answer(&calls) => leaves?,
             ended = self.tell(attached) => return ended,
@@ -134,19 +150,24 @@ impl Program {
         // Its own locks go before it leaves: they are in nobody's way.
         let shared = Arc::clone(&self.shared);
         drop(self);
-        calls.send(&answer(leave(&shared, &leaves)).encode()).await
+        let left = leave(&shared, &leaves).await;
+        calls.send(&answer(left).encode()).await
     }
 
     /// Answers its calls until it has closed the socket, or wants to leave the lockspace.
     async fn answer(&self, calls: &PacketSocket) -> io::Result<Option<packet::Leave>> {
         let mut room = [0; PACKET_MAX + 1];
         loop {
-            let request = match calls.receive(&mut room).await? {
-                [] => return Ok(None),
-                packet => Request::decode(packet),
+            let (request, origin) = match calls.receive_from(&mut room).await? {
+                ([], _) => return Ok(None),
+                (packet, origin) => (Request::decode(packet), origin),
             };
+            let caller = origin.process.unwrap_or(self.process);
+            let added = self.processes.add(caller, origin.descriptor);
             let result = match request {
-                Some(Request::Lock(call)) => self.lock(&call),
+                Some(Request::Lock(call)) => added
+                    .and_then(|()| self.admit(caller))
+                    .and_then(|()| self.lock(&call)),
                 Some(Request::Unlock(call)) => self.unlock(&call),
                 Some(Request::Purge(call)) => self.purge(call),
                 Some(Request::Deadlock(lock)) => self.end_deadlock(lock),
@@ -158,6 +179,23 @@ impl Program {
             };
             calls.send(&answer(result).encode()).await?;
         }
+    }
+
+    /// Checks that the agent could stop `caller` from using a lock that it loses.
+    fn admit(&self, caller: Pid) -> Result<(), Code> {
+        if self.processes.is_killed() || *self.shared.ending.borrow() == Ending::Ends {
+            return Err(Code::NotConnected);
+        }
+        if self.shared.on_lost == LossPolicy::Kill && !self.processes.can_kill(caller) {
+            // The library responds by repeating the call with a kill switch.
+            tracing::warn!(
+                process = %caller,
+                "this agent may not signal the program, so its locks are refused unless its \
+                 library provides a kill switch; give the agent CAP_KILL"
+            );
+            return Err(Code::NotAllowed);
+        }
+        Ok(())
     }
 
     fn lock(&self, call: &packet::Lock) -> Result<u64, Code> {

@@ -4,67 +4,77 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rm_core::runtime::Domain;
-use rm_dlm::manager::Manager;
+use rm_dlm::manager::{LeaveError, Manager};
 use rm_dlm::packet::{Answer, Code, List, Name};
 use rustix::process::Pid;
 use tokio::sync::oneshot;
 use tokio::sync::watch::Sender;
 use tokio::task::{AbortHandle, JoinSet};
 
+use super::abandon;
 use super::files::Files;
-use super::lost;
+use super::lost::{self, LeaseLength};
+use super::membership::Membership;
 use super::program;
 use super::socket::{DlmListener, PacketSocket};
 use crate::cli::args::LossPolicy;
 use crate::cli::args::ServingArgs;
+use crate::cli::output::Output;
 
 /// The pause after a connection could not be accepted, such as for want of files.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The time that programs have to end with the daemon.
-const END: Duration = Duration::from_secs(1);
+/// How long a stopping agent waits for the programs that it has killed to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two looks for lockspaces that are in use no longer, while the daemon stops.
 pub(super) const LOOK_AT_END: Duration = Duration::from_millis(50);
-/// The time after which a host that is alone in a lockspace looks for others. It has all credit, and need not ask for that.
-const LOOK_ALONE: Duration = Duration::from_secs(1);
-/// The time after which one that is not alone looks again, by a question to all others.
-const LOOK_TOGETHER: Duration = Duration::from_secs(10);
 
 /// The daemon's side of `libdlm`. Programs are served until it is dropped.
+///
+/// Dropping it while a lock is held [exits the process](abandon), so drop it before the node stops.
 #[derive(Debug)]
 pub(in crate::cli) struct DlmServer {
     task: AbortHandle,
     shared: Arc<DlmContext>,
+    output: Output,
 }
 
 impl DlmServer {
+    /// The longest time that [`end`](Self::end) and the drop take together.
+    pub(in crate::cli) const END_MAX: Duration =
+        EXIT_TIMEOUT.saturating_add(abandon::COMMAND_TIMEOUT);
+
     /// Listens, and serves programs with locks of `domain`.
-    pub(in crate::cli) async fn start(domain: &Domain, args: &ServingArgs) -> io::Result<Self> {
+    pub(in crate::cli) async fn start(
+        domain: &Domain,
+        args: &ServingArgs,
+        output: Output,
+    ) -> io::Result<Self> {
         let listener = DlmListener::bind(&args.dlm_socket, args.dlm_socket_mode).await?;
         let files = Files::create(&args.dlm_socket, &args.dlm_cluster)?;
+        abandon::on_panic(args.dlm_on_lost.clone(), output);
         let shared = Arc::new(DlmContext {
-            manager: Manager::new(domain.clone(), |task| drop(tokio::spawn(task))),
+            manager: Manager::new(domain.clone(), |task| drop(abandon::spawn(task))),
+            membership: Membership::new(files),
+            lease: LeaseLength::new(domain.clone()),
             on_lost: args.dlm_on_lost.clone(),
             ending: Sender::new(Ending::Serves),
             waiting: Mutex::default(),
         });
-        let (domain, serving) = (domain.clone(), Arc::clone(&shared));
-        let task = tokio::spawn(async move {
-            let DlmContext {
-                manager, on_lost, ..
-            } = &*serving;
-            tokio::join!(
-                accept(listener, &serving),
-                keep(&files, manager),
-                lost::watch_host(&domain, manager, on_lost),
-                leave_unused(&serving),
-            )
+        let serving = Arc::clone(&shared);
+        let task = abandon::spawn(async move {
+            tokio::select! {
+                never = accept(listener, &serving) => match never {},
+                never = lost::watch_host(&serving) => match never {},
+                never = leave_unused(&serving) => match never {},
+            }
         });
         Ok(Self {
-            task: task.abort_handle(),
+            task,
             shared,
+            output,
         })
     }
 
@@ -73,18 +83,30 @@ impl DlmServer {
         self.shared.ending.send_replace(Ending::WindsUp);
     }
 
-    /// Ends the programs that still hold locks: nobody keeps these when the daemon is gone.
+    /// Kills the programs that still hold locks, and waits for them to exit.
+    ///
+    /// Persistent locks stay held, and so do the locks of programs that do not exit.
     pub(in crate::cli) async fn end(&self) {
-        self.shared.ending.send_replace(Ending::Ends);
-        let ended = tokio::time::timeout(END, self.shared.ending.closed()).await;
-        if ended.is_err() {
-            tracing::warn!("programs with locks have not ended in time");
+        let shared = &self.shared;
+        shared.ending.send_replace(Ending::Ends);
+        if shared.on_lost != LossPolicy::Close {
+            let exited = tokio::time::timeout(EXIT_TIMEOUT, shared.ending.closed()).await;
+            if exited.is_err() {
+                tracing::error!("programs that hold locks are still running");
+            }
+        }
+        if shared.manager.holds_any() {
+            // A lock that was converting is released only when its task runs.
+            tokio::time::sleep(LOOK_AT_END).await;
         }
     }
 }
 
 impl Drop for DlmServer {
     fn drop(&mut self) {
+        if self.shared.manager.holds_any() {
+            abandon::exit(&self.shared.on_lost, self.output);
+        }
         self.task.abort();
     }
 }
@@ -95,7 +117,8 @@ async fn accept(listener: DlmListener, shared: &Arc<DlmContext>) -> Infallible {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok(socket) => {
-                    programs.spawn(program::serve(Arc::clone(shared), socket));
+                    let program = program::serve(Arc::clone(shared), socket);
+                    programs.spawn(abandon::without_unwinding(program));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a program cannot connect for locks");
@@ -117,49 +140,10 @@ async fn leave_unused(shared: &DlmContext) -> Infallible {
     loop {
         for space in shared.manager.all() {
             // Once for each time that it was joined.
-            while space.locks() == 0 && shared.manager.leave(space.name(), false).is_ok() {}
+            while space.locks() == 0 && shared.leave(space.name(), false).await.is_ok() {}
         }
         tokio::time::sleep(LOOK_AT_END).await;
     }
-}
-
-/// Keeps the files that tell of lockspaces.
-async fn keep(files: &Files, manager: &Manager) -> Infallible {
-    let mut company = BTreeMap::new();
-    loop {
-        if let Err(error) = show(files, manager, &mut company).await {
-            tracing::warn!(%error, "the files that tell programs of lockspaces are out of date");
-        }
-        tokio::time::sleep(LOOK_ALONE).await;
-    }
-}
-
-/// Shows the lockspaces as they are. `company` has the time at which each is to be looked at again.
-async fn show(
-    files: &Files,
-    manager: &Manager,
-    company: &mut BTreeMap<String, Instant>,
-) -> io::Result<()> {
-    let all = manager.all();
-    // Others are no files of ours.
-    let all = all.iter().filter_map(|space| {
-        let name = str::from_utf8(space.name()).ok()?;
-        let is_file = !name.starts_with('.');
-        is_file.then_some((name, space))
-    });
-    let all: BTreeMap<_, _> = all.collect();
-    company.retain(|name, _| all.contains_key(&**name));
-    files.retain(|name| all.contains_key(name))?;
-    for (name, space) in all {
-        let asked = company.entry(name.to_owned()).or_insert(Instant::now());
-        if *asked > Instant::now() {
-            continue;
-        }
-        let is_alone = space.is_alone().await;
-        *asked = Instant::now() + if is_alone { LOOK_ALONE } else { LOOK_TOGETHER };
-        files.show(name, is_alone)?;
-    }
-    Ok(())
 }
 
 /// The way of a daemon to its end.
@@ -176,6 +160,8 @@ pub(super) enum Ending {
 #[derive(Debug)]
 pub(super) struct DlmContext {
     pub(super) manager: Manager,
+    pub(super) membership: Membership,
+    pub(super) lease: LeaseLength,
     pub(super) on_lost: LossPolicy,
     /// Each program listens for the end of the daemon.
     pub(super) ending: Sender<Ending>,
@@ -192,6 +178,16 @@ struct UnpairedPrograms {
 impl DlmContext {
     fn waiting(&self) -> MutexGuard<'_, UnpairedPrograms> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Leaves a lockspace once. The last leave removes its files and notifies the other hosts.
+    pub(super) async fn leave(&self, name: &[u8], is_forced: bool) -> Result<(), LeaveError> {
+        self.manager.leave(name, is_forced)?;
+        if !self.manager.all().iter().any(|space| space.name() == name) {
+            self.membership.hide(name).await;
+            self.manager.announce_leave(name).await;
+        }
+        Ok(())
     }
 
     /// Gives a program a number, by which it says where it wants its notices.

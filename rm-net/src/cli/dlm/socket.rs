@@ -1,14 +1,17 @@
 //! Unix sockets of sequenced packets, for a runtime of `tokio`, which knows those of streams.
 
-use std::io;
+use std::io::{self, IoSliceMut};
+use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::os::unix::net as sync;
 use std::path::Path;
 
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SendFlags, SocketAddrUnix, SocketFlags, SocketType};
-use rustix::net::{bind, listen, send, socket_with};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
+use rustix::net::{bind, listen, recvmsg, send, socket_with, sockopt};
 use rustix::process::Pid;
+use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 
 use crate::transport::unix::{self, SocketFile};
@@ -41,6 +44,7 @@ impl DlmListener {
 
     pub(super) async fn accept(&self) -> io::Result<PacketSocket> {
         let (socket, _) = self.socket.accept().await?;
+        sockopt::set_socket_passcred(&socket, true)?;
         Ok(PacketSocket(socket))
     }
 }
@@ -70,6 +74,25 @@ impl PacketSocket {
         }
     }
 
+    /// Receives a packet like [`receive`](Self::receive), and returns its origin too.
+    pub(super) async fn receive_from<'a>(
+        &self,
+        room: &'a mut [u8],
+    ) -> io::Result<(&'a [u8], PacketOrigin)> {
+        let receive = || {
+            let mut control =
+                [MaybeUninit::uninit(); rustix::cmsg_space!(ScmCredentials(1), ScmRights(1))];
+            let mut control = RecvAncillaryBuffer::new(&mut control);
+            let packet = &mut [IoSliceMut::new(room)];
+            let received = recvmsg(&self.0, packet, &mut control, RecvFlags::CMSG_CLOEXEC)?;
+            let mut origin = PacketOrigin::default();
+            control.drain().for_each(|message| origin.add(message));
+            Ok((received.bytes, origin))
+        };
+        let (len, origin) = self.0.async_io(Interest::READABLE, receive).await?;
+        Ok((&room[..len], origin))
+    }
+
     /// Sends a packet, and waits while the other end reads none.
     pub(super) async fn send(&self, packet: &[u8]) -> io::Result<()> {
         loop {
@@ -78,6 +101,25 @@ impl PacketSocket {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 written => return written.map(drop),
             }
+        }
+    }
+}
+
+/// The sender of a packet, and the descriptor that it attached.
+#[derive(Debug, Default)]
+pub(super) struct PacketOrigin {
+    pub(super) process: Option<Pid>,
+    pub(super) descriptor: Option<OwnedFd>,
+}
+
+impl PacketOrigin {
+    fn add(&mut self, message: RecvAncillaryMessage<'_>) {
+        match message {
+            RecvAncillaryMessage::ScmCredentials(sender) => self.process = Some(sender.pid),
+            RecvAncillaryMessage::ScmRights(mut descriptors) => {
+                self.descriptor = descriptors.next();
+            }
+            _ => {}
         }
     }
 }

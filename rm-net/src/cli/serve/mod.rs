@@ -119,7 +119,7 @@ pub(crate) async fn run(
     #[cfg(feature = "http")]
     let page = page.map(|page| page.serve(&node, &logs, plan.certificates()));
     #[cfg(target_os = "linux")]
-    let programs = serve_programs(&node, &settings.args.serving).await?;
+    let programs = serve_programs(&node, &settings.args.serving, output).await?;
     let status = tell(&node, &settings.args, &plan, output)?;
     #[cfg(feature = "http")]
     if let Some(page) = &page {
@@ -155,6 +155,7 @@ pub(crate) async fn run(
     }
     #[cfg(target_os = "linux")]
     if let Some(programs) = &programs {
+        notify::stopping(within + dlm::DlmServer::END_MAX + STOP_BEYOND);
         programs.wind_up();
     }
     let is_member = !matches!(plan.coordinator, Coordinator::Standalone);
@@ -164,11 +165,17 @@ pub(crate) async fn run(
     } else {
         stop::drain(&node, within, &mut signals).await
     };
+    // Standard output may be closed, and the programs must be ended even then.
+    let mut lines = in_the_way.iter();
+    let printed = lines.try_for_each(|still| output.print(still, || still.in_words()));
     #[cfg(target_os = "linux")]
     if let Some(programs) = programs {
         programs.end().await;
+        // If locks are left, this exits without returning them.
+        drop(programs);
     }
-    end(&node, &in_the_way, output).await
+    printed?;
+    end(&node, output).await
 }
 
 /// Serves programs of `libdlm`, where that is wanted.
@@ -176,6 +183,7 @@ pub(crate) async fn run(
 async fn serve_programs(
     node: &Node,
     args: &ServingArgs,
+    output: Output,
 ) -> Result<Option<dlm::DlmServer>, Failure> {
     if !args.dlm {
         return Ok(None);
@@ -183,7 +191,7 @@ async fn serve_programs(
     if args.dlm_socket == args::default_dlm_socket() {
         agent::make_own_dir()?;
     }
-    let server = dlm::DlmServer::start(node.domain(), args).await;
+    let server = dlm::DlmServer::start(node.domain(), args, output).await;
     server.map(Some).map_err(|error| {
         let what = format!("cannot listen at {}", args.dlm_socket.display());
         Failure::system(&what, &error).hint("name another place with --dlm-socket or RM_DLM_SOCKET")
@@ -276,11 +284,8 @@ async fn keep_telling(pulse: pulse::Pulse, every: Duration) {
     }
 }
 
-/// Says what was not back in time, and stops.
-async fn end(node: &Node, in_the_way: &[ServeEvent], output: Output) -> Result<Exit, Failure> {
-    for still in in_the_way {
-        output.print(still, || still.in_words())?;
-    }
+/// Stops the node and prints the result.
+async fn end(node: &Node, output: Output) -> Result<Exit, Failure> {
     let report = node.stop().await;
     let stopped = ServeEvent::Stopped {
         clean: report.is_clean,

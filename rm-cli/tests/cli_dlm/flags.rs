@@ -1,0 +1,78 @@
+//! Every flag that the C interface accepts has its effect, and other flags are refused.
+
+use rm_dlm::Mode;
+use rustix::io::Errno;
+
+use crate::host;
+use crate::program::{NOQUEUE, Program, WAIT};
+use crate::support::Daemon;
+use crate::support::library::Library;
+
+const EXPEDITE: u32 = 0x400;
+const TIMEOUT: u32 = 0x4_0000;
+
+#[test]
+fn lkf_wait_makes_every_lock_and_unlock_function_return_with_the_outcome() {
+    let server = Daemon::start();
+    let (one, other) = (host(&server), host(&server));
+    let mut holder = Program::join(&one);
+    for library in [Library::Threads, Library::NoThreads] {
+        let mut program = Program::join_with(&other, library);
+        for (lock, unlock) in [
+            ("dlm_ls_lockx", "dlm_ls_unlock"),
+            ("dlm_ls_lock", "dlm_ls_unlock"),
+            ("dlm_lock", "dlm_unlock"),
+        ] {
+            let case = format!("{lock} in {library:?}");
+            assert_eq!(holder.lock(0, WAIT, Mode::Ex), "granted", "{case}");
+            let refused = program.call(lock, 0, WAIT | NOQUEUE, Mode::Ex);
+            assert_eq!(refused, "busy", "{case}");
+            assert_eq!(holder.call("dlm_ls_unlock", 0, WAIT, Mode::Nl), "unlocked");
+            assert_eq!(program.call(lock, 0, WAIT, Mode::Ex), "granted", "{case}");
+            assert_eq!(
+                program.call(unlock, 0, WAIT, Mode::Nl),
+                "unlocked",
+                "{case}"
+            );
+        }
+        assert_eq!(
+            program.ask("completions"),
+            "0",
+            "the wait replaces the routine"
+        );
+    }
+}
+
+#[test]
+fn lkf_wait_waits_while_another_host_holds_the_lock() {
+    let server = Daemon::start();
+    let (one, other) = (host(&server), host(&server));
+    let _holder = Program::holding(&one, 0);
+    let mut program = Program::join(&other);
+    assert_eq!(program.lock(0, WAIT | TIMEOUT, Mode::Ex), "timed out");
+}
+
+#[test]
+fn lkf_expedite_grants_nl_although_requests_wait() {
+    let server = Daemon::start();
+    let host = host(&server);
+    let mut program = Program::holding(&host, 0);
+    assert_eq!(program.lock(1, 0, Mode::Ex), "pending");
+    assert_eq!(program.lock(2, WAIT | EXPEDITE, Mode::Nl), "granted");
+}
+
+#[test]
+fn flags_that_a_function_does_not_implement_are_refused() {
+    let server = Daemon::start();
+    let host = host(&server);
+    let invalid = format!("error {}", Errno::INVAL.raw_os_error());
+    for library in [Library::Threads, Library::NoThreads] {
+        let mut program = Program::start(&host, library);
+        assert_eq!(program.ask("join 0 10"), invalid);
+        program.ok("join 0 6");
+        assert_eq!(program.lock(0, 0x8_0000, Mode::Pr), invalid);
+        assert_eq!(program.lock(0, WAIT, Mode::Pr), "granted");
+        assert_eq!(program.call("deadlock", 0, NOQUEUE, Mode::Nl), invalid);
+        assert_eq!(program.call("dlm_ls_unlock", 0, NOQUEUE, Mode::Nl), invalid);
+    }
+}

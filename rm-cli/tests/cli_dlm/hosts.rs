@@ -1,0 +1,74 @@
+//! The files from which `lvmlockd` learns whether other hosts are in a lockspace.
+
+use std::time::{Duration, Instant};
+
+use rm_dlm::Mode;
+use rm_net::Client;
+use rustix::process::Signal;
+
+use crate::host;
+use crate::program::{self, Program, eventually};
+use crate::support::agent::Agent;
+use crate::support::library::Library;
+use crate::support::{Daemon, send};
+
+/// Counts the hosts in the lockspace as `lvmlockd` does.
+fn hosts(host: &Agent) -> usize {
+    let nodes = "rm/dlm.config/dlm/cluster/spaces/default/nodes";
+    let nodes = std::fs::read_dir(host.runtime_dir.path().join(nodes));
+    nodes.map_or(0, Iterator::count)
+}
+
+#[test]
+fn a_join_is_in_the_files_of_every_host_when_it_returns() {
+    let server = Daemon::start();
+    let (one, other) = (host(&server), host(&server));
+    let _first = Program::join(&one);
+    assert_eq!(hosts(&one), 1);
+    let _second = Program::join(&other);
+    assert_eq!((hosts(&one), hosts(&other)), (2, 2));
+}
+
+#[test]
+fn a_leave_reaches_the_files_of_the_other_host_before_its_periodic_check() {
+    let server = Daemon::start();
+    let (one, other) = (host(&server), host(&server));
+    let (mut first, _second) = (Program::join(&one), Program::join(&other));
+    assert_eq!(hosts(&other), 2);
+    let started = Instant::now();
+    first.ok("leave");
+    assert_eq!(hosts(&one), 0);
+    eventually("the other host is alone", || hosts(&other) == 1);
+    assert!(started.elapsed() < Duration::from_secs(7));
+}
+
+#[test]
+fn a_join_outlasts_the_lease_of_a_paused_host_that_believes_it_is_alone() {
+    program::prepare();
+    let server = Daemon::start_with_lease("2s");
+    let agent = || Agent::with(&server, "2s", &["--dlm"]);
+    let (paused, other) = (agent(), agent());
+    let mut first = Program::join(&paused);
+    send(&paused.child, Signal::STOP);
+    let _second = Program::join(&other);
+    assert_eq!(hosts(&other), 1, "the paused host has lost the lockspace");
+    send(&paused.child, Signal::CONT);
+    eventually("the paused host stops claiming to be alone", || {
+        hosts(&paused) != 1
+    });
+    assert_ne!(first.try_lock(), "granted");
+}
+
+#[tokio::test]
+async fn a_join_waits_for_the_next_check_of_an_agent_that_polls() {
+    let server = Daemon::start();
+    let host = host(&server);
+    // An agent of an earlier version holds this lock without a label, and polls once per second.
+    let client = Client::connect(&server.address).await.expect("connected");
+    let census = client.dlm_lock("default/hosts");
+    let _member = census.lock(Mode::Cr).await.expect("free");
+    let mut program = Program::start(&host, Library::Threads);
+    let started = Instant::now();
+    program.ok("join");
+    assert!(started.elapsed() > Duration::from_secs(1));
+}

@@ -1,0 +1,103 @@
+//! A `libdlm` program that a test controls line by line: `c/commands.c`.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use rm_dlm::Mode;
+use tempfile::TempDir;
+
+use crate::support::agent::Agent;
+use crate::support::library::{Library, run_at};
+use crate::support::{PATIENCE, Running};
+
+pub(crate) const NOQUEUE: u32 = 0x1;
+pub(crate) const PERSISTENT: u32 = 0x80;
+pub(crate) const WAIT: u32 = 0x8000_0000;
+
+static WITH_THREADS: LazyLock<(PathBuf, TempDir)> = LazyLock::new(|| compile(Library::Threads));
+static WITHOUT_THREADS: LazyLock<(PathBuf, TempDir)> =
+    LazyLock::new(|| compile(Library::NoThreads));
+
+fn compile(library: Library) -> (PathBuf, TempDir) {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    (library.compile_file("commands.c", dir.path()), dir)
+}
+
+/// Builds the libraries and the programs, so that this does not happen while a short lease runs.
+pub(crate) fn prepare() {
+    LazyLock::force(&WITH_THREADS);
+    LazyLock::force(&WITHOUT_THREADS);
+}
+
+/// A running program. It uses the lockspace `default`.
+pub(crate) struct Program(pub(crate) Running);
+
+impl Program {
+    /// Starts a program that has not joined the lockspace.
+    pub(crate) fn start(host: &Agent, library: Library) -> Self {
+        let (path, _) = match library {
+            Library::Threads => &*WITH_THREADS,
+            Library::NoThreads => &*WITHOUT_THREADS,
+        };
+        Self(Running::start(run_at(host, path, &[])))
+    }
+
+    pub(crate) fn join_with(host: &Agent, library: Library) -> Self {
+        let mut program = Self::start(host, library);
+        program.ok("join");
+        program
+    }
+
+    pub(crate) fn join(host: &Agent) -> Self {
+        Self::join_with(host, Library::Threads)
+    }
+
+    /// Starts a program that holds EX on the lock `disk`.
+    pub(crate) fn holding(host: &Agent, flags: u32) -> Self {
+        let mut program = Self::join(host);
+        assert_eq!(program.lock(0, WAIT | flags, Mode::Ex), "granted");
+        program
+    }
+
+    pub(crate) fn send(&mut self, command: &str) {
+        let stdin = self.0.child.stdin.as_mut().expect("piped");
+        let line = format!("{command}\n");
+        stdin.write_all(line.as_bytes()).expect("the program runs");
+    }
+
+    pub(crate) fn ask(&mut self, command: &str) -> String {
+        self.send(command);
+        self.0.lines.next().expect("the program answers")
+    }
+
+    #[track_caller]
+    pub(crate) fn ok(&mut self, command: &str) {
+        assert_eq!(self.ask(command), "ok", "{command}");
+    }
+
+    /// Calls `function` with the status block `block`, for the lock `disk` if it takes a name.
+    pub(crate) fn call(&mut self, function: &str, block: u8, flags: u32, mode: Mode) -> String {
+        self.ask(&format!("{function} {block} {flags:x} {} disk", mode as u8))
+    }
+
+    pub(crate) fn lock(&mut self, block: u8, flags: u32, mode: Mode) -> String {
+        self.call("dlm_ls_lockx", block, flags, mode)
+    }
+
+    /// Tries to take EX on the lock `disk`.
+    pub(crate) fn try_lock(&mut self) -> String {
+        self.lock(7, WAIT | NOQUEUE, Mode::Ex)
+    }
+}
+
+/// Polls until `condition` holds.
+#[track_caller]
+pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < PATIENCE, "timed out until {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}

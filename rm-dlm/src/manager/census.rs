@@ -1,0 +1,139 @@
+//! How a node finds out whether other nodes are in a lockspace.
+//!
+//! Every node in the lockspace holds CR on the lock `NAME/hosts`, so a node is alone if it can
+//! convert that lock to EX. It keeps EX for as long as it relies on being alone. A joining node
+//! waits for CR, so its join cannot complete until that node has noticed it or lost its lease.
+
+use core::future::{Future as _, poll_fn};
+use core::pin::pin;
+use core::task::Poll;
+use core::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rm_core::runtime::AcquireError;
+
+use super::events::EventCount;
+use crate::guard::OwnedGuard;
+use crate::lock::DlmLock;
+use crate::mode::Mode;
+
+/// The label of the hold. Earlier versions set none, and do not keep EX while they are alone.
+const LABEL: &str = "lockspace member";
+/// How long a census waits to replace a hold that was lost.
+const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// This node's hold on the lock that counts the nodes of a lockspace.
+#[derive(Debug)]
+pub(super) struct CensusHold {
+    lock: DlmLock,
+    /// `None` while a [`Census`] has the guard.
+    guard: Mutex<Option<OwnedGuard>>,
+}
+
+impl CensusHold {
+    /// Acquires the hold. This waits for a node that relies on being alone.
+    pub(super) async fn acquire(lock: DlmLock) -> Result<Self, AcquireError> {
+        let guard = lock.lock_owned(Mode::Cr).label(LABEL).await?;
+        let guard = Mutex::new(Some(guard));
+        Ok(Self { lock, guard })
+    }
+
+    fn guard(&self) -> MutexGuard<'_, Option<OwnedGuard>> {
+        self.guard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes a census. `changes` counts the announcements of nodes that join or leave.
+    pub(super) async fn take<'a>(&'a self, changes: &'a EventCount) -> Census<'a> {
+        let mut census = Census {
+            guard: self.guard().take(),
+            hold: self,
+            changes,
+            seen: changes.get(),
+            others_have_noticed: false,
+        };
+        let Some(guard) = &mut census.guard else {
+            return census;
+        };
+        if !guard.is_valid() {
+            // In a cluster, this lock can be lost while the lockspace stays valid.
+            let request = self.lock.lock_owned(Mode::Cr).label(LABEL);
+            if let Ok(new) = request.timeout(REACQUIRE_TIMEOUT).await {
+                *guard = new;
+            }
+        }
+        let converted = guard.try_convert(Mode::Ex).await;
+        census.others_have_noticed = match converted {
+            Ok(()) => true,
+            Err(AcquireError::Busy { holders }) => {
+                !holders.is_empty() && holders.iter().all(|holder| holder.label == LABEL)
+            }
+            Err(_) => false,
+        };
+        census
+    }
+}
+
+/// The result of [`Lockspace::census`](super::Lockspace::census).
+///
+/// If this node is alone, other nodes cannot complete a join until the census is dropped. Drop it
+/// promptly when [`outdated`](Self::outdated) completes.
+#[derive(Debug)]
+#[must_use = "dropping the census lets other nodes join"]
+pub struct Census<'a> {
+    guard: Option<OwnedGuard>,
+    hold: &'a CensusHold,
+    changes: &'a EventCount,
+    seen: u64,
+    others_have_noticed: bool,
+}
+
+impl Census<'_> {
+    /// Returns `true` if no other node is in the lockspace, and `false` if one is or may be.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        let guard = self.guard.as_ref();
+        guard.is_some_and(|guard| guard.mode() == Mode::Ex && guard.is_valid())
+    }
+
+    /// Returns `false` if another node may still believe that it is alone.
+    ///
+    /// Agents of earlier versions do not delay joins. They check for other nodes once per second.
+    #[must_use]
+    pub const fn others_have_noticed(&self) -> bool {
+        self.others_have_noticed
+    }
+
+    /// Waits until the result may have changed, because a node wants to join, a node has
+    /// [announced](super::Manager::announce_leave) that it left, or this node's lease has ended.
+    ///
+    /// A node that crashes announces nothing, so also repeat the census periodically. Cancel safe.
+    pub async fn outdated(&self) {
+        let changed = self.changes.exceeds(self.seen);
+        let Some(guard) = &self.guard else {
+            return changed.await;
+        };
+        if guard.mode() == Mode::Ex {
+            // A request that was already waiting during the conversion causes no new notice.
+            if !guard.is_wanted() {
+                drop(guard.wanted().await);
+            }
+            return;
+        }
+        let (mut changed, mut lost) = (pin!(changed), pin!(guard.lost()));
+        poll_fn(|cx| match changed.as_mut().poll(cx) {
+            Poll::Ready(()) => Poll::Ready(()),
+            Poll::Pending => lost.as_mut().poll(cx).map(drop),
+        })
+        .await;
+    }
+}
+
+impl Drop for Census<'_> {
+    fn drop(&mut self) {
+        if let Some(mut guard) = self.guard.take() {
+            // This fails only if the guard was lost, and then the next census replaces it.
+            drop(guard.reduce(Mode::Cr));
+            *self.hold.guard() = Some(guard);
+        }
+    }
+}
