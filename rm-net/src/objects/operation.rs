@@ -4,20 +4,24 @@
 //! With a *journal*, an object at one home for each entity that it has alone, others see how far it is, and find what it left
 //! behind if its originator dies.
 
-use std::future::IntoFuture;
+mod locks;
+
+use std::future::{IntoFuture, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use rm_core::message::BlockerKind;
 use rm_core::runtime::AcquireError;
 use rm_process::ProcessBound;
-use rm_rwlock::all::{AllGuards, LockAllError, Named};
+use rm_rwlock::all::{LockAllError, Named};
 use rm_txn::TransactionId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::watch;
 
+use self::locks::OperationLocks;
 use super::{CommitError, Object};
 use crate::Client;
 
@@ -67,7 +71,7 @@ pub struct Operation {
     id: OperationId,
     name: String,
     journal: Vec<Object>,
-    guards: ProcessBound<Arc<Mutex<Option<AllGuards>>>>,
+    locks: ProcessBound<Arc<Mutex<Option<OperationLocks>>>>,
     /// Whether it may still go on.
     is_open: ProcessBound<watch::Receiver<bool>>,
     deadline: Option<Instant>,
@@ -210,8 +214,8 @@ impl OperationRequest {
             Some(wait) => self.client.lock_all(entities).timeout(wait),
             None => self.client.try_lock_all(entities),
         };
-        let guards = match request.label(label).await {
-            Ok(guards) => guards,
+        let locks = match request.label(label).await {
+            Ok(guards) => OperationLocks::new(guards),
             Err(error) => return Err(self.refused(error).await),
         };
         let (tell, is_open) = watch::channel(true);
@@ -220,7 +224,7 @@ impl OperationRequest {
             id,
             name: self.name.clone(),
             journal,
-            guards: ProcessBound::new(Arc::new(Mutex::new(Some(guards)))),
+            locks: ProcessBound::new(Arc::new(Mutex::new(Some(locks)))),
             is_open: ProcessBound::new(is_open),
             deadline: Instant::now()
                 .checked_add(self.limit)
@@ -387,8 +391,11 @@ impl Operation {
         let is_in_time = self
             .deadline
             .is_none_or(|deadline| Instant::now() < deadline);
-        let guards = self.guards();
-        is_in_time && guards.as_ref().is_some_and(AllGuards::is_valid)
+        let locks = self.locks();
+        is_in_time
+            && locks
+                .as_ref()
+                .is_some_and(|locks| locks.guards().is_valid())
     }
 
     /// The time for which it may still work on its entities, if its leases are not extended; `None`: nothing bounds it.
@@ -401,8 +408,8 @@ impl Operation {
         let left = self
             .deadline
             .map(|deadline| deadline.saturating_duration_since(now));
-        let lease = match &*self.guards() {
-            Some(guards) => guards.valid_for(),
+        let lease = match &*self.locks() {
+            Some(locks) => locks.guards().valid_for(),
             None => Some(Duration::ZERO),
         };
         left.into_iter().chain(lease).min()
@@ -426,42 +433,38 @@ impl Operation {
         if !self.is_valid() {
             return Vec::new();
         }
-        let guards = self.guards();
-        let all = guards.iter().flat_map(AllGuards::iter);
+        let locks = self.locks();
+        let all = locks.iter().flat_map(|locks| locks.guards().iter());
         all.map(|(name, guard)| (name.to_vec(), guard.fence()))
             .collect()
     }
 
-    fn guards(&self) -> MutexGuard<'_, Option<AllGuards>> {
-        self.guards.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locks(&self) -> MutexGuard<'_, Option<OperationLocks>> {
+        self.locks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets everything go at the end of its time, and tells when that, or a lock, is over.
-    fn watch(&self, tell: watch::Sender<bool>, limit: Duration) {
-        let guards = Arc::downgrade(&self.guards);
-        let executor = self.client.executor();
-        executor.clone().spawn(async move {
-            let end = tokio::time::Instant::now() + limit;
-            loop {
-                // Looked at again and again: who waits for a loss would keep the guards from being let go.
-                let pause = tokio::time::Instant::now() + LOOK;
-                tokio::select! {
-                    () = tokio::time::sleep_until(end.min(pause)) => {}
-                    () = tell.closed() => return,
-                }
-                let Some(guards) = guards.upgrade() else {
-                    return;
+    /// Spawns the task that ends the operation when a lock is lost or the time limit is reached.
+    fn watch(&self, is_open: watch::Sender<bool>, limit: Duration) {
+        let locks = Arc::downgrade(&self.locks);
+        self.client.executor().spawn(async move {
+            let lost = poll_fn(|cx| {
+                let Some(locks) = locks.upgrade() else {
+                    return Poll::Ready(());
                 };
-                let mut held = guards.lock().unwrap_or_else(PoisonError::into_inner);
-                let is_lost = held.as_ref().is_none_or(|held| !held.is_valid());
-                if !is_lost && tokio::time::Instant::now() < end {
-                    continue;
-                }
-                let held = held.take();
-                // After the mutex: others may have the locks at once.
-                drop(held);
-                tell.send_replace(false);
-                return;
+                let mut locks = locks.lock().unwrap_or_else(PoisonError::into_inner);
+                let locks = locks.as_mut();
+                locks.map_or(Poll::Ready(()), |locks| locks.poll_lost(cx))
+            });
+            tokio::select! {
+                () = lost => {}
+                () = tokio::time::sleep(limit) => {}
+                () = is_open.closed() => return,
+            }
+            // The holder is notified before another client can get a lock.
+            is_open.send_replace(false);
+            if let Some(locks) = locks.upgrade() {
+                let taken = locks.lock().unwrap_or_else(PoisonError::into_inner).take();
+                drop(taken);
             }
         });
     }
@@ -510,13 +513,10 @@ impl Operation {
             let delete = self.journal.iter().fold(new, super::Transaction::delete);
             delete.under_operation(&self).await?;
         }
-        let guards = self.guards().take();
+        let guards = self.locks().take().map(OperationLocks::into_guards);
         match guards {
             Some(guards) => guards.release().await.map_err(|_| OperationError::Over),
             None => Err(OperationError::Over),
         }
     }
 }
-
-/// How often the locks of an operation are looked at.
-const LOOK: Duration = Duration::from_millis(250);

@@ -431,3 +431,22 @@ async fn what_a_participant_was_given_is_done_though_the_disk_of_its_home_fails_
     );
     node.stop().await;
 }
+
+#[tokio::test]
+async fn an_operation_is_over_as_soon_as_a_lock_is_lost() {
+    let homes = Homes::start().await;
+    let client = Client::builder().endpoint(address(homes.dir.path(), "n1"));
+    let client = client.without_thread().connect().await.expect("connected");
+    let operation = client.operation("work").alone("vol/v0").await;
+    let operation = operation.expect("it is free");
+    // The client's tasks run on this thread, so each yield lets them react without a timer.
+    let is_over = async || {
+        for _ in 0..16 {
+            tokio::task::yield_now().await;
+        }
+        futures_util::FutureExt::now_or_never(operation.over()).is_some()
+    };
+    assert!(!is_over().await);
+    client.domain().shut_down();
+    assert!(is_over().await);
+}
