@@ -490,6 +490,25 @@ async fn one_who_comes_learns_the_life_of_a_lockspace_also_where_it_was_lost() {
 }
 
 #[tokio::test]
+async fn headque_and_noorder_pass_a_waiting_request_also_in_a_conversion_from_nl() {
+    let session = session().await;
+    hold(&session, "a", Mode::Pr).await;
+    session.lock(Call::lock("a", Mode::Ex)).expect("a call");
+    settle().await;
+    for (flag, expected) in [
+        (Flags::empty(), Status::Busy),
+        (Flags::HEADQUE, Status::Granted),
+        (Flags::NOORDER, Status::Granted),
+    ] {
+        let flags = flag | Flags::NOQUEUE;
+        let new = done(&session, Call::lock("a", Mode::Pr).flags(flags)).await;
+        let null = hold(&session, "a", Mode::Nl).await;
+        let converted = convert(&session, null, Mode::Pr, flags).await;
+        assert_eq!((new.status, converted), (expected, expected), "{flag:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_node_knows_whether_it_is_alone_in_a_lockspace() {
     let domain = domain();
     let (one, other) = (manager_of(&domain), manager_of(&domain));

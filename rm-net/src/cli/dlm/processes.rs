@@ -60,13 +60,14 @@ impl Processes {
         Ok(())
     }
 
-    /// Returns `true` if the agent can kill that process.
+    /// Returns `true` if the agent can kill that process, or the process has already exited.
     pub(super) fn can_kill(&self, id: Pid) -> bool {
         let list = self.list();
         let process = list.all.iter().find(|process| process.id == id);
         process.is_some_and(|process| {
             process.kill_switch.is_some()
                 || (process.pidfd.is_ok() && test_kill_process(id).is_ok())
+                || process.has_exited()
         })
     }
 
