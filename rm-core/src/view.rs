@@ -99,8 +99,24 @@ pub struct View {
     epoch: u32,
     /// The first epoch of the cluster.
     founded: u32,
+    origin: Option<Origin>,
     lease: LeaseTerms,
     members: Vec<Member>,
+}
+
+/// The identity of the view that began an unbroken sequence of views.
+///
+/// The origin tells a cluster apart from one that was founded under the same name after the
+/// coordinator lost its data. Only the coordinator stores it; it is not sent to clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::exhaustive_structs, reason = "a store writes each field")]
+pub struct Origin {
+    /// The random number of the process that wrote the first view.
+    pub run: u64,
+    /// The epoch of the first view.
+    pub epoch: u32,
+    /// The longest lease of the clusters that the first view replaced, or zero if it replaced none.
+    pub former_lease: Duration,
 }
 
 /// A view that cannot be.
@@ -179,6 +195,7 @@ impl View {
         Ok(Self {
             epoch,
             founded: 0,
+            origin: None,
             lease,
             members,
         })
@@ -190,6 +207,19 @@ impl View {
     pub const fn founded_in(mut self, founded: u32) -> Self {
         self.founded = founded;
         self
+    }
+
+    /// Sets or removes the view's origin.
+    #[must_use]
+    pub const fn with_origin(mut self, origin: Option<Origin>) -> Self {
+        self.origin = origin;
+        self
+    }
+
+    /// Returns the view's origin. Views that older versions wrote have none.
+    #[must_use]
+    pub const fn origin(&self) -> Option<Origin> {
+        self.origin
     }
 
     /// The first epoch of the cluster; 0 where that is not known.

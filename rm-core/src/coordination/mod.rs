@@ -34,13 +34,15 @@
 //!
 //! # A store that lost its past
 //!
-//! The first epoch of an empty store is the number of minutes since 2020, by the wall clock of whoever proposes it. And no
-//! node proposes an epoch that is not larger than all it has seen. Where registrations go back, a node stays outside
-//! ([`Refusal::WentBack`]): its neighbours could take its next life for the former one. It registers again and again until its
-//! number is larger than the former: of a young cluster that takes seconds, since each heartbeat counts.
+//! The first epoch of an empty store is the number of minutes since 2020. A node that remembers a
+//! cluster which the store does not continue resets the cluster, as `recovery.rs` describes. A
+//! process never accepts a registration number at or below one that it had before
+//! ([`Refusal::WentBack`]), because its peers could confuse the two. It registers repeatedly until
+//! the number is higher, which takes seconds in a young cluster.
 
 mod liveness;
 mod plan;
+mod recovery;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -54,17 +56,23 @@ use crate::session::lease::{GUARD, LeaseTerms};
 use crate::time::Time;
 use crate::view::View;
 
+pub use self::recovery::{EPOCH_MARGIN, Remembered, SeenView};
 pub use self::store::{
     Answer, BadRecord, Change, Compare, Key, Record, RecordKey, RecordState, Snapshot, Stored,
     Transaction,
 };
 
 use self::liveness::Liveness;
+use self::recovery::Recovery;
 
 /// The shortest time between two epochs, in true time.
 pub const EPOCH_EVERY: Duration = Duration::from_secs(1);
 /// The number of proofs of death that are remembered; of more, the smallest registration is forgotten.
 pub const DEAD_MAX: usize = 256;
+
+/// The text that begins each [`Refusal`] caused by a coordinator's loss of data. Clients receive
+/// refusals as text, and recognize these by it.
+pub const LOST_PAST: &str = "the coordinator lost its past";
 
 /// An operation that a node wants done at the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,13 +109,21 @@ pub enum Refusal {
     },
     /// The coordinator gave a registration that is not larger than an earlier one.
     #[error(
-        "the coordinator lost its past: it gave this node the registration {got}, and had given {had} before; the node comes back by itself once the numbers are larger, or at once where you stop all nodes, wait one lease, and start them again"
+        "{LOST_PAST}: it gave this node the registration {got}, and had given {had} before; the node comes back by itself once the numbers are larger, or immediately if you restart it"
     )]
     WentBack {
         /// The number that it gave earlier.
         had: u64,
         /// The number that it gave now.
         got: u64,
+    },
+    /// The cluster was reset, and admits no members until the old leases have run down.
+    #[error(
+        "{LOST_PAST}: the cluster admits no members for {wait:.1?}, because clients may still hold locks under the old leases; it resumes by itself"
+    )]
+    Reset {
+        /// The length of the wait.
+        wait: Duration,
     },
 }
 
@@ -181,6 +197,7 @@ pub struct Coordination {
     refusal: Option<Refusal>,
     /// A registration that came to nothing: its record goes with the next.
     useless: Option<RecordKey>,
+    recovery: Recovery,
 }
 
 impl Coordination {
@@ -210,6 +227,7 @@ impl Coordination {
             looked: now,
             refusal: None,
             useless: None,
+            recovery: Recovery::default(),
         })
     }
 
@@ -263,7 +281,8 @@ impl Coordination {
     /// The member that has this node's name, and must be out before this one joins.
     #[must_use]
     pub fn waits_for(&self) -> Option<u64> {
-        let view = self.stored.as_ref().map(|stored| &stored.value)?;
+        let stored = self.stored.as_ref().filter(|_| !self.recovery.needs_reset);
+        let view = &stored?.value;
         let holder = view.members().iter().find(|it| it.name == self.name)?;
         (self.reg() != Some(holder.reg)).then_some(holder.reg)
     }
@@ -274,7 +293,7 @@ impl Coordination {
         if !self.is_connected || self.is_refused_for_good() {
             return Time::MAX;
         }
-        match self.standing {
+        let tick = match self.standing {
             MembershipPhase::Out { register_at } => register_at,
             MembershipPhase::Registering | MembershipPhase::Left => Time::MAX,
             MembershipPhase::In(life) => {
@@ -292,7 +311,8 @@ impl Coordination {
                 // The pulse: who looks less often takes itself to have been paused.
                 beat.min(propose).min(self.looked.after(self.every()))
             }
-        }
+        };
+        tick.min(self.reset_at().unwrap_or(Time::MAX))
     }
 
     /// Returns what to do next. Ask until it is `None`. `first_epoch` is the epoch of an empty store: the minutes since 2020 by
@@ -303,7 +323,7 @@ impl Coordination {
         if !self.is_connected || self.is_refused_for_good() {
             return None;
         }
-        match self.standing {
+        let command = match self.standing {
             MembershipPhase::Out { register_at } if now >= register_at => Some(self.register()),
             MembershipPhase::In(life) => {
                 let beat = self.beat(now, life);
@@ -312,7 +332,8 @@ impl Coordination {
             MembershipPhase::Out { .. } | MembershipPhase::Registering | MembershipPhase::Left => {
                 None
             }
-        }
+        };
+        command.or_else(|| self.reset(now, first_epoch))
     }
 
     /// The coordinator can be reached again. Its driver reads it afresh.
@@ -412,6 +433,7 @@ impl Coordination {
             return;
         }
         self.revision = snapshot.revision;
+        self.check_history(now, snapshot);
         if let Some(stored) = &snapshot.view
             && !self.take_view(now, stored)
         {
@@ -511,7 +533,8 @@ impl Coordination {
     }
 
     fn may_be_member(&self) -> bool {
-        self.record.state != RecordState::Left && self.refusal.is_none()
+        let is_above_floor = self.view().map(View::epoch) > Some(self.recovery.epoch_floor);
+        self.record.state != RecordState::Left && self.refusal.is_none() && is_above_floor
     }
 
     fn set_state(&mut self, state: RecordState) {
@@ -565,17 +588,15 @@ impl Coordination {
             self.refusal = Some(Refusal::OtherLease { ours, cluster });
             return false;
         }
-        let known = self.stored.as_ref().map(|known| known.modified);
-        if known == Some(stored.modified) {
-            return true;
+        if self.stored.as_ref() != Some(stored) {
+            self.stored = Some(stored.clone());
+            self.stored_since = now;
         }
-        self.stored = Some(stored.clone());
-        self.stored_since = now;
         let epoch = stored.value.epoch();
-        if self.view.as_ref().is_some_and(|view| view.epoch() >= epoch) {
-            // The store went back. The next proposal goes beyond what was seen.
+        if self.recovery.needs_reset || self.view().is_some_and(|view| view.epoch() >= epoch) {
             return true;
         }
+        self.recovery.on_accepted(&stored.value);
         self.view = Some(stored.value.clone());
         if let MembershipPhase::In(life) = &mut self.standing {
             let (was_member, reg) = (life.is_member, life.reg);

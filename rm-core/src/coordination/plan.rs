@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
-use crate::view::{MEMBERS_MAX, Member, View};
+use crate::view::{MEMBERS_MAX, Member, Origin, View};
 
 use super::liveness::LastHeartbeat;
 use super::store::{Change, Compare, Key, RecordState, Transaction};
@@ -31,7 +31,7 @@ impl Coordination {
     /// The proposal that is due, if one is.
     pub(super) fn propose(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.proposing.at = None;
-        if self.proposing.is_under_way || !self.hears(now) {
+        if self.proposing.is_under_way || self.recovery.needs_reset || !self.hears(now) {
             return None;
         }
         let Some(plan) = self.plan(now) else {
@@ -42,7 +42,8 @@ impl Coordination {
         let mut at = due.max(self.proposing.not_before);
         at = at.after(self.retry() * self.rank(now));
         if self.stored.is_some() {
-            at = at.max(self.stored_since.after(LeaseTerms::wait(EPOCH_EVERY)));
+            let pause = LeaseTerms::wait(EPOCH_EVERY).max(self.reset_wait().unwrap_or_default());
+            at = at.max(self.stored_since.after(pause));
         }
         if now < at {
             self.proposing.at = Some(at);
@@ -105,10 +106,9 @@ impl Coordination {
         members.extend(self.joins(now, &members).into_iter().take(room));
         let epoch = view.map(View::epoch);
         let is_wanted = epoch.is_some() && self.proposing.after >= epoch;
-        let went_back = self.view.as_ref().map(View::epoch) > epoch;
+        let is_too_low = epoch.is_some_and(|epoch| epoch <= self.recovery.epoch_floor);
         let differs = members.len() > stays.len() || stays != before;
-        let is_view = view.is_some() || !members.is_empty();
-        let is_due = differs || ((is_wanted || went_back) && is_view);
+        let is_due = differs || is_wanted || is_too_low;
         is_due.then_some(ViewChange { members, evicted })
     }
 
@@ -165,10 +165,7 @@ impl Coordination {
     }
 
     fn transaction(&self, plan: ViewChange, first_epoch: u32) -> Option<Transaction> {
-        let mut compares = vec![match &self.stored {
-            Some(stored) => Compare::Modified(Key::View, stored.modified),
-            None => Compare::Absent(Key::View),
-        }];
+        let mut compares = vec![self.view_is_unchanged()];
         let mut changes = Vec::new();
         for reg in plan.evicted {
             // One whose record is gone has nothing to compare: no record has its creation revision again.
@@ -182,22 +179,20 @@ impl Coordination {
             let entry = self.liveness.entry(member.reg)?;
             compares.push(Compare::Created(Key::Record(entry.key.clone()), member.reg));
         }
-        let seen = self.view.as_ref().map(View::epoch);
-        let stored = self.stored.as_ref().map(|stored| stored.value.epoch());
-        let epoch = match (stored, seen) {
-            (None, None) => first_epoch.max(1),
-            (None, Some(seen)) => first_epoch.max(seen.checked_add(1)?),
-            (Some(_), _) => stored.max(seen)?.checked_add(1)?,
-        };
+        let stored = self.stored.as_ref().map(|stored| &stored.value);
+        let next = stored.map_or(Some(first_epoch), |view| view.epoch().checked_add(1))?;
+        let epoch = next.max(self.recovery.epoch_floor.checked_add(1)?);
         // Each member was checked, and the members of one view are told apart by name and registration.
         let view = View::new(epoch, self.record.lease.length(), plan.members).ok()?;
-        // A store that lost its past, as far as this node knows, has no first view: somebody may trust what was before.
-        let founded = match (&self.stored, seen) {
-            (Some(stored), _) => stored.value.founded(),
-            (None, None) => epoch,
-            (None, Some(_)) => 0,
+        // Only a node that remembers no cluster gets here without a stored view.
+        let first = Origin {
+            run: self.run,
+            epoch,
+            former_lease: Duration::ZERO,
         };
-        changes.push(Change::PutView(view.founded_in(founded)));
+        let view = view.founded_in(stored.map_or(epoch, View::founded));
+        let origin = stored.map_or(Some(first), View::origin);
+        changes.push(Change::PutView(view.with_origin(origin)));
         Some(Transaction { compares, changes })
     }
 }

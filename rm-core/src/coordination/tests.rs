@@ -347,3 +347,80 @@ fn a_full_cluster_that_restarts_fits_into_transactions() {
     assert_eq!(room.store.names().len(), 64);
     assert!((64..128).all(|index| room.is_good(index)));
 }
+
+/// Returns the contents of a data directory in which an older version noted only a registration.
+fn registered(reg: u64, minute: u32) -> Remembered {
+    let lease = LEASE_DEFAULT;
+    Remembered::Registration { reg, minute, lease }
+}
+
+/// Starts node "z" with `remembered`, and returns `true` if it resets the cluster.
+fn resets(mut room: Room, remembered: Remembered) -> bool {
+    let joiner = node(room.now, "z", 9).remembering(remembered);
+    room.nodes.push(joiner);
+    room.pass(20 * MS);
+    room.nodes[0].reset_wait().is_some()
+}
+
+/// Returns a cluster whose view an older version wrote.
+fn without_origin() -> Room {
+    let mut room = Room::of(&["a"]);
+    let stored = room.store.0.view.as_mut().unwrap();
+    stored.value = stored.value.clone().with_origin(None);
+    room
+}
+
+#[test]
+fn an_old_directory_resets_an_empty_store() {
+    assert!(resets(Room::empty(&[]), registered(2, FIRST)));
+}
+
+#[test]
+fn an_old_directory_resets_a_store_that_has_not_reached_its_registration() {
+    assert!(resets(without_origin(), registered(1_000, FIRST)));
+}
+
+#[test]
+fn an_old_directory_resets_a_cluster_that_was_founded_after_its_registration() {
+    assert!(resets(without_origin(), registered(2, FIRST - 2)));
+    assert!(resets(Room::of(&["a"]), registered(2, FIRST)));
+}
+
+#[test]
+fn an_old_directory_does_not_reset_its_own_cluster() {
+    assert!(!resets(without_origin(), registered(2, FIRST)));
+}
+
+#[test]
+fn a_view_whose_origin_an_older_version_dropped_causes_no_reset() {
+    let seen = Room::of(&["a"]).nodes[0].seen_view().unwrap();
+    assert!(!resets(without_origin(), Remembered::View(seen)));
+}
+
+#[test]
+fn a_node_that_returns_after_a_reset_causes_another_only_if_its_lease_was_longer() {
+    for (lease, is_reset) in [(LEASE_DEFAULT, false), (2 * LEASE_DEFAULT, true)] {
+        let seen = Room::of(&["a"]).nodes[0].seen_view().unwrap();
+        let mut room = Room::empty(&[]);
+        let first = node(room.now, "a", 8).remembering(Remembered::View(seen));
+        room.nodes.push(first);
+        room.pass(2 * M);
+        assert!(room.is_good(0));
+        let remembered = Remembered::View(SeenView { lease, ..seen });
+        assert_eq!(resets(room, remembered), is_reset, "{lease:?}");
+    }
+}
+
+#[test]
+fn a_former_standalone_server_is_a_member_only_above_its_last_epoch() {
+    for others in [&[][..], &["a"]] {
+        let mut room = Room::of(others);
+        let (index, floor) = (others.len(), FIRST + 500);
+        room.nodes.push(node(room.now, "z", 9).above_epoch(floor));
+        for _ in 0..400 {
+            room.pass(10 * MS);
+            assert!(!room.is_good(index) || room.store.view().epoch() > floor);
+        }
+        assert!(room.is_good(index));
+    }
+}

@@ -13,6 +13,8 @@
 //!
 //! After the faults: the view has those that live and did not leave, and each of them knows it.
 //!
+//! `world/data_loss.rs` adds a coordinator that loses its data, and has checks of its own.
+//!
 //! All of a run follows from its seed. A failure prints it; `RM_SEED=n` runs that seed alone, `RM_SEEDS=n` the first `n`.
 
 #![allow(
@@ -24,7 +26,7 @@ mod world;
 
 use std::env;
 
-use world::{Fault, World};
+use world::{Fault, Loss, World};
 
 /// What CI runs.
 const SEEDS: u64 = 120;
@@ -77,4 +79,27 @@ fn an_outage_of_the_coordinator_evicts_nobody() {
             panic!("seed {seed}: {what}; run it alone with RM_SEED={seed}");
         }
     }
+}
+
+fn lose_data(loss: Loss) {
+    for seed in seeds() {
+        if let Err(what) = World::new(seed).lose_data(loss) {
+            panic!("seed {seed}: {what}; run it alone with RM_SEED={seed}");
+        }
+    }
+}
+
+#[test]
+fn members_wait_out_old_leases_after_the_coordinator_comes_back_empty() {
+    lose_data(Loss::Emptied);
+}
+
+#[test]
+fn members_wait_out_old_leases_after_a_new_node_founded_the_cluster_again() {
+    lose_data(Loss::FoundedByNewNode);
+}
+
+#[test]
+fn members_wait_out_old_leases_after_the_coordinator_is_restored_from_a_backup() {
+    lose_data(Loss::Restored);
 }

@@ -4,13 +4,17 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use rm_core::coordination::{
-    Beat, Command, Coordination, Record, RecordKey, RecordState, Transaction,
+    Beat, Command, Coordination, Record, RecordKey, RecordState, Remembered, Transaction,
 };
 use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::testing::coordinator::{Coordinator, Delivery, Network};
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_core::view::View;
+
+mod data_loss;
+
+pub(crate) use self::data_loss::Loss;
 
 const LEASE: Duration = Duration::from_secs(15);
 const M: Duration = Duration::from_secs(4);
@@ -79,6 +83,8 @@ struct Node {
     /// What arrived while it was paused.
     inbox: VecDeque<Delivery<Ticket>>,
     leaves: bool,
+    /// The contents of its data directory.
+    directory: Option<Remembered>,
 }
 
 impl Node {
@@ -109,6 +115,10 @@ pub(crate) struct World {
     /// When each cut or outage or slowness is over.
     mend_at: Vec<(Time, Fault, usize)>,
     events: u32,
+    /// The lease with which nodes start.
+    lease: Duration,
+    /// Set when the coordinator has lost data.
+    lost: Option<data_loss::LostCluster>,
 }
 
 impl World {
@@ -131,6 +141,7 @@ impl World {
                 paused_until: Time::ZERO,
                 inbox: VecDeque::new(),
                 leaves: false,
+                directory: None,
             }
         });
         let nodes = nodes.collect();
@@ -144,6 +155,8 @@ impl World {
             next_fault: Time::ZERO,
             mend_at: Vec::new(),
             events: 0,
+            lease: LEASE,
+            lost: None,
         };
         for node in 0..count {
             world.start(node);
@@ -312,6 +325,7 @@ impl World {
                 Delivery::Store(snapshot) => machine.on_store(local, &snapshot),
             }
         }
+        node.directory = machine.seen_view().map(Remembered::View).or(node.directory);
         let process = node.process;
         while let Some(command) = machine.poll(local, FIRST_EPOCH) {
             let (ticket, transaction): (_, Transaction) = match command {
@@ -324,6 +338,9 @@ impl World {
     }
 
     fn check(&mut self) -> Result<(), String> {
+        if self.lost.is_some() {
+            return self.check_after_loss();
+        }
         let stored = self.coordinator.store().snapshot().view.as_ref();
         let view = stored.map(|stored| &stored.value);
         if view != self.last_view.as_ref() {
@@ -359,7 +376,7 @@ impl World {
 
     /// A new process of that node.
     fn start(&mut self, index: usize) {
-        let terms = LeaseTerms::new(LEASE).expect("a lease");
+        let terms = LeaseTerms::new(self.lease).expect("a lease");
         let record = Record {
             address: format!("10.0.0.{index}:7600"),
             weight: 1,
@@ -371,8 +388,11 @@ impl World {
         let (now, name) = (node.clock(self.now), format!("n{index}"));
         node.process += 1;
         node.inbox.clear();
-        node.machine =
-            Some(Coordination::new(now, name.as_bytes(), run, record).expect("a record"));
+        let machine = Coordination::new(now, name.as_bytes(), run, record).expect("a record");
+        node.machine = Some(match node.directory {
+            Some(remembered) => machine.remembering(remembered),
+            None => machine,
+        });
         self.coordinator.connect(self.now, index);
     }
 

@@ -1,0 +1,261 @@
+//! Recovery from a coordinator that has lost its data or was restored from a backup.
+//!
+//! A node remembers the newest view that it accepted, in memory and in its data directory. If the
+//! stored view does not descend from that view, clients may still hold locks that no current
+//! member knows about. The node then stops acting as a member and writes a *reset view*:
+//!
+//! * The reset view has no members, and the same transaction deletes the records of the members
+//!   that it replaces. Every later member is therefore a new registration without ledgers, and
+//!   waits one lease before it grants credit that no client claims.
+//! * Its epoch is higher than every epoch that the node knows, so fencing tokens keep rising.
+//! * Its [`Origin`] states the longest lease of the replaced clusters. No node proposes the next
+//!   view until the old members have stopped renewing leases, and until at most one current lease
+//!   remains of the leases that they renewed.
+//!
+//! The wait is stored at the coordinator, so it also binds nodes that remember nothing and nodes
+//! that restart during the wait. Writing a reset view needs no registration.
+//!
+//! A node that remembers nothing cannot tell an emptied coordinator from a new one. It founds a
+//! cluster and grants locks until the first node that does remember connects.
+
+use core::time::Duration;
+
+use crate::session::lease::LeaseTerms;
+use crate::time::Time;
+use crate::view::{Origin, View};
+
+use super::store::{Change, Compare, Key, Snapshot, Transaction};
+use super::{Command, Coordination, MembershipPhase};
+
+/// Number of epochs to skip after an epoch that was read from a data directory.
+///
+/// The directory is written in the background, and the cluster may have advanced after the node
+/// stopped. A cluster has at most one new epoch per second.
+pub const EPOCH_MARGIN: u32 = 64;
+
+/// The facts about a view that a node needs to recognize the view's descendants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "a driver stores each field")]
+pub struct SeenView {
+    /// The view's epoch.
+    pub epoch: u32,
+    /// The cluster's first epoch, or 0 if it is unknown.
+    pub founded: u32,
+    /// The view's origin, if the view states one.
+    pub origin: Option<Origin>,
+    /// The longest lease under which a client may hold a lock during this view.
+    pub lease: Duration,
+}
+
+impl SeenView {
+    pub(super) fn of(view: &View) -> Self {
+        Self {
+            epoch: view.epoch(),
+            founded: view.founded(),
+            origin: view.origin(),
+            lease: (view.lease().length()).max(former_lease(view).unwrap_or_default()),
+        }
+    }
+
+    /// Returns `true` if `origin` may belong to the same sequence of views as this view.
+    ///
+    /// Older versions drop the origin when they write a view, so a missing origin matches.
+    #[must_use]
+    pub fn matches_origin(&self, origin: Option<Origin>) -> bool {
+        origin.is_none() || origin == self.origin
+    }
+}
+
+/// A node's knowledge of the cluster that it belonged to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Remembered {
+    /// The newest view that the node accepted.
+    View(SeenView),
+    /// The node's last registration. Older versions stored nothing else.
+    Registration {
+        /// The registration number.
+        reg: u64,
+        /// The time of the registration, in minutes since 2020.
+        minute: u32,
+        /// The lease that the cluster is assumed to have used.
+        lease: Duration,
+    },
+}
+
+impl Remembered {
+    /// Returns the longest lease under which a client may hold a lock of that cluster.
+    #[must_use]
+    pub const fn lease(&self) -> Duration {
+        match self {
+            Self::View(seen) => seen.lease,
+            Self::Registration { lease, .. } => *lease,
+        }
+    }
+
+    /// Returns an epoch above those that the cluster used, given that this value was read from a
+    /// data directory. `first_epoch` is the current time in minutes since 2020.
+    #[must_use]
+    pub fn epoch_bound(&self, first_epoch: u32) -> u32 {
+        self.epoch().max(first_epoch).saturating_add(EPOCH_MARGIN)
+    }
+
+    const fn epoch(&self) -> u32 {
+        match self {
+            Self::View(seen) => seen.epoch,
+            Self::Registration { .. } => 0,
+        }
+    }
+
+    /// Returns `true` if the stored view descends from the remembered cluster, or from a reset
+    /// view that accounts for its epochs and leases. `name` is the node's name.
+    fn is_continued_by(&self, snapshot: &Snapshot, name: &[u8]) -> bool {
+        let Some(view) = snapshot.view.as_ref().map(|stored| &stored.value) else {
+            return false;
+        };
+        let covers = |it: Origin| it.epoch > self.epoch() && it.former_lease >= self.lease();
+        if view.origin().is_some_and(covers) {
+            return true;
+        }
+        match *self {
+            Self::View(seen) => {
+                seen.matches_origin(view.origin())
+                    && view.founded() == seen.founded
+                    && view.epoch() >= seen.epoch
+            }
+            Self::Registration { reg, minute, .. } => {
+                let is_listed = (view.members().iter()).any(|it| it.name == name && it.reg == reg);
+                // The version that wrote the directory founds clusters without an origin.
+                let is_founded_later = view.founded() > minute.saturating_add(1)
+                    || (view.origin().is_some() && view.founded() >= minute);
+                snapshot.revision >= reg && (is_listed || !is_founded_later)
+            }
+        }
+    }
+}
+
+/// The state of a node's comparison of the coordinator with the cluster that it remembers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Recovery {
+    remembered: Option<Remembered>,
+    /// Whether `remembered` was read from a data directory.
+    is_from_disk: bool,
+    /// Whether the stored view does not continue `remembered`, so that a reset view is due.
+    pub(super) needs_reset: bool,
+    /// The node grants locks only in epochs above this one.
+    pub(super) epoch_floor: u32,
+}
+
+impl Recovery {
+    pub(super) fn on_accepted(&mut self, view: &View) {
+        self.remembered = Some(Remembered::View(SeenView::of(view)));
+        self.is_from_disk = false;
+    }
+}
+
+/// Returns the longest lease of the replaced clusters if `view` is a reset view.
+fn former_lease(view: &View) -> Option<Duration> {
+    let origin = view.origin().filter(|it| it.epoch == view.epoch())?;
+    (!origin.former_lease.is_zero()).then_some(origin.former_lease)
+}
+
+impl Coordination {
+    /// Tells a new node what its data directory records about an earlier cluster.
+    #[must_use]
+    pub const fn remembering(mut self, remembered: Remembered) -> Self {
+        self.recovery.remembered = Some(remembered);
+        self.recovery.is_from_disk = true;
+        self
+    }
+
+    /// Makes a new node grant locks only in epochs above `epoch`, which it used as a standalone
+    /// server. The node raises the cluster's epoch if necessary.
+    #[must_use]
+    pub const fn above_epoch(mut self, epoch: u32) -> Self {
+        self.recovery.epoch_floor = epoch;
+        self
+    }
+
+    /// Returns the newest view that this process accepted, in the form in which the driver stores
+    /// it for [`remembering`](Self::remembering).
+    #[must_use]
+    pub fn seen_view(&self) -> Option<SeenView> {
+        self.view.as_ref().map(SeenView::of)
+    }
+
+    /// Returns how long the cluster stays without members if the stored view is a reset view.
+    #[must_use]
+    pub fn reset_wait(&self) -> Option<Duration> {
+        let view = &self.stored.as_ref()?.value;
+        let former = former_lease(view)?;
+        let membership = LeaseTerms::new(former).map_or(former, |it| it.member_length());
+        // The next members wait one lease of their own before they grant unclaimed credit.
+        let excess = former.saturating_sub(view.lease().length());
+        Some(LeaseTerms::wait(membership + excess))
+    }
+
+    /// Compares the stored view with the remembered cluster.
+    pub(super) fn check_history(&mut self, now: Time, snapshot: &Snapshot) {
+        let Some(remembered) = self.recovery.remembered else {
+            return;
+        };
+        self.recovery.needs_reset = !remembered.is_continued_by(snapshot, &self.name);
+        let origin = snapshot.view.as_ref().and_then(|it| it.value.origin());
+        let was_reset = (self.seen_view()).is_some_and(|seen| !seen.matches_origin(origin));
+        if self.recovery.needs_reset || was_reset {
+            // The coordinator may give the same numbers to other processes now.
+            self.dead.clear();
+            if matches!(self.standing, MembershipPhase::In(life) if life.is_member) {
+                self.fall_out(now);
+            }
+        }
+    }
+
+    /// Returns the time at which a reset view is to be written, if one is due.
+    pub(super) fn reset_at(&self) -> Option<Time> {
+        let is_due = self.recovery.needs_reset && !self.proposing.is_under_way;
+        is_due.then_some(self.proposing.not_before)
+    }
+
+    /// Returns the proposal of a reset view, if one is due now.
+    pub(super) fn reset(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
+        self.reset_at().filter(|&at| at <= now)?;
+        // If no view can be made, try again later instead of spinning.
+        self.proposing.not_before = now.after(self.retry());
+        let remembered = self.recovery.remembered?;
+        let stored = self.stored.as_ref().map(|stored| &stored.value);
+        let known = if self.recovery.is_from_disk {
+            remembered.epoch_bound(first_epoch)
+        } else {
+            remembered.epoch()
+        };
+        let highest = known.max(stored.map_or(0, View::epoch));
+        let epoch = first_epoch.max(highest.checked_add(1)?);
+        let lease = self.record.lease.length();
+        let replaced = stored.map_or(lease, |view| SeenView::of(view).lease);
+        let origin = Origin {
+            run: self.run,
+            epoch,
+            former_lease: remembered.lease().max(replaced),
+        };
+        let view = View::new(epoch, lease, Vec::new()).ok()?;
+        let members = stored.map_or(&[][..], View::members).iter();
+        let records = members.filter_map(|member| self.liveness.entry(member.reg));
+        let deletions = records.map(|entry| Change::Delete(entry.key.clone()));
+        let put = Change::PutView(view.with_origin(Some(origin)));
+        let transaction = Transaction {
+            compares: vec![self.view_is_unchanged()],
+            changes: deletions.chain([put]).collect(),
+        };
+        self.proposing.is_under_way = true;
+        Some(Command::Propose(transaction))
+    }
+
+    /// Returns the precondition that the stored view is still the one that this node read.
+    pub(super) fn view_is_unchanged(&self) -> Compare {
+        match &self.stored {
+            Some(stored) => Compare::Modified(Key::View, stored.modified),
+            None => Compare::Absent(Key::View),
+        }
+    }
+}

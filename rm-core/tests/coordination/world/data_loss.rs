@@ -1,0 +1,138 @@
+//! A coordinator that loses its data while nodes keep running, restart, or are cut off from it.
+//!
+//! A new member grants unclaimed credit one lease after it joins, or immediately if it has founded
+//! the cluster or takes over from a member that is already granting. So whenever a node that
+//! remembers the lost cluster believes in a new membership:
+//!
+//! * its epoch is above all epochs of the lost cluster;
+//! * its view is not marked as founded, and has no member of a view from before the reset;
+//! * no member of the lost cluster still believes in its membership;
+//! * at most one current lease remains of the leases that those members could have renewed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rm_core::coordination::Coordination;
+use rm_core::time::Time;
+use rm_core::view::{RootId, View};
+
+use super::{Fault, HEALED_AFTER, LEASE, M, World};
+
+/// The way in which the coordinator loses data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Loss {
+    Emptied,
+    /// The coordinator is emptied, and a node without a data directory reaches it first.
+    FoundedByNewNode,
+    Restored,
+}
+
+/// The checker's knowledge of the lost cluster.
+pub(super) struct LostCluster {
+    last_view: View,
+    /// The true time at which the last of its members stops believing in its membership.
+    believed_until: Time,
+    /// The nodes that remember it.
+    witnesses: Vec<usize>,
+    /// The members of the cluster that a new node founded.
+    founders: BTreeSet<RootId>,
+}
+
+impl World {
+    pub(crate) fn lose_data(&mut self, loss: Loss) -> Result<(), String> {
+        self.go_on(self.now.after(2 * M), &[])?;
+        let backup = self.coordinator.store().clone();
+        for _ in 0..=self.random.below(3) {
+            let now = self.nodes[0].clock(self.now);
+            self.command(Fault::NewEpoch, 0, now);
+            self.go_on(self.now.after(M), &[])?;
+        }
+        self.all_are_well()?;
+        let first_witness = usize::from(loss == Loss::FoundedByNewNode);
+        self.lost = Some(LostCluster {
+            last_view: self.last_view.clone().ok_or("there is no view")?,
+            believed_until: self.believed_until(),
+            witnesses: (first_witness..self.nodes.len()).collect(),
+            founders: BTreeSet::new(),
+        });
+        match loss {
+            Loss::Restored => *self.coordinator.store_mut() = backup,
+            Loss::Emptied | Loss::FoundedByNewNode => self.coordinator.store_mut().lose_all(),
+        }
+        self.restart_some(loss);
+        // Nodes also restart and lose their connection during the wait.
+        self.next_fault = self.now.after(M / 2);
+        self.go_on(self.now.after(LEASE), &[Fault::Kill, Fault::Disconnect])?;
+        self.go_on(self.now.after(HEALED_AFTER), &[])?;
+        self.heal()
+    }
+
+    fn believed_until(&self) -> Time {
+        let ends = self.nodes.iter().filter_map(|node| {
+            let until = node.machine.as_ref()?.good_until()?;
+            Some(node.true_time(until))
+        });
+        ends.max().unwrap_or(Time::ZERO)
+    }
+
+    /// Restarts some nodes, or all of them with a shorter lease, and cuts some off for a while.
+    fn restart_some(&mut self, loss: Loss) {
+        // The lease of a restored cluster is that of the backup.
+        let changes_lease = loss != Loss::Restored && self.random.percent(40);
+        if changes_lease {
+            self.lease = LEASE / 3;
+        }
+        for index in 0..self.nodes.len() {
+            let is_new = loss == Loss::FoundedByNewNode && index == 0;
+            if is_new {
+                self.nodes[index].directory = None;
+            }
+            if is_new || changes_lease || self.random.percent(60) {
+                self.coordinator.forget(index);
+                self.start(index);
+            } else {
+                self.coordinator.disconnect(self.now, index);
+            }
+            if !is_new && (loss == Loss::FoundedByNewNode || self.random.percent(30)) {
+                let delay = Duration::from_millis(self.random.below(8_000));
+                self.coordinator.cut(index);
+                self.mend_at
+                    .push((self.now.after(delay), Fault::Cut, index));
+            }
+        }
+    }
+
+    pub(super) fn check_after_loss(&mut self) -> Result<(), String> {
+        let stored = self.coordinator.store().snapshot().view.as_ref();
+        self.last_view = stored.map(|stored| stored.value.clone());
+        let Some(lost) = &mut self.lost else {
+            return Ok(());
+        };
+        let founded = self.last_view.iter().filter(|view| view.founded() != 0);
+        let founders = founded.flat_map(View::members).map(|member| member.id());
+        lost.founders.extend(founders);
+        for &index in &lost.witnesses {
+            let node = &self.nodes[index];
+            let is_good = |it: &&Coordination| it.good_until() > Some(node.clock(self.now));
+            let view = (node.machine.as_ref().filter(is_good)).and_then(Coordination::view);
+            let Some(view) = view.filter(|&view| *view != lost.last_view) else {
+                continue;
+            };
+            let is_fresh = |id: RootId| !lost.founders.contains(&id);
+            let wrong = if view.epoch() <= lost.last_view.epoch() {
+                "its epoch was used before"
+            } else if view.founded() != 0 || !view.members().iter().all(|it| is_fresh(it.id())) {
+                "its members grant locks without waiting"
+            } else if self.now.after(self.lease) < lost.believed_until.after(LEASE) {
+                "the old leases outlast the wait of its members"
+            } else {
+                continue;
+            };
+            return Err(format!(
+                "at {} node {index} is in {view}: {wrong}",
+                self.now
+            ));
+        }
+        Ok(())
+    }
+}
