@@ -16,6 +16,7 @@
 //! somebody who waits at a later home, or further ahead in the same queues: there is no circle. And a transaction is refused
 //! once at most for being in the way.
 
+mod doubt;
 mod home;
 mod id;
 mod locks;
@@ -24,6 +25,7 @@ mod refusals;
 mod storage;
 mod transaction;
 
+pub use self::doubt::InDoubt;
 pub use self::home::{Home, Input, Limits, PendingView, Reminder, Role, Standing};
 pub use self::id::{
     Attempt, BadId, BadKey, HomeId, KEY_BYTES_MAX, Key, PartId, TransactionId, Version,

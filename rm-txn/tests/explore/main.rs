@@ -27,6 +27,7 @@ const CALM: Budget = Budget {
     losses: 0,
     copies: 0,
     withdrawals: 0,
+    failed_writes: 0,
 };
 
 /// A transaction that writes at all of these homes, the first of which coordinates it.
@@ -148,10 +149,23 @@ fn one_transaction_to_which_everything_happens_once() {
         losses: 1,
         copies: 1,
         withdrawals: 1,
+        ..CALM
     };
     explore(&Scenario {
         budget,
         ..scenario("everything", 3, vec![(1, writes(&[0, 1, 2]).1)])
+    });
+}
+
+#[test]
+fn one_transaction_whose_writes_arrive_but_are_reported_as_failed() {
+    let budget = Budget {
+        failed_writes: 2,
+        ..CALM
+    };
+    explore(&Scenario {
+        budget,
+        ..scenario("failed writes", 3, vec![(1, writes(&[0, 1, 2]).1)])
     });
 }
 

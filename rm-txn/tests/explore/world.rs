@@ -11,7 +11,10 @@ use rm_txn::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
+use self::failed_writes::FailedWrite;
 use crate::disk::Disk;
+
+mod failed_writes;
 
 /// No transaction needs more attempts than that: else it goes on for ever.
 const ATTEMPTS_MAX: u64 = 12;
@@ -23,6 +26,8 @@ pub(crate) struct Budget {
     pub(crate) losses: u8,
     pub(crate) copies: u8,
     pub(crate) withdrawals: u8,
+    /// Writes that are reported as failed although they reached the disk.
+    pub(crate) failed_writes: u8,
 }
 
 /// The use that a transaction has for the object of one home.
@@ -65,6 +70,7 @@ struct Node {
     disk: Disk,
     run: u64,
     reminders: BTreeSet<Reminder>,
+    failed: Option<FailedWrite>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -121,6 +127,7 @@ impl World {
                 disk,
                 run: 1,
                 reminders: BTreeSet::new(),
+                failed: None,
             };
             (print_of(&node), Rc::new(node))
         });
@@ -156,6 +163,7 @@ impl World {
         let hears = |transaction: &usize| {
             let (coordinator, _) = &scenario.transactions[*transaction];
             self.told[*transaction] == Told::Nothing
+                && self.nodes[*coordinator].1.failed.is_none()
                 && self.nodes[*coordinator]
                     .1
                     .disk
@@ -178,7 +186,11 @@ impl World {
             self.message_steps(index, &name, push);
         }
         for home in 0..self.nodes.len() {
-            self.home_steps(scenario, home, &name, push);
+            if self.nodes[home].1.failed.is_some() {
+                self.recovery_steps(home, &name, push);
+            } else {
+                self.home_steps(scenario, home, &name, push);
+            }
         }
         if let Some((first, second)) = scenario.reads {
             self.reader_step([first, second], &name, push);
@@ -284,6 +296,17 @@ impl World {
             let mut lost = next.clone();
             lost.left.losses -= 1;
             push(name(&|| format!("{} is lost", words())), lost);
+        }
+        if self.left.failed_writes > 0 && self.nodes[to].1.failed.is_none() {
+            let mut failed = next.clone();
+            failed.left.failed_writes -= 1;
+            let (from, message) = (home_id(from), message.clone());
+            if failed.deliver_and_fail(to, Input::Message { from, message }) {
+                push(
+                    name(&|| format!("{}, and its write fails", words())),
+                    failed,
+                );
+            }
         }
         deliver(&mut next);
         push(name(&words), next);
@@ -419,6 +442,9 @@ impl World {
     }
 
     fn effects(&mut self, home: usize, input: Input) -> Vec<Effect> {
+        if self.nodes[home].1.failed.is_some() {
+            return self.effects_after_failure(home, input);
+        }
         let mut effects = Vec::new();
         self.change(home, |node| {
             node.home.input(input, &mut node.disk, &mut effects);

@@ -1,9 +1,10 @@
 //! The thread of a home: it gives inputs to the machine, writes what they write in one go, and then carries out what they want
 //! done.
 //!
-//! Whatever has come while the disk was busy is one batch, and one synced write. Nothing is said before that is on disk. After a
-//! write that failed the machine is made anew from the disk, as after a crash, and all whose transactions were under way hear that
-//! nothing was done.
+//! All inputs that arrive while the disk is busy form one batch and one synced write. Nothing is
+//! sent before that write is on disk. After a failed write, the state machine is rebuilt from the
+//! disk, as after a crash, and the transactions in flight are refused. A transaction that the
+//! failed write may have committed gets no answer until its outcome is known.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
@@ -163,6 +164,10 @@ impl HomeDriver {
                 Ok(()) => self.carry_out(),
                 Err(error) => self.on_failure(&error),
             }
+            // Only between batches: within one, the write that ends the failure would not be synced.
+            if (self.broken.as_ref()).is_some_and(|broken| broken.until <= Instant::now()) {
+                self.recover();
+            }
             if let Some(done) = stopped {
                 drop(self);
                 let _ = done.send(());
@@ -213,7 +218,7 @@ impl HomeDriver {
         }
         if let Some(broken) = &self.broken {
             let (why, is_readable) = (broken.why.clone(), broken.is_readable);
-            return self.take_less(event, why, is_readable);
+            return self.take_while_broken(event, why, is_readable);
         }
         match event {
             HomeEvent::Input(input) => self.input(input),
@@ -230,31 +235,6 @@ impl HomeDriver {
             HomeEvent::IsBack => self.hurry(),
             // The loop has looked for it.
             HomeEvent::Stop(_) => {}
-        }
-    }
-
-    /// Does what can be done while the disk cannot be written.
-    fn take_less(&mut self, event: HomeEvent, why: String, is_readable: bool) {
-        use Question::{Outcome, Pending, Read, Run};
-        match event {
-            HomeEvent::Asked(question @ (Read(_) | Outcome(_) | Pending), reply) if is_readable => {
-                self.on_question(question, reply);
-            }
-            HomeEvent::Asked(Run(run), reply) => self.fail(run.id, vec![reply], &why),
-            HomeEvent::Asked(_, reply) => reply.fail(pb::failure::Code::Unavailable, why),
-            HomeEvent::Input(Input::Message { from, message })
-                if matches!(message.say, Say::Lock { .. }) =>
-            {
-                let why = why.into();
-                self.refuse_lock(from, message, Refusal::Unavailable { why });
-            }
-            // Others keep objects until they hear how a transaction ended. Nothing is written for that.
-            HomeEvent::Input(Input::Message { from, message })
-                if is_readable && matches!(message.say, Say::Ask | Say::Locked { .. }) =>
-            {
-                self.input(Input::Message { from, message });
-            }
-            _ => {}
         }
     }
 
@@ -389,12 +369,7 @@ impl HomeDriver {
 
     /// Does what is due by now.
     fn ring(&mut self) {
-        if let Some(broken) = &self.broken {
-            if broken.until <= Instant::now() {
-                // What was asked until now is answered: nothing was written for it.
-                self.carry_out();
-                self.recover();
-            }
+        if self.broken.is_some() {
             return;
         }
         let now = Instant::now();

@@ -5,6 +5,10 @@
 //! at all. The first error of the disk is kept, and `commit` reports it; until then the methods of [`Storage`] go on with what
 //! they have, and nothing of that counts.
 //!
+//! SQLite appends a commit to its write-ahead log and then syncs the log. If that fails, this
+//! process keeps seeing the old state, but the next start may recover the commit. The next
+//! successful write overwrites the failed one, and until then its outcome is unknown ([`InDoubt`]).
+//!
 //! | table | has |
 //! |---|---|
 //! | `meta` | format, identity, run, the highest version, the horizon below which outcomes were forgotten |
@@ -17,6 +21,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,11 +29,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost::Message as _;
 use rm_txn::{
-    Attempt, CommitRecord, HomeId, Key, Known, Operation, Part, PartId, PartRecord, PartState,
-    Records, Seen, Storage, TransactionId, Version,
+    Attempt, CommitRecord, HomeId, InDoubt, Key, Known, Operation, Part, PartId, PartRecord,
+    PartState, Records, Seen, Storage, TransactionId, Version,
 };
 use rusqlite::types::FromSql;
-use rusqlite::{Connection, OptionalExtension as _, Params, Row, params};
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params, Row, params};
 
 use super::participants::{Job, Participants};
 use crate::objects::wire::{self, pb};
@@ -90,6 +95,9 @@ pub(crate) struct Log {
     participants: Participants,
     /// What they are to do once this write is on disk.
     jobs: Vec<Job>,
+    /// The transactions that this write commits.
+    decided: Vec<TransactionId>,
+    in_doubt: InDoubt,
 }
 
 /// The place where another home was seen last.
@@ -152,12 +160,21 @@ impl Log {
             is_writing: false,
             participants,
             jobs: Vec::new(),
+            decided: Vec::new(),
+            in_doubt: InDoubt::default(),
         };
         log.load()?;
         Ok(log)
     }
 
     fn load(&mut self) -> rusqlite::Result<()> {
+        // After a failed sync, recovery may have read a commit that exists only in the page cache,
+        // and syncing the log again would not write it. A checkpoint copies it and syncs the copy.
+        let checkpoint = "PRAGMA wal_checkpoint(FULL)";
+        match self.database.query_row(checkpoint, [], |_| Ok(())) {
+            Err(error) if !is_out_of_space(&error) => return Err(error),
+            _ => {}
+        }
         self.database.execute_batch(SCHEMA)?;
         let format = self.meta::<i64>("format")?;
         if let Some(later) = format.filter(|format| *format > FORMAT) {
@@ -181,6 +198,10 @@ impl Log {
 
     /// Begins another run, on disk.
     pub(crate) fn next_run(&mut self) -> rusqlite::Result<()> {
+        if !self.database.is_autocommit() {
+            // The rollback of a failed write failed as well.
+            self.database.execute_batch("ROLLBACK")?;
+        }
         let former = self.meta::<i64>("run")?.unwrap_or(0);
         // By the clock too: where an older copy of the database was restored, the runs that it does not know of are not used again.
         let since_2020 = SystemTime::now().duration_since(UNIX_EPOCH + TO_2020);
@@ -188,7 +209,13 @@ impl Log {
         let run = clock.max(former + 1);
         self.set_meta("run", run)?;
         self.run = run.cast_unsigned();
+        self.in_doubt.on_synced_write();
         Ok(())
+    }
+
+    /// Returns the transactions whose commit failed but may be found by the next start.
+    pub(crate) const fn in_doubt(&self) -> &InDoubt {
+        &self.in_doubt
     }
 
     pub(crate) const fn id(&self) -> HomeId {
@@ -283,9 +310,13 @@ impl Log {
         jobs.collect()
     }
 
-    /// Syncs what was written since. After an error nothing of it is there.
+    /// Commits and syncs the current write.
+    ///
+    /// After an error, reads show none of the write, but it may have reached the disk: see
+    /// [`in_doubt`](Self::in_doubt). A successful [`next_run`](Self::next_run) discards it.
     pub(crate) fn commit(&mut self) -> rusqlite::Result<()> {
         let is_writing = std::mem::take(&mut self.is_writing);
+        let decided = std::mem::take(&mut self.decided);
         let mut result = self.failed.take().map_or(Ok(()), Err);
         if is_writing && result.is_ok() && inode(&self.path) != self.inode {
             result = Err(rusqlite::Error::SqliteFailure(
@@ -298,6 +329,9 @@ impl Log {
         }
         if is_writing && result.is_ok() {
             result = self.database.execute_batch("COMMIT");
+            if result.as_ref().is_err_and(|error| !is_out_of_space(error)) {
+                self.in_doubt.on_failed_write(decided);
+            }
         }
         if result.is_err() {
             self.jobs.clear();
@@ -454,6 +488,20 @@ impl Log {
             params![home.0.to_be_bytes(), place.node, place.address],
         );
     }
+}
+
+/// Returns `true` if the call that just failed found no space for a write.
+///
+/// The commit record is written last, so it is incomplete in that case. A sync that finds no space
+/// has a different error code.
+fn is_out_of_space(error: &rusqlite::Error) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded};
+    let cause = io::Error::last_os_error().kind();
+    error.sqlite_error().is_some_and(|error| {
+        let is_write = error.extended_code == rusqlite::ffi::SQLITE_IOERR_WRITE;
+        error.code == ErrorCode::DiskFull
+            || (is_write && matches!(cause, FileTooLarge | QuotaExceeded))
+    })
 }
 
 /// The number of a file; 0: there is none.

@@ -2,16 +2,48 @@
 
 use std::time::Instant;
 
-use rm_txn::{Effect, HomeId, Known, Message, Outcome, Refusal, Say, TransactionId};
+use rm_txn::{Effect, HomeId, Input, Known, Message, Outcome, Refusal, Say, TransactionId};
 
-use super::{Broken, HomeDriver, RECOVER};
+use super::{Broken, HomeDriver, HomeEvent, Question, RECOVER};
 use crate::objects::home::Responder;
 use crate::objects::wire::{self, pb};
 
+/// Maximum number of requests that wait for one transaction whose outcome is unknown.
+const WAITING_MAX: usize = 8;
+
 impl HomeDriver {
-    /// The write failed: nothing of this batch is there, and nothing of it was said.
+    /// Handles an event while the disk cannot be written.
+    pub(super) fn take_while_broken(&mut self, event: HomeEvent, why: String, is_readable: bool) {
+        use pb::failure::Code::Unavailable;
+        match event {
+            HomeEvent::Asked(Question::Outcome(id), reply) if self.log.in_doubt().contains(id) => {
+                reply.fail(Unavailable, format!("its outcome is not known yet: {why}"));
+            }
+            HomeEvent::Asked(
+                question @ (Question::Read(_) | Question::Outcome(_) | Question::Pending),
+                reply,
+            ) if is_readable => self.on_question(question, reply),
+            HomeEvent::Asked(Question::Run(run), reply) => self.fail(run.id, vec![reply], &why),
+            HomeEvent::Asked(_, reply) => reply.fail(Unavailable, why),
+            HomeEvent::Input(Input::Message { from, message })
+                if matches!(message.say, Say::Lock { .. }) =>
+            {
+                let why = why.into();
+                self.refuse_lock(from, message, Refusal::Unavailable { why });
+            }
+            // Participants keep objects locked until they learn how a transaction ended.
+            HomeEvent::Input(Input::Message { from, message })
+                if is_readable && self.log.in_doubt().may_answer(&message.say) =>
+            {
+                self.input(Input::Message { from, message });
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a failed write. None of the batch's messages and answers has been sent.
     pub(super) fn on_failure(&mut self, error: &rusqlite::Error) {
-        tracing::error!(%error, "cannot write to the database of objects: all transactions under way are refused");
+        tracing::error!(%error, "cannot write to the database of objects: transactions fail until the disk works again");
         let why = self.cannot_write(error);
         for effect in std::mem::take(&mut self.effects) {
             match effect {
@@ -46,22 +78,27 @@ impl HomeDriver {
         }
     }
 
-    /// Tells the clients of a transaction that it was not carried out, unless it was before the disk failed.
-    pub(super) fn fail(&self, id: TransactionId, replies: Vec<Responder>, why: &str) {
+    /// Tells the clients of a transaction that it was refused, unless it was committed before the
+    /// disk failed. While its outcome is unknown the clients keep waiting, and a client that times
+    /// out reports an unknown outcome.
+    fn fail(&mut self, id: TransactionId, replies: Vec<Responder>, why: &str) {
         use pb::response::Answer;
         if replies.is_empty() {
             return;
         }
         let failure = |code, text| Answer::Failure(wire::failure(code, text));
-        let answer = match self.log.known(id) {
-            Ok(Known::Committed(version)) => Answer::Committed(version),
-            Ok(Known::Nothing | Known::Refused) => {
+        let known = self.log.known(id).ok();
+        let answer = match known.filter(|_| !self.log.in_doubt().contains(id)) {
+            Some(Known::Committed(version)) => Answer::Committed(version),
+            Some(Known::Nothing | Known::Refused) => {
                 failure(pb::failure::Code::Unavailable, why.to_owned())
             }
-            Ok(Known::Forgotten) => self.outcome_out(Outcome::Forgotten),
-            Err(error) => {
-                let text = format!("what became of it cannot be read: {error}");
-                failure(pb::failure::Code::Forgotten, text)
+            Some(Known::Forgotten) => self.outcome_out(Outcome::Forgotten),
+            None => {
+                let waiting = self.clients.entry(id).or_default();
+                waiting.extend(replies);
+                waiting.drain(..waiting.len().saturating_sub(WAITING_MAX));
+                return;
             }
         };
         replies
@@ -74,22 +111,31 @@ impl HomeDriver {
         let Some(why) = self.broken.as_ref().map(|broken| broken.why.clone()) else {
             return;
         };
+        // First, because this write settles the outcome of the failed one.
+        let begun = self.log.next_run();
         let clients = self.clients.iter_mut();
         let clients = clients.map(|(id, replies)| (*id, std::mem::take(replies)));
         for (id, replies) in clients.collect::<Vec<_>>() {
             self.fail(id, replies, &why);
         }
-        let replies = self.reads.drain().map(|(_, reply)| reply);
-        let replies = replies.chain(self.answers.drain(..).map(|(reply, _)| reply));
-        replies.for_each(|reply| reply.fail(pb::failure::Code::Unavailable, why.clone()));
+        for (_, reply) in self.reads.drain() {
+            reply.fail(pb::failure::Code::Unavailable, why.clone());
+        }
+        for (reply, answer) in self.answers.drain(..) {
+            let note = match answer {
+                pb::response::Answer::Settled(_) => "; the request may still take effect",
+                _ => "",
+            };
+            reply.fail(pb::failure::Code::Unavailable, format!("{why}{note}"));
+        }
         self.awaiting.clear();
         self.effects.clear();
-        let begun = self.log.next_run();
         let records = self.log.records();
         let is_readable = records.is_ok();
         let failed = match records {
             Ok(records) => {
-                let refused = self.clients.drain().map(|(id, _)| id);
+                let answered = self.clients.extract_if(|_, waiting| waiting.is_empty());
+                let refused = answered.map(|(id, _)| id);
                 let former = self.home.clone();
                 let run = self.log.run();
                 let effects = &mut self.effects;

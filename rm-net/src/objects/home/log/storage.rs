@@ -97,6 +97,7 @@ impl Storage for Log {
             out(record.transaction.client),
         );
         let version = out(record.version);
+        self.decided.push(record.transaction);
         self.write(
             "INSERT INTO outcomes (stamp, client, version) VALUES (?, ?, ?)",
             [stamp, client, version],

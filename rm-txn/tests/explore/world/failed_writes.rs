@@ -1,0 +1,79 @@
+//! A write that is reported as failed although it reached the disk.
+//!
+//! The server then sees the old contents and cannot write. Either a later write succeeds and
+//! overwrites the failed one, or the process restarts and finds the failed write complete.
+
+use rm_txn::{Effect, InDoubt, Input};
+
+use super::{Push, World};
+use crate::disk::Disk;
+
+/// The state of a server whose last write failed.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct FailedWrite {
+    /// The contents that the next start finds.
+    written: Disk,
+    in_doubt: InDoubt,
+}
+
+impl World {
+    /// Delivers a message whose write arrives but is reported as failed. Returns `false` if the
+    /// message causes no write.
+    pub(super) fn deliver_and_fail(&mut self, home: usize, input: Input) -> bool {
+        let before = self.nodes[home].1.disk.clone();
+        // The driver carries out no effect of a failed write.
+        drop(self.effects(home, input));
+        let written = self.nodes[home].1.disk.clone();
+        if super::print_of(&written) == super::print_of(&before) {
+            return false;
+        }
+        let committed = written.outcomes.keys().copied();
+        let mut in_doubt = InDoubt::default();
+        in_doubt.on_failed_write(committed.filter(|id| !before.outcomes.contains_key(id)));
+        self.change(home, |node| node.disk = before);
+        self.restart(home);
+        self.change(home, |node| {
+            // The next run cannot be recorded, and the server repeats nothing.
+            node.reminders.clear();
+            node.failed = Some(FailedWrite { written, in_doubt });
+        });
+        true
+    }
+
+    /// Gives `input` to a server that cannot write, which answers at most queries.
+    pub(super) fn effects_after_failure(&self, home: usize, input: Input) -> Vec<Effect> {
+        let node = &self.nodes[home].1;
+        let mut effects = Vec::new();
+        if let Input::Message { message, .. } = &input
+            && (node.failed.as_ref()).is_some_and(|it| it.in_doubt.may_answer(&message.say))
+        {
+            let (mut machine, mut disk) = (node.home.clone(), node.disk.clone());
+            machine.input(input, &mut disk, &mut effects);
+        }
+        effects
+    }
+
+    /// Adds the two ways in which a failure ends.
+    pub(super) fn recovery_steps(
+        &self,
+        home: usize,
+        name: &dyn Fn(&dyn Fn() -> String) -> String,
+        push: &mut Push<'_>,
+    ) {
+        let Some(failed) = &self.nodes[home].1.failed else {
+            return;
+        };
+        let mut next = self.clone();
+        next.change(home, |node| node.failed = None);
+        let mut restarted = next.clone();
+        next.restart(home);
+        push(
+            name(&|| format!("{home} overwrites its failed write")),
+            next,
+        );
+        restarted.change(home, |node| node.disk = failed.written.clone());
+        restarted.restart(home);
+        let text = || format!("{home} restarts and finds its failed write complete");
+        push(name(&text), restarted);
+    }
+}
