@@ -2,6 +2,9 @@
 //! goes on.
 #![cfg(feature = "objects")]
 
+#[cfg(target_os = "linux")]
+#[path = "cli_txn_faults/failing_disk.rs"]
+mod failing_disk;
 mod support;
 
 use std::fs::File;

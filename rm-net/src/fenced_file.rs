@@ -11,7 +11,8 @@
 //!
 //! 1. lock; read the mark, and compare;
 //! 2. the new content, under a name of its own;
-//! 3. the new mark, renamed to `NAME.fence`, unless it is the same;
+//! 3. the new mark, renamed to `NAME.fence`. An unchanged mark is written too, because an earlier
+//!    write may have failed to sync it;
 //! 4. the new content, renamed to `NAME`.
 //!
 //! A process that dies after 1 or 2 has changed nothing. After 3 the mark is raised and the content is the old one:
@@ -27,13 +28,15 @@
 //! The content is a new file each time, with the permissions of one. It is for local file systems. Over a network, a server may drop the `flock` of a client that it lost sight of.
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use rm_process::FixedPath;
 use rm_rwlock::fencing::{Mark, Refused};
-use rustix::fs::{FlockOperation, flock};
 use thiserror::Error;
+
+use crate::durable::{ExclusiveFlock, found, publish, stage};
 
 /// The longest mark: twenty digits and the end of the line.
 const MARK_BYTES_MAX: u64 = 21;
@@ -58,8 +61,8 @@ pub struct FencedFile {
     content: PathBuf,
     mark: PathBuf,
     lock: PathBuf,
-    /// Where it all is; synced when a name in it has changed.
-    dir: PathBuf,
+    /// Keeps the other paths valid.
+    _dir: FixedPath,
 }
 
 /// The progress of a write. Each step is on disk.
@@ -78,6 +81,8 @@ type Hook<'a> = &'a mut dyn FnMut(WriteStep) -> io::Result<()>;
 impl FencedFile {
     /// The file at that path, which need not exist yet; its directory must. Touches nothing.
     ///
+    /// A relative path is resolved now, so a later change of the working directory has no effect.
+    ///
     /// # Errors
     /// [`FencedFileError::NoName`] if the path ends in no file name.
     pub fn new(path: impl AsRef<Path>) -> Result<Self, FencedFileError> {
@@ -88,11 +93,13 @@ impl FencedFile {
             here if here.as_os_str().is_empty() => Path::new("."),
             dir => dir,
         };
+        let fixed = FixedPath::new(dir);
+        let dir = fixed.resolved();
         Ok(Self {
             content: dir.join(name),
             mark: dir.join(with(name.into(), ".fence")),
             lock: dir.join(with(name.into(), ".lock")),
-            dir: dir.into(),
+            _dir: fixed,
         })
     }
 
@@ -153,17 +160,15 @@ impl FencedFile {
         reached: Hook<'_>,
     ) -> Result<(), FencedFileError> {
         let _locked = self.lock()?;
-        let former = self.mark()?;
-        let mark = former.admit_write(token);
+        let mark = self.mark()?.admit_write(token);
         let mark = mark.map_err(|refused| self.refused(refused))?;
-        self.replace_locked(former, mark, content, reached)
+        self.replace_locked(mark, content, reached)
             .map_err(at(&self.content))
     }
 
     /// Steps 2 to 4. The caller has compared, and holds the lock.
     fn replace_locked(
         &self,
-        former: Mark,
         mark: Mark,
         content: Option<&[u8]>,
         reached: Hook<'_>,
@@ -173,41 +178,23 @@ impl FencedFile {
             stage(&self.content, content)?;
             reached(WriteStep::ContentStaged)?;
         }
-        if mark != former {
-            stage(&self.mark, format!("{}\n", mark.highest()).as_bytes())?;
-            reached(WriteStep::MarkStaged)?;
-            fs::rename(staged(&self.mark), &self.mark)?;
-        }
-        // In any case: the same hold may have raised it before, and died, or failed to get it to disk.
-        self.sync_names()?;
+        stage(&self.mark, format!("{}\n", mark.highest()).as_bytes())?;
+        reached(WriteStep::MarkStaged)?;
+        publish(&self.mark)?;
         reached(WriteStep::MarkRaised)?;
         if content.is_some() {
-            fs::rename(staged(&self.content), &self.content)?;
-            self.sync_names()?;
+            publish(&self.content)?;
             reached(WriteStep::Replaced)?;
         }
         Ok(())
     }
 
-    fn sync_names(&self) -> io::Result<()> {
-        File::open(&self.dir)?.sync_all()
-    }
-
-    fn lock(&self) -> Result<FlockGuard, FencedFileError> {
-        let file = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&self.lock)
-            .map_err(at(&self.lock))?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(FlockGuard(file)),
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(FencedFileError::Busy {
-                path: self.content.clone(),
-                lock: self.lock.clone(),
-            }),
-            Err(errno) => Err(at(&self.lock)(errno.into())),
-        }
+    fn lock(&self) -> Result<ExclusiveFlock, FencedFileError> {
+        let lock = ExclusiveFlock::try_take(&self.lock).map_err(at(&self.lock))?;
+        lock.ok_or_else(|| FencedFileError::Busy {
+            path: self.content.clone(),
+            lock: self.lock.clone(),
+        })
     }
 
     fn refused(&self, why: Refused) -> FencedFileError {
@@ -224,41 +211,9 @@ impl FencedFile {
     }
 }
 
-/// The lock, until dropped.
-struct FlockGuard(File);
-
-impl Drop for FlockGuard {
-    /// Closing the file would not do: a process that another thread is just starting has a copy of it until it runs its
-    /// program, and the lock would last as long.
-    fn drop(&mut self) {
-        // If it fails, closing the file is what is left.
-        let _ = flock(&self.0, FlockOperation::Unlock);
-    }
-}
-
-/// Writes and syncs what is to be renamed to `path`.
-fn stage(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::create(staged(path))?;
-    file.write_all(bytes)?;
-    file.sync_all()
-}
-
-fn staged(path: &Path) -> PathBuf {
-    with(path.into(), ".new").into()
-}
-
 fn with(mut name: OsString, ending: &str) -> OsString {
     name.push(ending);
     name
-}
-
-/// Returns what was read, if there is such a file.
-fn found<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
-    match outcome {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 fn at(path: &Path) -> impl FnOnce(io::Error) -> FencedFileError {

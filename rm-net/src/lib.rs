@@ -59,6 +59,7 @@ mod connection;
 mod connection_limiter;
 mod context;
 mod domain;
+mod durable;
 mod executor;
 #[cfg(all(feature = "http", unix))]
 mod http;

@@ -27,6 +27,7 @@ use rm_core::view::{RootId, View};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::recorder::{Recording, record};
 use crate::cluster_sessions::ClusterSessions;
 use crate::context::NodeContext;
 use crate::coordinator::{Departure, EtcdHandle, State};
@@ -35,8 +36,10 @@ use crate::domain::{DomainLimits, start};
 use crate::error::InspectError;
 use crate::maintenance;
 use crate::server::{NoServer, Server, ServerLimits, TreePosition, why_no_member};
-use crate::store::Anchor;
+use crate::store::MemberDir;
 use crate::types::TypeList;
+
+mod recorder;
 
 /// What is not told is looked at this often.
 const LOOK: Duration = Duration::from_millis(500);
@@ -56,8 +59,8 @@ pub(crate) struct LenderPlan {
     pub(crate) limits: ServerLimits,
     /// What coordinates the cluster, for people.
     pub(crate) coordinator: String,
-    /// The data directory: whoever has it knows that its former process is dead.
-    pub(crate) anchor: Option<Arc<Anchor>>,
+    /// The data directory, if the member has one.
+    pub(crate) dir: Option<Arc<MemberDir>>,
 }
 
 /// One registration of the lender, and the domain and server that end with it.
@@ -77,6 +80,7 @@ pub(crate) struct ClusterMember {
     coordinator: EtcdHandle,
     states: watch::Receiver<State>,
     registration: Mutex<Option<RegisteredLender>>,
+    recording: watch::Sender<Recording>,
 }
 
 impl ClusterMember {
@@ -92,6 +96,7 @@ impl ClusterMember {
             coordinator,
             states,
             registration: Mutex::new(None),
+            recording: watch::Sender::new(Recording::Pending),
         })
     }
 
@@ -130,6 +135,24 @@ impl ClusterMember {
 
     /// Follows the coordinator until the borrower is told to stop.
     pub(crate) async fn run(self: Arc<Self>) {
+        let recorded = async {
+            if let Some(dir) = self.plan.dir.clone() {
+                let stopping = &self.cluster.context().stopping;
+                record(dir, self.states.clone(), &self.recording, stopping).await;
+            }
+            self.recording.send_replace(Recording::Ended);
+        };
+        tokio::join!(recorded, self.follow_coordinator());
+    }
+
+    /// Waits until a stopping member no longer writes to its data directory. Cancel safe.
+    pub(crate) async fn recording_ended(&self) {
+        let mut recording = self.recording.subscribe();
+        let _ = recording.wait_for(|it| *it == Recording::Ended).await;
+    }
+
+    async fn follow_coordinator(&self) {
+        let mut recording = self.recording.subscribe();
         let mut states = self.states.clone();
         let stopping = self.cluster.context().stopping.clone();
         states.mark_changed();
@@ -140,12 +163,16 @@ impl ClusterMember {
                 changed = states.changed() => if changed.is_err() { break },
                 // Another member may know of a view before the coordinator tells this one.
                 changed = heard.changed() => if changed.is_err() { break },
+                _ = recording.changed() => {}
                 () = tokio::time::sleep(LOOK) => {}
                 () = stopping.cancelled() => break,
             }
             let mut state = states.borrow_and_update().clone();
             let newest = heard.borrow_and_update().clone();
             state.view = newer(state.view, newest);
+            if *recording.borrow_and_update() == Recording::Pending {
+                state.good_until = None;
+            }
             self.follow(&state);
             if looked.elapsed() >= LOOK {
                 looked = Instant::now();
@@ -196,9 +223,8 @@ impl ClusterMember {
         if self.registration().is_some_and(needs_epoch) {
             self.coordinator.new_epoch().await;
         }
-        let anchor = self.plan.anchor.as_ref();
-        if let (Some(anchor), Some(former)) = (anchor, state.waits_for)
-            && anchor.proves_death_of(former)
+        if let (Some(dir), Some(former), Some(seen)) = (&self.plan.dir, state.waits_for, state.seen)
+            && dir.proves_death_of(former, &seen)
         {
             self.coordinator.proof_of_death(former).await;
         }
@@ -243,13 +269,6 @@ impl ClusterMember {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(registration);
         tracing::info!(reg, "registered");
-        if let Some(anchor) = self.plan.anchor.clone() {
-            context.executor.spawn_blocking(move || {
-                if let Err(error) = anchor.note(reg) {
-                    tracing::warn!(%error, "cannot write to the data directory: after a crash the others will wait for this node's silence");
-                }
-            });
-        }
     }
 
     fn end_registration(&self) {

@@ -240,7 +240,15 @@ impl Node {
     /// goodbye as soon as no debtor trusts anything any more, if that is within a second or its threads go on; else what
     /// it had comes back with its lease. Values that its clients have written and still cache are doubtful then:
     /// [`wind_up`](Self::wind_up) calls them home before.
+    ///
+    /// In a forked child this does nothing, and reports a stop that is not clean.
     pub async fn stop(&self) -> StopReport {
+        if !self.context.executor.process().is_current() {
+            return StopReport {
+                is_clean: false,
+                loans: 0,
+            };
+        }
         #[cfg(feature = "etcd")]
         if let Some(member) = &self.member {
             return self.stop_member(Arc::clone(member)).await;
@@ -334,11 +342,13 @@ impl Node {
             .map_or(0, |registration| registration.domain.totals().loans);
         self.domain.return_values();
         let executor = &self.context.executor;
-        let resigned = async move { member.resign(STOPPING).await };
+        let resigning = Arc::clone(&member);
+        let resigned = async move { resigning.resign(STOPPING).await };
         let _ = executor.run(resigned).await;
         self.context.stopping.cancel();
         self.domain.shut_down();
         self.context.see_off(STOPPING).await;
+        executor.within(STOPPING, member.recording_ended()).await;
         self.close_objects().await;
         StopReport {
             is_clean: loans == 0,

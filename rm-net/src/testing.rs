@@ -112,6 +112,11 @@ impl Etcd {
         self.child.wait().expect("ended");
     }
 
+    /// Deletes the data of a server that was killed.
+    pub fn wipe(&self) {
+        std::fs::remove_dir_all(self.dir.path().join("data")).expect("removed");
+    }
+
     /// Starts it again, on its directory and ports.
     pub fn start_again(&mut self) {
         self.child = spawn(

@@ -1,7 +1,9 @@
 //! A client for one command.
 
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use rm_core::coordination::LOST_PAST;
 
 use super::args::ModeArgs;
 use super::endpoints::{addresses, transport};
@@ -28,6 +30,9 @@ pub(crate) async fn connect_as(endpoints: &[String], name: String) -> Result<Cli
 }
 
 /// The same, for as long as the locks may be waited for. Where that takes a moment, people are told why.
+///
+/// A cluster that was reset admits no clients for a while, but is certain to return. Connecting is
+/// then repeated for the whole time that the command may wait.
 pub(crate) async fn connect_for(
     endpoints: &[String],
     wanted: &ModeArgs,
@@ -39,9 +44,18 @@ pub(crate) async fn connect_for(
         None => CONNECT_MOST,
     };
     let is_brief = timeout == CONNECT_LEAST;
-    let output = if is_brief { output.quiet() } else { output };
-    let builder = builder(endpoints)?.connect_timeout(timeout);
-    connect(builder, endpoints, output).await
+    let mut output = if is_brief { output.quiet() } else { output };
+    let began = Instant::now();
+    loop {
+        let builder = builder(endpoints)?.connect_timeout(timeout);
+        let connected = connect(builder, endpoints, output).await;
+        let is_reset = (connected.as_ref()).is_err_and(|it| it.error.contains(LOST_PAST));
+        let has_time = !wanted.nonblock && wanted.wait.is_none_or(|wait| began.elapsed() < wait);
+        if !(is_reset && has_time) {
+            return connected;
+        }
+        output = output.quiet();
+    }
 }
 
 /// A suspended server opens no session, but tells operators why.

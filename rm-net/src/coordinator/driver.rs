@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::coordination::{
-    Answer, Beat, Command, Coordination, Record, RecordState, Transaction,
+    Answer, Beat, Command, Coordination, Record, RecordState, Refusal, Transaction,
 };
 use rm_core::session::lease::LeaseTerms;
 use rm_core::time::Time;
@@ -33,7 +33,7 @@ use super::generated::WatchResponse;
 use super::mirror::Mirror;
 use super::state::State;
 use crate::clock::BootClock;
-use crate::store::first_epoch;
+use crate::store::{MemberDir, first_epoch};
 
 /// Requests of the node's that wait for the driver.
 const REQUESTS_MAX: usize = 16;
@@ -76,6 +76,15 @@ impl EtcdCoordinator {
         config: EtcdConfig,
         node: NodeRecord,
     ) -> Result<(EtcdHandle, watch::Receiver<State>), CoordinatorError> {
+        Self::start_in(None, config, node)
+    }
+
+    /// Like [`start`](Self::start), for a node that may have a data directory.
+    pub(crate) fn start_in(
+        dir: Option<&MemberDir>,
+        config: EtcdConfig,
+        node: NodeRecord,
+    ) -> Result<(EtcdHandle, watch::Receiver<State>), CoordinatorError> {
         let length = node.lease.length();
         if !length.subsec_nanos().is_multiple_of(1_000_000) {
             return Err(CoordinatorError::LeaseGrain(length));
@@ -91,7 +100,11 @@ impl EtcdCoordinator {
             endpoint: "this machine".into(),
             what: format!("it gives no random numbers: {error}"),
         })?;
-        let machine = Coordination::new(clock.now(), &node.name, run, record)?;
+        let mut machine = Coordination::new(clock.now(), &node.name, run, record)?
+            .above_epoch(dir.map_or(0, |dir| dir.standalone_epoch));
+        if let Some(remembered) = dir.and_then(|dir| dir.remembered) {
+            machine = machine.remembering(remembered);
+        }
         let (state, states) = watch::channel(State::default());
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let member = node.lease.member_length();
@@ -266,7 +279,9 @@ impl Core {
     }
 
     fn publish(&mut self) {
-        let refusal = self.machine.refusal().cloned();
+        let reset = self.machine.reset_wait().filter(|_| self.problem.is_none());
+        let reset = reset.map(|wait| Refusal::Reset { wait });
+        let refusal = self.machine.refusal().cloned().or(reset);
         let problem = match refusal {
             Some(refusal) => Some(Arc::new(CoordinatorError::Refused(refusal))),
             None => self.problem.clone(),
@@ -298,7 +313,9 @@ impl Core {
                 return false;
             }
             if has_new_view {
-                state.view = machine.view().cloned().map(Arc::new);
+                // Without the origin, the view equals the copy that arrives from other members.
+                state.view = (machine.view()).map(|view| Arc::new(view.clone().with_origin(None)));
+                state.seen = machine.seen_view();
                 let founding = state.view.iter().find(|view| view.is_founding());
                 state.founding = founding.or(state.founding.as_ref()).cloned();
             }

@@ -19,8 +19,8 @@
 //! no request depends on how many locks are in use.
 //!
 //! A user needs read and write permission for the prefix, and no other. The cluster's lease is fixed by the first view.
-//! To change it, stop all nodes, wait for the old lease to end, delete the prefix, start. The same after
-//! etcd was restored from a backup: nodes notice that it lost its past and say so.
+//! To change it, stop all nodes, delete the prefix, and start them again. Nodes that remember the
+//! earlier cluster wait out its leases, as they do when etcd was emptied or restored from a backup.
 //!
 //! etcd's leases are used to clean up records of nodes that never come back (after 60 s, or `4 M` if that is longer). No
 //! decision rests on them, nor on any clock of etcd's machines: servers before 3.5.13 may revoke a lease

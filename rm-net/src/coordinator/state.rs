@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rm_core::coordination::SeenView;
 use rm_core::time::Time;
 use rm_core::view::View;
 
@@ -13,6 +14,8 @@ use super::CoordinatorError;
 pub struct State {
     /// The view of the largest epoch that was seen.
     pub view: Option<Arc<View>>,
+    /// The facts about `view` that a member records in its data directory.
+    pub seen: Option<SeenView>,
     /// The first view of the cluster, if this node saw it. A member that adopts it knows that nothing was lent before.
     pub founding: Option<Arc<View>>,
     /// The time until which this node's membership is good, by the [`BootClock`](crate::clock::BootClock); the moment itself is

@@ -11,6 +11,8 @@
 //! * `name` is text as in the key: letters, digits, `.`, `_` and `-` as they are, other bytes as `%XX`.
 //! * `reg` is the creation revision of the member's record.
 //! * `lease_ms` is the cluster's lease, in milliseconds of true time.
+//! * A view may have an `origin`, such as `{"run":81985,"epoch":3620158,"former_lease_ms":0}`. It
+//!   identifies the view that founded or reset the cluster ([`rm_core::view::Origin`]).
 
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ use rm_core::view::{Member, MemberState, View};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{escape, unescape};
+use crate::store::OriginValue;
 
 /// The format that is written.
 pub const FORMAT: u32 = 1;
@@ -33,6 +36,8 @@ struct ViewValue {
     /// 0 where it is not known.
     #[serde(default)]
     founded: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<OriginValue>,
     lease_ms: u64,
     members: Vec<MemberValue>,
 }
@@ -86,6 +91,7 @@ pub fn of_view(view: &View) -> Vec<u8> {
         format: FORMAT,
         epoch: view.epoch(),
         founded: view.founded(),
+        origin: view.origin().map(Into::into),
         lease_ms: millis(view.lease()),
         members: members.collect(),
     })
@@ -114,7 +120,8 @@ pub fn to_view(value: &[u8]) -> Result<View, String> {
     let members = members.collect::<Result<_, String>>()?;
     let lease = Duration::from_millis(value.lease_ms);
     let view = View::new(value.epoch, lease, members).map_err(|error| error.to_string())?;
-    Ok(view.founded_in(value.founded))
+    let origin = value.origin.map(Into::into);
+    Ok(view.founded_in(value.founded).with_origin(origin))
 }
 
 /// The value of a record.

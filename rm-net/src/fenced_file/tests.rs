@@ -228,7 +228,21 @@ fn a_path_without_a_name_is_refused_and_one_without_a_directory_is_here() {
         );
     }
     let here = FencedFile::new("data").expect("a name");
-    assert_eq!(here.dir, Path::new("."));
+    let dir = std::env::current_dir().expect("a working directory");
+    assert_eq!(here.content, dir.join("data"));
+}
+
+#[test]
+fn a_retry_writes_the_mark_again_although_it_appears_to_be_there() {
+    let (_dir, file) = file();
+    die_after(&file, WriteStep::MarkRaised, 105, b"failed");
+    let mut steps = Vec::new();
+    let retry = file.replace(105, Some(b"again"), &mut |step| {
+        steps.push(step);
+        Ok(())
+    });
+    retry.expect("admitted");
+    assert_eq!(steps, STEPS);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use rm_core::session::lease::{LEASE_DEFAULT, LEASE_MAX, LEASE_MIN};
 use rm_core::session::{CreditorConfig, LeaseTerms, Window};
 use rm_core::time::Time;
 use rm_core::view::{self, MemberState, RootId, View};
+use rm_process::FixedPath;
 
 use crate::client::DEFAULT_ENDPOINT;
 use crate::cluster_sessions::ClusterSessions;
@@ -35,7 +36,7 @@ use crate::peer::WINDOW;
 use crate::server::accept;
 use crate::server::{Server, ServerLimits, TreePosition};
 #[cfg(feature = "etcd")]
-use crate::store::Anchor;
+use crate::store::MemberDir;
 use crate::store::Store;
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
@@ -52,7 +53,7 @@ pub struct NodeBuilder {
     listen: Vec<String>,
     socket_mode: Option<u32>,
     transport: Transport,
-    data_dir: Option<PathBuf>,
+    data_dir: Option<FixedPath>,
     creditors: Vec<String>,
     lease: Option<Duration>,
     domain_limits: DomainLimits,
@@ -166,7 +167,8 @@ impl NodeBuilder {
     /// all resources, and uses them all.
     ///
     /// A [data directory](Self::data_dir) is of use, but not needed: with it, a restart after a crash need not wait until the
-    /// others have noticed the silence of the process before.
+    /// others have noticed the silence of the process before. The directory also lets a restarted
+    /// member notice that etcd has lost its data, and wait out the old leases.
     ///
     /// It starts also where etcd does not answer yet: requests wait ([`Node::is_connected`]). All members have the same
     /// [lease](Self::lease), which the first one writes down; one with another does not become a member, and the log says why.
@@ -192,9 +194,11 @@ impl NodeBuilder {
     }
 
     /// Sets where the epoch is kept. Needed for a node that listens, unless it has a [creditor](Self::creditor).
+    ///
+    /// A relative path is resolved now, so a later change of the working directory has no effect.
     #[must_use]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
-        self.data_dir = Some(path.into());
+        self.data_dir = Some(FixedPath::new(path));
         self
     }
 
@@ -379,7 +383,7 @@ impl NodeBuilder {
         let context = self.context(&name, executor);
         let opened = match data_dir {
             Some(data_dir) => {
-                let opened = tokio::task::spawn_blocking(move || Store::open(&data_dir, lease));
+                let opened = tokio::task::spawn_blocking(move || Store::open(data_dir, lease));
                 Some(opened.await.map_err(std::io::Error::other)??)
             }
             None => None,
@@ -398,7 +402,7 @@ impl NodeBuilder {
     async fn keep_objects(
         &mut self,
         context: &Arc<NodeContext>,
-        dir: Option<PathBuf>,
+        dir: Option<FixedPath>,
         addresses: &[Address],
     ) -> Result<(), StartError> {
         let Some(mut settings) = self.objects.take() else {
@@ -413,7 +417,7 @@ impl NodeBuilder {
         settings.address = self.advertise.clone().unwrap_or_else(|| first(addresses));
         let (transport, context) = (self.transport.clone(), Arc::clone(context));
         let opened = tokio::task::spawn_blocking(move || {
-            let home = ObjectHome::open(&context, transport, &dir, settings)?;
+            let home = ObjectHome::open(&context, transport, dir.resolved(), settings)?;
             // Before anybody can call.
             let _ = context.objects.set(home);
             Ok(())
@@ -512,9 +516,10 @@ impl NodeBuilder {
     ) -> Result<Node, StartError> {
         let addresses = listeners.addresses().to_vec();
         let address = listeners.tcp();
-        let anchor = match self.data_dir.clone() {
+        let dir = match self.data_dir.clone() {
             Some(dir) => {
-                let opened = tokio::task::spawn_blocking(move || Anchor::open(&dir)).await;
+                let opened =
+                    tokio::task::spawn_blocking(move || MemberDir::open(dir, terms.length())).await;
                 Some(Arc::new(opened.map_err(std::io::Error::other)??))
             }
             None => None,
@@ -533,7 +538,7 @@ impl NodeBuilder {
             weight: self.weight.unwrap_or(1),
             lease: terms,
         };
-        let (handle, states) = EtcdCoordinator::start(etcd.clone(), record)?;
+        let (handle, states) = EtcdCoordinator::start_in(dir.as_deref(), etcd.clone(), record)?;
         let executor = context.executor.clone();
         executor.spawn(tell(etcd, states.clone(), Arc::clone(&context.operators)));
         let (cluster, phase) = ClusterSessions::new(
@@ -557,7 +562,7 @@ impl NodeBuilder {
                 ..self.limits
             },
             coordinator,
-            anchor,
+            dir,
         };
         let member = ClusterMember::new(plan, Arc::clone(&cluster), handle, states);
         executor.spawn(cluster.run());

@@ -9,24 +9,25 @@
 //! - 9f86d081884c7d65 1b4f0e9851971998    and nothing any more
 //! ```
 //!
-//! **What it is worth.** Nothing waits for the disk: the kernel has what was written when the process dies, and not when the
-//! machine does. So a list counts only where the machine is up since it was begun, and where the life just before began it. A
-//! list that cannot be written is removed. Without one the next life waits a lease, as it would for somebody unknown.
+//! The list is not synced, so it survives the process but not the machine. It counts only if the
+//! immediately preceding process began it during the current boot. Without a list, the next process
+//! waits a full lease.
+//!
+//! A list that cannot be written is removed or emptied. If that fails too, the next process may
+//! still trust the list, so no new borrower is admitted until one of these operations succeeds.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use rm_core::cluster::Borrowers;
 use rm_core::id::{Boot, NodeId, Party};
 
-const LIST: &str = "borrowers";
-const FRESH: &str = "borrowers.new";
+use crate::durable::{found, staged};
 
-/// Where the kernel says since which boot it runs.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const LIST: &str = "borrowers";
 
 /// A list is written anew when it has so many lines, and four times as many as entries.
 const LINES_MIN: usize = 1_024;
@@ -39,21 +40,29 @@ pub(super) struct BorrowerList {
     machine: Option<String>,
     epoch: u32,
     borrowers: Borrowers,
-    /// `None`: there is no complete list.
-    file: Option<File>,
+    file: ListFile,
     lines: usize,
 }
 
-impl BorrowerList {
-    /// The machine's boot, by which it is known again.
-    pub(super) fn machine() -> Option<String> {
-        let id = fs::read_to_string(BOOT_ID).ok()?;
-        Some(id.trim().to_owned()).filter(|id| !id.is_empty() && !id.contains(char::is_whitespace))
-    }
+/// The state of the list on disk.
+#[derive(Debug)]
+enum ListFile {
+    /// The file is complete and open for appending.
+    Open(File),
+    /// There is no file, or an empty one.
+    Absent,
+    /// A file may exist that can be neither updated nor removed.
+    Stale,
+}
 
+impl BorrowerList {
     /// Reads the list of the life of that epoch; `None` where it is not known to be complete.
     pub(super) fn read(dir: &Path, machine: Option<&str>, epoch: u32) -> Option<BTreeSet<Party>> {
-        let text = fs::read_to_string(dir.join(LIST)).ok()?;
+        let mut file = File::open(dir.join(LIST)).ok()?;
+        // The kernel may have dropped lines that it failed to write back. A sync reports that.
+        file.sync_data().ok()?;
+        let mut text = String::new();
+        file.read_to_string(&mut text).ok()?;
         let mut lines = text.split_inclusive('\n');
         (lines.next()? == head(epoch, machine?)).then_some(())?;
         let mut listed = BTreeSet::new();
@@ -87,25 +96,28 @@ impl BorrowerList {
             machine,
             epoch,
             borrowers: Borrowers::after(former),
-            file: None,
+            file: ListFile::Stale,
             lines: 0,
         };
-        list.write_anew();
+        list.refresh();
         list
     }
 
     /// The server enters that epoch.
     pub(super) fn on_epoch(&mut self, epoch: u32) {
         self.epoch = epoch;
-        self.write_anew();
+        self.refresh();
     }
 
     /// A session with that run begins. On an error the list may miss it: nothing may be lent over the session.
     pub(super) fn add(&mut self, party: Party) -> io::Result<()> {
-        if self.borrowers.add(party) {
-            self.append('+', party)?;
+        if !self.borrowers.add(party) {
+            return Ok(());
         }
-        Ok(())
+        // After an error the session does not begin, and the next one must be listed again.
+        self.append('+', party).inspect_err(|_| {
+            self.borrowers.remove(party);
+        })
     }
 
     /// Such a session is over, and what was lent over it is back.
@@ -123,54 +135,65 @@ impl BorrowerList {
 
     /// Nobody has anything of the former life.
     pub(super) fn on_grace_over(&mut self) {
-        let is_missing = self.file.is_none() && self.machine.is_some();
+        let is_missing = !matches!(self.file, ListFile::Open(_)) && self.machine.is_some();
         if self.borrowers.on_grace_over() || is_missing {
-            self.write_anew();
+            self.refresh();
         }
     }
 
+    /// Records a change. On success, the disk has either a list with that change or no list.
     fn append(&mut self, change: char, party: Party) -> io::Result<()> {
-        let Some(file) = &mut self.file else {
-            return Ok(());
+        let file = match &mut self.file {
+            ListFile::Open(file) => file,
+            ListFile::Absent => return Ok(()),
+            ListFile::Stale => return self.rewrite(),
         };
         self.lines += 1;
-        let written = file.write_all(line(change, party).as_bytes());
-        if written.is_err() {
-            self.file = None;
-            return remove(&self.dir.join(LIST));
-        }
-        if self.lines >= LINES_MIN {
-            let entries = self.borrowers.list().map_or(0, |list| list.len());
-            if self.lines >= 4 * entries {
-                self.write_anew();
-            }
+        let is_written = file.write_all(line(change, party).as_bytes()).is_ok();
+        let entries = || self.borrowers.list().map_or(0, |list| list.len());
+        if !is_written || (self.lines >= LINES_MIN && self.lines >= 4 * entries()) {
+            return self.rewrite();
         }
         Ok(())
     }
 
-    /// Replaces the file. Where that fails there is none, or one of an earlier life or a longer one.
-    fn write_anew(&mut self) {
-        self.file = None;
-        self.lines = 0;
-        let list = self.borrowers.list();
-        if let (Some(list), Some(machine)) = (list, &self.machine) {
-            let mut text = head(self.epoch, machine);
-            text.extend(list.iter().map(|&party| line('+', party)));
-            self.lines = list.len();
-            self.file = self.replace(&text).ok();
-        }
-        if self.file.is_none()
-            && let Err(error) = remove(&self.dir.join(LIST))
+    /// Rewrites the file when no session depends on the result.
+    fn refresh(&mut self) {
+        let was_stale = matches!(self.file, ListFile::Stale);
+        if let Err(error) = self.rewrite()
+            && !was_stale
         {
             tracing::warn!(%error, "cannot remove the list of borrowers");
         }
     }
 
+    /// Replaces the file with a complete list, or else removes or empties it.
+    fn rewrite(&mut self) -> io::Result<()> {
+        self.file = ListFile::Stale;
+        if let (Some(list), Some(machine)) = (self.borrowers.list(), &self.machine) {
+            let mut text = head(self.epoch, machine);
+            text.extend(list.iter().map(|&party| line('+', party)));
+            if let Ok(file) = self.replace(&text) {
+                self.lines = list.len();
+                self.file = ListFile::Open(file);
+                return Ok(());
+            }
+        }
+        let path = self.dir.join(LIST);
+        if found(fs::remove_file(&path)).is_err() {
+            // Truncation needs neither free space nor permission to change the directory.
+            OpenOptions::new().write(true).open(path)?.set_len(0)?;
+        }
+        self.file = ListFile::Absent;
+        Ok(())
+    }
+
     fn replace(&self, text: &str) -> io::Result<File> {
-        let fresh = self.dir.join(FRESH);
+        let path = self.dir.join(LIST);
+        let fresh = staged(&path);
         fs::write(&fresh, text)?;
         let file = OpenOptions::new().append(true).open(&fresh)?;
-        fs::rename(&fresh, self.dir.join(LIST))?;
+        fs::rename(&fresh, path)?;
         Ok(file)
     }
 }
@@ -185,13 +208,6 @@ fn line(change: char, party: Party) -> String {
     // Text takes all that is written.
     let _ = writeln!(line, "{change} {:016x} {:016x}", node.0, boot.0);
     line
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]
@@ -276,9 +292,25 @@ mod tests {
     fn a_list_that_cannot_be_written_is_removed() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut list = begin(dir.path(), 7, Some(BTreeSet::new()));
-        list.file = Some(File::open(dir.path().join(LIST)).expect("to read only"));
+        list.file = ListFile::Open(File::open(dir.path().join(LIST)).expect("to read only"));
+        fs::create_dir(staged(&dir.path().join(LIST))).expect("it blocks a rewrite");
         list.add(party(1)).expect("removed instead");
         assert_eq!(read(dir.path(), 7), None);
         assert!(!dir.path().join(LIST).exists());
+    }
+
+    #[test]
+    fn no_borrower_is_added_while_the_list_can_be_neither_written_nor_removed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut list = begin(dir.path(), 7, Some(BTreeSet::new()));
+        // Every operation on a path below a regular file fails.
+        list.dir = dir.path().join(LIST);
+        list.on_epoch(7);
+        for boot in [1, 1, 2] {
+            list.add(party(boot)).expect_err("the list would miss it");
+        }
+        list.dir = dir.path().into();
+        list.add(party(1)).expect("written");
+        assert_eq!(read(dir.path(), 7), Some(vec![party(1)]));
     }
 }

@@ -10,6 +10,7 @@
 mod common;
 
 mod changes;
+mod data_loss;
 mod deadlocks;
 mod deaths;
 mod life;

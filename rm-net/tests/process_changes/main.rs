@@ -14,3 +14,4 @@ mod paths;
 #[path = "../common/pki.rs"]
 mod pki;
 mod servers;
+mod stored_files;

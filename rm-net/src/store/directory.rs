@@ -1,0 +1,160 @@
+//! The lock on a data directory, and the identity that tells the directory from its copies.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rm_process::{FixedPath, Process};
+use serde::{Deserialize, Serialize};
+
+use crate::durable::{ExclusiveFlock, sync_dir};
+use crate::error::StartError;
+
+const LOCK: &str = "lock";
+
+/// The file in which Linux provides a random ID for the current boot.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// The identity of a directory's lock file.
+///
+/// Holding the lock proves that an earlier holder has ended only if both locked the same file in
+/// the same kernel. A copy, snapshot or image can be locked while the original is in use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LockIdentity {
+    /// `None` on systems that have no boot ID.
+    pub(super) boot_id: Option<String>,
+    pub(super) device: u64,
+    pub(super) inode: u64,
+}
+
+impl LockIdentity {
+    /// Returns `true` if `earlier` is certainly this lock.
+    pub(super) fn is_same_lock(&self, earlier: &Self) -> bool {
+        self.boot_id.is_some() && self == earlier
+    }
+
+    /// Returns `true` if `earlier` is certainly the lock of another directory.
+    ///
+    /// A reboot may change device numbers, so only the inode is compared across boots.
+    pub(super) fn is_copy_of(&self, earlier: &Self) -> bool {
+        let is_same_boot = self.boot_id.is_some() && self.boot_id == earlier.boot_id;
+        self.inode != earlier.inode || (is_same_boot && self.device != earlier.device)
+    }
+}
+
+/// A data directory that this process has locked.
+#[derive(Debug)]
+pub(super) struct LockedDir {
+    path: FixedPath,
+    pub(super) identity: LockIdentity,
+    owner: Process,
+    _lock: ExclusiveFlock,
+}
+
+impl LockedDir {
+    /// Creates the directory if necessary, and locks it.
+    pub(super) fn take(path: FixedPath) -> Result<Self, StartError> {
+        let dir = path.resolved();
+        let unusable = |source| StartError::DataDir {
+            path: path.given().into(),
+            source,
+        };
+        if !dir.join(LOCK).exists() {
+            create(dir).map_err(unusable)?;
+        }
+        let Some(lock) = ExclusiveFlock::try_take(&dir.join(LOCK)).map_err(unusable)? else {
+            let path = path.given().into();
+            return Err(StartError::DataDirInUse { path });
+        };
+        let file = lock.metadata().map_err(unusable)?;
+        let identity = LockIdentity {
+            boot_id: boot_id(),
+            device: file.dev(),
+            inode: file.ino(),
+        };
+        Ok(Self {
+            path,
+            identity,
+            owner: Process::current(),
+            _lock: lock,
+        })
+    }
+
+    /// Returns the path of the directory, which does not depend on the working directory.
+    pub(super) fn path(&self) -> &Path {
+        self.path.resolved()
+    }
+
+    /// Returns the path of a file in the directory.
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.path().join(name)
+    }
+
+    /// Fails in a forked child, which must not write to its parent's directory.
+    pub(super) fn check_owner(&self) -> io::Result<()> {
+        if self.owner.is_current() {
+            return Ok(());
+        }
+        let text = "the data directory belongs to the process that this one was forked from";
+        Err(io::Error::other(text))
+    }
+}
+
+/// Creates a directory and syncs the entries that lead to it, so that it survives a power failure.
+fn create(dir: &Path) -> io::Result<()> {
+    let missing = dir.ancestors().take_while(|it| !it.exists()).count();
+    fs::create_dir_all(dir)?;
+    // An existing directory may have been created just before the server started.
+    for parent in dir.ancestors().skip(1).take(missing.max(1)) {
+        use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+        let Err(error) = sync_dir(parent) else {
+            continue;
+        };
+        // The parent may be unreadable, or on a file system that has nothing to sync.
+        if !matches!(
+            error.kind(),
+            InvalidInput | PermissionDenied | ReadOnlyFilesystem
+        ) {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+fn boot_id() -> Option<String> {
+    let id = fs::read_to_string(BOOT_ID).ok()?;
+    Some(id.trim().to_owned()).filter(|id| !id.is_empty() && !id.contains(char::is_whitespace))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity(boot_id: Option<&str>, device: u64, inode: u64) -> LockIdentity {
+        let boot_id = boot_id.map(str::to_owned);
+        LockIdentity {
+            boot_id,
+            device,
+            inode,
+        }
+    }
+
+    #[test]
+    fn a_lock_is_the_same_only_with_the_same_boot_device_and_inode() {
+        let lock = identity(Some("a"), 1, 1);
+        assert!(lock.is_same_lock(&lock));
+        for (boot_id, device, inode) in [("b", 1, 1), ("a", 2, 1), ("a", 1, 2)] {
+            assert!(!lock.is_same_lock(&identity(Some(boot_id), device, inode)));
+        }
+        assert!(!identity(None, 1, 1).is_same_lock(&identity(None, 1, 1)));
+    }
+
+    #[test]
+    fn a_snapshot_is_a_copy_and_a_directory_after_a_reboot_is_not() {
+        let lock = identity(Some("a"), 1, 1);
+        assert!(lock.is_copy_of(&identity(Some("a"), 2, 1)));
+        assert!(lock.is_copy_of(&identity(Some("b"), 1, 2)));
+        assert!(!lock.is_copy_of(&identity(Some("b"), 2, 1)));
+    }
+}
