@@ -1,8 +1,8 @@
 //! `cargo xtask chaos`: real servers and clients as processes, under faults, with the assertions of the exploration: each owner
 //! checks its book after every input.
 //!
-//! The program is `rm-chaos` of `rm-tests`; what is not named here it takes as it is given. It finds `rmd` beside itself, so
-//! both are built in one go.
+//! The program is `rm-chaos` of `rm-tests`, which receives all other arguments unchanged. It
+//! looks for `rmd` and `rmctl` in its own directory, so all three are built together.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -31,7 +31,7 @@ pub(crate) struct Options {
 }
 
 /// The optimised build: it brings more clients to more places at once.
-const OPTIMISED: [&str; 12] = [
+const OPTIMISED: [&str; 14] = [
     "--profile",
     "explore",
     // The crates of others take most of this build, and little of the run.
@@ -45,13 +45,21 @@ const OPTIMISED: [&str; 12] = [
     "rm-chaos",
     "--bin",
     "rmd",
+    "--bin",
+    "rmctl",
 ];
 
-/// How long a run is where nothing is said, and the part of the suite with several servers.
-const MINUTES: &str = "1.5";
+/// The default length of a run, which the suite uses for the cluster.
+///
+/// Both runs of the suite are long enough for every kind of fault. A test of the schedule in
+/// `rm-chaos` checks that for these lengths.
+const MINUTES: &str = "2.1";
 
-/// How long the part of the suite is in which one server stands alone.
-const MINUTES_ALONE: &str = "0.7";
+/// The length of the suite's run with a standalone server.
+const MINUTES_ALONE: &str = "1.1";
+
+/// The other arguments of that run. Without etcd, a shorter lease is safe on a loaded machine.
+const ALONE: [&str; 4] = ["--coordinator", "standalone", "--lease-ms", "2000"];
 
 impl Default for Options {
     fn default() -> Self {
@@ -81,7 +89,7 @@ pub(crate) fn run_both(workspace: &Workspace, report: &mut Report) -> Result<(),
     }
     let alone = Options {
         minutes: MINUTES_ALONE.into(),
-        more: vec!["--coordinator".into(), "standalone".into()],
+        more: ALONE.map(Into::into).into(),
         ..Options::default()
     };
     run_built(workspace, &build, &alone, report)

@@ -1,19 +1,29 @@
-//! A client process: it takes turns with a few locks, uses what they guard, and records what it saw.
+//! A client process, which takes turns with locks and records what it observes.
 //!
-//! Some of its tasks are *busy*: they draw a volume (a few are wanted much more than others), read or write it, and
-//! hold it for a moment. The others are *keepers*: they hold an archive for about a lease, so that faults find
-//! locks that are held. A *careful* holder looks at its guard all the time; a *careless* one looks once and then
-//! works on, as programs do, so that after a pause it comes to the register with an old token.
+//! A **worker** uses the registers that the locks guard. Its *busy* tasks hold a volume for a
+//! moment, its *keepers* hold an archive for about a lease, and its *visitors* wait for the locks
+//! of listeners and shells. A *careful* holder polls its guard. A *careless* holder checks it once,
+//! so after a pause it presents an old token to the register.
+//!
+//! A **listener** holds locks for several leases and only awaits `lost()` or `wanted()`. Any other
+//! call on a resource delivers a pending loss as a side effect and would hide a missing wake-up, so
+//! a listener is a separate process with one task per lock. The periodic sweep of a busy client
+//! also delivers losses, so only `rmctl hold`, which is idle, shows a wake-up that never comes.
+//!
+//! A **shell** takes its locks by running `rmctl`: see [`shell`].
 //!
 //! Everything that is drawn follows from the seed; when locks are granted does not.
 //!
 //! **Ends.** It stops when its standard input is closed, after the turns that go on, and says goodbye to the server. It may be
 //! paused and killed at any time.
 
+mod habits;
+pub(crate) mod shell;
+
 use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use rm_core::runtime::ResourceRef;
@@ -23,42 +33,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::record::{Event, Mode, Recorder, now, variant};
+use self::habits::{CARELESS_HOLDERS, Care, Habit, Turn, habits};
+use crate::heartbeat;
+use crate::locks::lock_name;
+use crate::record::{Event, Interface, Mode, Recorder, now, variant};
 use crate::register::{Answer, Register};
 
-/// Locks that are wanted all the time. The first is wanted most: each next one half, a third, a quarter as much.
-const VOLUMES: usize = 6;
-/// Locks that are held for long. All are wanted alike, and there are enough that not many wait for each other.
-const ARCHIVES: usize = 16;
-/// All locks.
-pub(crate) const LOCKS: usize = VOLUMES + ARCHIVES;
 /// Locks of its own that a process reads once. It keeps them cached, so that faults find a client with much to give back and to
 /// claim.
 const CACHED: usize = 2_000;
-/// The tasks of one process.
-const TASKS: [Habit; 5] = [
-    Habit::Busy,
-    Habit::Busy,
-    Habit::Keeper,
-    Habit::Keeper,
-    Habit::Keeper,
-];
-/// In so many parts of 100 turns:
-const BUSY_WRITES: u32 = 35;
-const KEEPER_WRITES: u32 = 60;
-const CARELESS_HOLDERS: u32 = 50;
-const IMPATIENT_REQUESTS: u32 = 10;
-/// How long a volume is held, in milliseconds.
-const BUSY_HOLD_MS: std::ops::Range<u64> = 0..30;
-/// How long an archive is held, in parts of a hundred of a lease.
-const KEEPER_HOLD_PERCENT: std::ops::Range<u32> = 40..120;
-/// How long a task rests between two turns.
-const REST_MS: std::ops::Range<u64> = 10..80;
+/// The pause after a failed attempt to connect.
+const RECONNECT: Duration = Duration::from_millis(50);
 /// Between two looks of a careful holder.
 const LOOK: Duration = Duration::from_millis(10);
-/// How long a patient request waits, in leases: longer than anybody may have to wait once all faults are over.
-const PATIENCE_LEASES: u32 = 7;
-
 /// The arguments of a client process.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ClientArgs {
@@ -79,6 +66,15 @@ pub(crate) struct ClientArgs {
     lease_ms: u64,
     #[arg(long)]
     seed: u64,
+    /// The kind of client
+    #[arg(long, value_enum, default_value_t = Role::Worker)]
+    role: Role,
+    /// The number of a watched lock to hold or, as a worker, to visit; may be repeated
+    #[arg(long)]
+    watched: Vec<usize>,
+    /// The program that a shell runs
+    #[arg(long, default_value = "rmctl")]
+    rmctl: PathBuf,
     /// In so many of 100 turns it looks at its guard once, and no more
     #[arg(long, default_value_t = CARELESS_HOLDERS)]
     careless: u32,
@@ -87,12 +83,12 @@ pub(crate) struct ClientArgs {
     ignore_loss: bool,
 }
 
-/// The name of a lock, from 0.
-pub(crate) fn lock_name(index: usize) -> String {
-    match index.checked_sub(VOLUMES) {
-        None => format!("volume-{}", index + 1),
-        Some(archive) => format!("archive-{}", archive + 1),
-    }
+/// A kind of client process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Role {
+    Worker,
+    Listener,
+    Shell,
 }
 
 /// What the record of a process is called, after the process.
@@ -108,7 +104,8 @@ fn record_path(args: &ClientArgs) -> PathBuf {
 struct Shared {
     args: ClientArgs,
     recorder: Recorder,
-    client: Client,
+    /// The connection of a worker or a listener. A shell has none.
+    client: Option<Client>,
     /// Turns so far.
     turns: AtomicU64,
 }
@@ -121,38 +118,19 @@ struct Worker {
     stopped: watch::Receiver<bool>,
 }
 
-/// The habit of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Habit {
-    Busy,
-    Keeper,
-}
-
-/// The plan of a turn.
-#[derive(Clone, Copy, Debug)]
-struct Turn {
-    op: u64,
-    lock: usize,
-    mode: Mode,
-    patience: Duration,
-    hold: Duration,
-    care: Care,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Care {
-    Careful,
-    Careless,
-}
-
 /// Runs a client process to its end.
 pub(crate) async fn run(args: ClientArgs) -> Result<(), String> {
     let path = record_path(&args);
+    heartbeat::start(&path)?;
     let recorder = Recorder::create(&path);
     let recorder = recorder.map_err(|error| format!("cannot record in {path:?}: {error}"))?;
     let stopped = stdin_closed();
-    let Some(client) = connect(&args, &stopped).await else {
-        return Ok(());
+    let client = match args.role {
+        Role::Shell => None,
+        Role::Worker | Role::Listener => match connect(&args, &stopped).await {
+            Some(client) => Some(client),
+            None => return Ok(()),
+        },
     };
     let seed = args.seed ^ (u64::from(args.run) << 32);
     let shared = Arc::new(Shared {
@@ -162,8 +140,10 @@ pub(crate) async fn run(args: ClientArgs) -> Result<(), String> {
         turns: AtomicU64::new(1),
     });
     let mut tasks = JoinSet::new();
-    tasks.spawn(fill_cache(Arc::clone(&shared), stopped.clone()));
-    for (task, habit) in (0..).zip(TASKS) {
+    if shared.args.role == Role::Worker {
+        tasks.spawn(fill_cache(Arc::clone(&shared), stopped.clone()));
+    }
+    for (task, habit) in (0..).zip(habits(&shared.args)) {
         let worker = Worker {
             shared: Arc::clone(&shared),
             habit,
@@ -175,14 +155,22 @@ pub(crate) async fn run(args: ClientArgs) -> Result<(), String> {
     while let Some(done) = tasks.join_next().await {
         done.map_err(|panic| format!("a task failed: {panic}"))?;
     }
-    shared.client.close().await;
+    if let Some(client) = &shared.client {
+        client.close().await;
+    }
     Ok(())
+}
+
+impl Shared {
+    fn client(&self) -> &Client {
+        self.client.as_ref().expect("only a shell has no client")
+    }
 }
 
 async fn fill_cache(shared: Arc<Shared>, stopped: watch::Receiver<bool>) {
     let process = process_name(&shared.args.name, shared.args.run);
     for n in 0..CACHED {
-        let lock = shared.client.rw_lock(format!("cached/{process}/{n}"));
+        let lock = shared.client().rw_lock(format!("cached/{process}/{n}"));
         tokio::select! {
             // Whatever becomes of it: what locks promise is judged by the others.
             outcome = async { lock.read().await.map(drop) } => drop(outcome),
@@ -222,6 +210,7 @@ async fn connect(args: &ClientArgs, stopped: &watch::Receiver<bool>) -> Option<C
             },
             () = told_to_stop(stopped.clone()) => return None,
         }
+        sleep(RECONNECT).await;
     }
 }
 
@@ -230,75 +219,29 @@ impl Worker {
         while !*self.stopped.borrow() {
             let turn = self.draw();
             self.take(turn).await;
-            let rest = Duration::from_millis(self.random.u64(REST_MS));
-            sleep(rest).await;
+            tokio::select! {
+                () = sleep(self.draw_rest()) => {}
+                () = told_to_stop(self.stopped.clone()) => {}
+            }
         }
-    }
-
-    /// Returns what the next turn is to be.
-    fn draw(&mut self) -> Turn {
-        let lease = Duration::from_millis(self.shared.args.lease_ms);
-        let writes = match self.habit {
-            Habit::Busy => BUSY_WRITES,
-            Habit::Keeper => KEEPER_WRITES,
-        };
-        let mode = if self.is_one_of(writes) {
-            Mode::Write
-        } else {
-            Mode::Read
-        };
-        let patience = if self.is_one_of(IMPATIENT_REQUESTS) {
-            lease / 4
-        } else {
-            lease * PATIENCE_LEASES
-        };
-        let care = if self.is_one_of(self.shared.args.careless) {
-            Care::Careless
-        } else {
-            Care::Careful
-        };
-        let hold = match self.habit {
-            Habit::Busy => Duration::from_millis(self.random.u64(BUSY_HOLD_MS)),
-            Habit::Keeper => lease * self.random.u32(KEEPER_HOLD_PERCENT) / 100,
-        };
-        Turn {
-            // Only told apart, so nothing has to be seen with it.
-            op: self.shared.turns.fetch_add(1, Ordering::Relaxed),
-            lock: self.draw_lock(),
-            mode,
-            patience,
-            hold,
-            care,
-        }
-    }
-
-    /// True so many times in 100.
-    fn is_one_of(&mut self, parts: u32) -> bool {
-        self.random.u32(0..100) < parts
-    }
-
-    fn draw_lock(&mut self) -> usize {
-        if self.habit == Habit::Keeper {
-            return VOLUMES + self.random.usize(0..ARCHIVES);
-        }
-        let weight = |index: usize| 60 / (index + 1);
-        let mut point = self.random.usize(0..(0..VOLUMES).map(weight).sum());
-        let mut index = 0;
-        while point >= weight(index) {
-            point -= weight(index);
-            index += 1;
-        }
-        index
     }
 
     async fn take(&mut self, turn: Turn) {
-        let name = lock_name(turn.lock);
-        let lock = self.shared.client.rw_lock(&name);
-        let asked = Event::Asked {
-            lock: name,
-            mode: turn.mode,
-        };
-        self.record(now(), turn, asked);
+        let (lock, mode, interface) = (lock_name(turn.lock), turn.mode, turn.interface);
+        self.record(now(), turn, Event::Asked { lock, mode });
+        if interface != Interface::Polling {
+            self.record(now(), turn, Event::Uses { interface });
+        }
+        match interface {
+            Interface::Polling | Interface::Lost | Interface::Wanted => self.acquire(turn).await,
+            Interface::RmctlHold => self.rmctl_hold(turn).await,
+            Interface::RmctlLock => self.rmctl_lock(turn).await,
+        }
+    }
+
+    /// Takes a turn through the library.
+    async fn acquire(&self, turn: Turn) {
+        let lock = self.shared.client().rw_lock(lock_name(turn.lock));
         let stop = told_to_stop(self.stopped.clone());
         match turn.mode {
             Mode::Read => tokio::select! {
@@ -335,6 +278,9 @@ impl Worker {
         if !self.look(turn, &guard) {
             return self.lost(turn, &guard).await;
         }
+        if turn.interface != Interface::Polling {
+            return self.listen(turn, guard).await;
+        }
         let count = self.enter(turn, &guard).await;
         if !self.dwell(turn, &guard).await {
             return self.lost(turn, &guard).await;
@@ -344,6 +290,34 @@ impl Worker {
         }
         if self.shared.args.ignore_loss && !self.look(turn, &guard) {
             unreachable!("who ignores a loss never sees one");
+        }
+        self.give_back(turn, guard).await;
+    }
+
+    /// Holds a lock without touching its guard, except through the turn's notification.
+    async fn listen<M, R>(&self, turn: Turn, guard: Guard<M, R>)
+    where
+        M: GuardMode,
+        R: ResourceRef<RwLockType>,
+    {
+        let loss = async {
+            if turn.interface == Interface::Lost {
+                return guard.lost().await;
+            }
+            loop {
+                match guard.wanted().await {
+                    Ok(_) => self.record(now(), turn, Event::Wanted),
+                    Err(why) => return why,
+                }
+            }
+        };
+        tokio::select! {
+            why = loss => {
+                let cause = variant(&why);
+                return self.record(now(), turn, Event::Lost { cause });
+            }
+            () = sleep(turn.hold) => {}
+            () = told_to_stop(self.stopped.clone()) => {}
         }
         self.give_back(turn, guard).await;
     }

@@ -20,7 +20,8 @@ use rm_core::testing::history::{Record, What, check};
 use rm_rwlock::credit::SHARES;
 use rm_rwlock::{RwCredit, RwLockType};
 
-use crate::record::{Event, Line, Mode, Nanos};
+use crate::notices::end_by_exit_code;
+use crate::record::{Event, Interface, Line, Mode, Nanos};
 
 /// Nobody waits longer than so many leases once everything is healed, beside the turns of those who asked before: one for
 /// the lease of whoever was cut off, one for the grace after a server's death, and the rest for a busy machine.
@@ -49,7 +50,10 @@ pub(crate) struct Turn {
     pub(crate) lock: Arc<str>,
     pub(crate) mode: Mode,
     pub(crate) asked: Nanos,
+    pub(crate) interface: Interface,
     pub(crate) outcome: Outcome,
+    /// The exit code of `rmctl`, if the turn ran it to its end.
+    pub(crate) exit: Option<i32>,
 }
 
 /// The outcome of a request.
@@ -74,6 +78,12 @@ pub(crate) struct Hold {
     pub(crate) end: End,
     /// What the register said, and when.
     pub(crate) register: Vec<(Nanos, Event)>,
+    /// The time at which `wanted()` first reported a waiting request.
+    pub(crate) wanted: Option<Nanos>,
+    /// The times at which the command of `rmctl lock` was running.
+    pub(crate) running: Vec<Nanos>,
+    /// The time at which the command of `rmctl lock` reached its end.
+    pub(crate) finished: Option<Nanos>,
 }
 
 /// The end of a hold.
@@ -83,6 +93,7 @@ pub(crate) enum End {
     Open,
     Released(Nanos),
     Lost {
+        at: Nanos,
         cause: String,
     },
 }
@@ -125,6 +136,14 @@ impl Turn {
 }
 
 impl Hold {
+    /// Returns the time at which the holder released the lock or learned of its loss.
+    pub(crate) const fn ended(&self) -> Option<Nanos> {
+        match self.end {
+            End::Open => None,
+            End::Released(at) | End::Lost { at, .. } => Some(at),
+        }
+    }
+
     /// Returns what it read from the register while it was valid for certain, in order.
     pub(crate) fn counts_read(&self) -> Vec<u64> {
         let Some(until) = self.valid_until() else {
@@ -141,7 +160,7 @@ impl Hold {
     pub(crate) fn valid_until(&self) -> Option<Nanos> {
         match (&self.end, self.seen_valid) {
             (End::Released(at), _) => Some(*at),
-            (End::Lost { cause }, Some((at, left))) if cause == LEASE_EXPIRED => {
+            (End::Lost { cause, .. }, Some((at, left))) if cause == LEASE_EXPIRED => {
                 Some(at.saturating_add(left))
             }
             (End::Open | End::Lost { .. }, seen) => seen.map(|(at, _)| at),
@@ -166,7 +185,9 @@ pub(crate) fn turns(process: &str, lines: Vec<Line>) -> Result<Vec<Turn>, String
                 lock: lock.into(),
                 mode,
                 asked: at,
+                interface: Interface::Polling,
                 outcome: Outcome::Open,
+                exit: None,
             };
             if turns.insert(op, turn).is_some() {
                 return Err(wrong);
@@ -182,6 +203,22 @@ pub(crate) fn turns(process: &str, lines: Vec<Line>) -> Result<Vec<Turn>, String
 /// Adds what happened to a turn; `None` where that cannot be.
 fn on_event(turn: &mut Turn, at: Nanos, event: Event) -> Option<()> {
     turn.outcome = match (&mut turn.outcome, event) {
+        (Outcome::Open, Event::Uses { interface }) => {
+            turn.interface = interface;
+            Outcome::Open
+        }
+        (Outcome::Open, Event::Exited { code }) => {
+            turn.exit = Some(code);
+            let cause = format!("Exit{code}");
+            Outcome::Failed { at, cause }
+        }
+        (Outcome::Granted(hold), Event::Exited { code }) => {
+            turn.exit = Some(code);
+            if turn.interface == Interface::RmctlLock {
+                end_by_exit_code(hold, at, code);
+            }
+            return Some(());
+        }
         (Outcome::Open, Event::Failed { cause }) => Outcome::Failed { at, cause },
         (Outcome::Open, Event::Granted { token }) => Outcome::Granted(Hold {
             granted: at,
@@ -189,6 +226,9 @@ fn on_event(turn: &mut Turn, at: Nanos, event: Event) -> Option<()> {
             seen_valid: None,
             end: End::Open,
             register: Vec::new(),
+            wanted: None,
+            running: Vec::new(),
+            finished: None,
         }),
         (Outcome::Granted(hold), event) => return on_use(hold, at, event),
         (Outcome::Open | Outcome::Failed { .. }, _) => return None,
@@ -204,11 +244,18 @@ fn on_use(hold: &mut Hold, at: Nanos, event: Event) -> Option<()> {
     match event {
         Event::Valid { left } => hold.seen_valid = Some((at, left)),
         Event::Released => hold.end = End::Released(at),
-        Event::Lost { cause } => hold.end = End::Lost { cause },
+        Event::Lost { cause } => hold.end = End::Lost { at, cause },
+        Event::Wanted => hold.wanted = hold.wanted.or(Some(at)),
+        Event::Running => hold.running.push(at),
+        Event::Finished => hold.finished = Some(at),
         Event::Opened { .. } | Event::Wrote { .. } | Event::Read { .. } | Event::Refused { .. } => {
             hold.register.push((at, event));
         }
-        Event::Asked { .. } | Event::Granted { .. } | Event::Failed { .. } => return None,
+        Event::Asked { .. }
+        | Event::Granted { .. }
+        | Event::Failed { .. }
+        | Event::Uses { .. }
+        | Event::Exited { .. } => return None,
     }
     Some(())
 }

@@ -5,17 +5,21 @@
 //!
 //! run      this process: makes the network, starts the rest, breaks it by a schedule, heals it, and judges
 //!  rmd     the servers, and an etcd if they are to agree through one
+//!  agent   an `rmd --agent`, which some clients use
 //!  client  processes that take locks, use registers that the locks guard, and record what they saw
 //! ```
 //!
 //! | module | is |
 //! |---|---|
 //! | `run` | a run from its beginning to the report |
-//! | `faults` | the schedule, which follows from the seed |
+//! | `faults`, `schedule` | the kinds of fault, and the schedule that follows from the seed |
 //! | `cluster`, `process`, `etcd` | the processes |
 //! | `network` | namespaces or proxies, and links that are cut |
-//! | `client`, `record`, `register` | what a client does, records and writes |
+//! | `disk` | disks that fail |
+//! | `client`, `locks` | the clients and their locks |
+//! | `record`, `heartbeat`, `register` | the files that clients write |
 //! | `history`, `registers` | what must hold of all records and registers together |
+//! | `notices` | the rules for notifications and exit codes |
 //! | `verdict` | the report |
 //!
 //! **A run** has a faulty phase and a healed one. Nothing that a lock promises may be broken in either. In the second, everybody must get
@@ -24,16 +28,21 @@
 
 mod client;
 mod cluster;
+mod disk;
 mod etcd;
 mod faults;
+mod heartbeat;
 mod history;
+mod locks;
 mod network;
+mod notices;
 mod place;
 mod process;
 mod record;
 mod register;
 mod registers;
 mod run;
+mod schedule;
 mod verdict;
 
 use std::ffi::OsString;
@@ -63,6 +72,9 @@ enum Part {
     /// Take locks and record what becomes of them, until the standard input is closed
     #[command(hide = true)]
     Client(client::ClientArgs),
+    /// Run under `rmctl lock`, and record for how long
+    #[command(hide = true)]
+    Command(client::shell::CommandArgs),
     /// Become another program that dies with this one's parent
     #[command(hide = true)]
     Tied {
@@ -94,6 +106,7 @@ fn start(part: Part) -> Result<ExitCode, String> {
             runtime()?.block_on(client::run(args))?;
             Ok(ExitCode::SUCCESS)
         }
+        Part::Command(args) => runtime()?.block_on(client::shell::run_command(args)),
         Part::Tied { words } => match process::tied(&words)? {},
     }
 }

@@ -1,14 +1,34 @@
-//! The participants of a run, and their places: servers, clients, and the coordinator's store.
+//! The participants of a run: servers, the coordinator's store, an agent, and clients.
 
 use std::fmt::{self, Display, Formatter};
 
-/// One process of the run, and its place in the network. Numbers count from 1, as people do.
+/// The listener that connects to the servers directly.
+pub(crate) const DIRECT_LISTENER: Place = Place::Listener(1);
+/// The shell whose commands connect to the servers directly.
+pub(crate) const DIRECT_SHELL: Place = Place::Shell(1);
+/// The listeners and shells of every run. The second of each uses the agent.
+const LISTENERS_AND_SHELLS: [Place; 4] = [
+    DIRECT_LISTENER,
+    Place::Listener(2),
+    DIRECT_SHELL,
+    Place::Shell(2),
+];
+/// Every fifth worker uses the agent.
+const WORKERS_PER_AGENT_USER: usize = 5;
+
+/// One process of the run, and its place in the network. Numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Place {
     /// An `rmd`.
     Server(usize),
-    /// A process that takes locks.
+    /// A worker: a client that takes locks and uses the registers that they guard.
     Client(usize),
+    /// A client that holds locks for a long time and only awaits notifications.
+    Listener(usize),
+    /// A client that runs `rmctl hold` and `rmctl lock`.
+    Shell(usize),
+    /// An `rmd --agent`.
+    Agent,
     /// The `etcd` that the servers agree through.
     Etcd,
 }
@@ -18,9 +38,27 @@ impl Place {
     pub(crate) const fn group(self) -> Group {
         match self {
             Self::Server(_) => Group::Server,
-            Self::Client(_) => Group::Client,
+            Self::Client(_) | Self::Listener(_) | Self::Shell(_) => Group::Client,
+            Self::Agent => Group::Agent,
             Self::Etcd => Group::Etcd,
         }
+    }
+
+    /// Returns `true` for a client that connects to the agent's socket and has no network links.
+    pub(crate) const fn uses_agent(self) -> bool {
+        match self {
+            Self::Client(number) => number % WORKERS_PER_AGENT_USER == 0,
+            Self::Listener(number) | Self::Shell(number) => number > 1,
+            Self::Server(_) | Self::Agent | Self::Etcd => false,
+        }
+    }
+
+    /// Returns `true` for a server with a data directory.
+    ///
+    /// Every second member has none, so that after a restart it must wait for the eviction of its
+    /// previous process.
+    pub(crate) const fn has_disk(self) -> bool {
+        matches!(self, Self::Server(number) if number % 2 == 1)
     }
 }
 
@@ -29,6 +67,9 @@ impl Display for Place {
         match self {
             Self::Server(number) => write!(f, "server-{number}"),
             Self::Client(number) => write!(f, "client-{number}"),
+            Self::Listener(number) => write!(f, "listener-{number}"),
+            Self::Shell(number) => write!(f, "shell-{number}"),
+            Self::Agent => f.write_str("agent"),
             Self::Etcd => f.write_str("etcd"),
         }
     }
@@ -37,6 +78,7 @@ impl Display for Place {
 /// A kind of process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Group {
+    Agent,
     Client,
     Etcd,
     Server,
@@ -45,6 +87,7 @@ pub(crate) enum Group {
 impl Display for Group {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::Agent => "agent",
             Self::Client => "client",
             Self::Etcd => "etcd",
             Self::Server => "server",
@@ -65,6 +108,7 @@ pub(crate) enum Coordinator {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(crate) servers: usize,
+    /// The number of workers. Listeners and shells are additional.
     pub(crate) clients: usize,
     pub(crate) coordinator: Coordinator,
 }
@@ -73,7 +117,11 @@ impl Layout {
     /// All processes of one kind.
     pub(crate) fn of(&self, group: Group) -> Vec<Place> {
         match group {
-            Group::Client => (1..=self.clients).map(Place::Client).collect(),
+            Group::Agent => vec![Place::Agent],
+            Group::Client => {
+                let workers = (1..=self.clients).map(Place::Client);
+                workers.chain(LISTENERS_AND_SHELLS).collect()
+            }
             Group::Server => (1..=self.servers).map(Place::Server).collect(),
             Group::Etcd => match self.coordinator {
                 Coordinator::Etcd => vec![Place::Etcd],
@@ -82,9 +130,16 @@ impl Layout {
         }
     }
 
+    /// Returns the processes of one kind that have network links.
+    pub(crate) fn networked(&self, group: Group) -> Vec<Place> {
+        let mut places = self.of(group);
+        places.retain(|place| !place.uses_agent());
+        places
+    }
+
     /// All processes, in the order in which they start.
     pub(crate) fn places(&self) -> Vec<Place> {
-        let groups = [Group::Etcd, Group::Server, Group::Client];
+        let groups = [Group::Etcd, Group::Server, Group::Agent, Group::Client];
         groups.iter().flat_map(|&group| self.of(group)).collect()
     }
 }

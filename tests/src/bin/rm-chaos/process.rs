@@ -12,7 +12,9 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{
+    Pid, Signal, kill_process, kill_process_group, set_parent_process_death_signal,
+};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
@@ -45,6 +47,7 @@ impl Process {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(stderr)
+            .process_group(0)
             .kill_on_drop(true);
         let mut child = command.spawn().map_err(failed)?;
         let stdin = child.stdin.take();
@@ -74,15 +77,11 @@ impl Process {
         self.ready.clone()
     }
 
-    /// Sends a signal. One to a process that has just ended does nothing.
+    /// Sends a signal to the process and its group, which for a shell includes every `rmctl`.
     pub(crate) fn signal(&self, signal: Signal) {
-        let id = self
-            .child
-            .id()
-            .and_then(|id| Pid::from_raw(id.cast_signed()));
-        if let Some(id) = id {
-            // It is our child and not waited for, so the id is nobody else's; it may have ended.
-            let _ = kill_process(id, signal);
+        if let Some(group) = id_of(&self.child) {
+            // The process may have just ended.
+            let _ = kill_process_group(group, signal);
         }
     }
 
@@ -112,6 +111,19 @@ impl Process {
     pub(crate) fn has_ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
+}
+
+/// Sends a signal to `child` alone.
+pub(crate) fn send(child: &Child, signal: Signal) {
+    if let Some(id) = id_of(child) {
+        // The process may have just ended.
+        let _ = kill_process(id, signal);
+    }
+}
+
+/// Returns the ID of `child` until it has been waited for. The ID cannot be reused before that.
+fn id_of(child: &Child) -> Option<Pid> {
+    Pid::from_raw(child.id()?.cast_signed())
 }
 
 /// Copies what a process prints to its log, and tells of the line that says it is ready.

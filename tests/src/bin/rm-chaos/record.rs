@@ -15,7 +15,7 @@
 //! valid later was valid when it did.
 
 use std::fmt::{self, Display, Formatter};
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::str::FromStr;
@@ -38,6 +38,53 @@ pub(crate) enum Mode {
     Write,
 }
 
+/// The way in which a holder learns what happens to its lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Interface {
+    /// Calls to `is_valid()` and `valid_for()`.
+    Polling,
+    /// Only `Guard::lost()`.
+    Lost,
+    /// Only `Guard::wanted()`, which also reports a loss.
+    Wanted,
+    /// The output and the exit code of `rmctl hold`.
+    RmctlHold,
+    /// The signals and the exit code of `rmctl lock`.
+    RmctlLock,
+}
+
+impl Interface {
+    const ALL: [Self; 5] = [
+        Self::Polling,
+        Self::Lost,
+        Self::Wanted,
+        Self::RmctlHold,
+        Self::RmctlLock,
+    ];
+
+    /// Returns the name for reports.
+    pub(crate) const fn describe(self) -> &'static str {
+        match self {
+            Self::Polling => "is_valid()",
+            Self::Lost => "lost()",
+            Self::Wanted => "wanted()",
+            Self::RmctlHold => "rmctl hold",
+            Self::RmctlLock => "rmctl lock",
+        }
+    }
+
+    /// Returns the name in records.
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Polling => "polling",
+            Self::Lost => "lost",
+            Self::Wanted => "wanted",
+            Self::RmctlHold => "rmctl-hold",
+            Self::RmctlLock => "rmctl-lock",
+        }
+    }
+}
+
 /// One line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
@@ -52,6 +99,8 @@ pub(crate) struct Line {
 pub(crate) enum Event {
     /// The lock was asked for.
     Asked { lock: String, mode: Mode },
+    /// The turn uses this interface. Without this event, it polls.
+    Uses { interface: Interface },
     /// It was granted, with this fencing token.
     Granted { token: u64 },
     /// It was not granted: the error's name.
@@ -70,6 +119,14 @@ pub(crate) enum Event {
     Released,
     /// The guard was found lost: the reason's name.
     Lost { cause: String },
+    /// `wanted()` reported a waiting request.
+    Wanted,
+    /// The command of `rmctl lock` is running.
+    Running,
+    /// The command of `rmctl lock` has run to its end.
+    Finished,
+    /// `rmctl` exited with this code, or was killed by the signal with the negated number.
+    Exited { code: i32 },
 }
 
 /// A recorder that writes the lines of one process.
@@ -79,8 +136,15 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
+    /// Creates a record. Fails if the file exists.
     pub(crate) fn create(path: &Path) -> io::Result<Self> {
-        let file = Mutex::new(File::create_new(path)?);
+        File::create_new(path)?;
+        Self::open(path)
+    }
+
+    /// Opens an existing record, to which other processes may append too.
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        let file = Mutex::new(OpenOptions::new().append(true).open(path)?);
         Ok(Self { file })
     }
 
@@ -138,6 +202,11 @@ impl Display for Line {
             Event::Refused { mark } => write!(f, "refused {mark}"),
             Event::Released => f.write_str("released"),
             Event::Lost { cause } => write!(f, "lost {cause}"),
+            Event::Uses { interface } => write!(f, "uses {}", interface.word()),
+            Event::Wanted => f.write_str("wanted"),
+            Event::Running => f.write_str("running"),
+            Event::Finished => f.write_str("finished"),
+            Event::Exited { code } => write!(f, "exited {code}"),
         }
     }
 }
@@ -186,6 +255,17 @@ impl FromStr for Line {
             ["lost", cause] => Event::Lost {
                 cause: cause.to_owned(),
             },
+            ["uses", word] => {
+                let interface = Interface::ALL.into_iter().find(|one| one.word() == word);
+                let interface = interface.ok_or_else(wrong)?;
+                Event::Uses { interface }
+            }
+            ["wanted"] => Event::Wanted,
+            ["running"] => Event::Running,
+            ["finished"] => Event::Finished,
+            ["exited", code] => Event::Exited {
+                code: code.parse().map_err(|_| wrong())?,
+            },
             _ => return Err(wrong()),
         };
         let (at, op) = (number(at)?, number(op)?);
@@ -216,6 +296,13 @@ mod tests {
             Event::Lost {
                 cause: "LeaseExpired".into(),
             },
+            Event::Uses {
+                interface: Interface::RmctlHold,
+            },
+            Event::Wanted,
+            Event::Running,
+            Event::Finished,
+            Event::Exited { code: -9 },
         ]
     }
 
@@ -229,7 +316,7 @@ mod tests {
         }
         write!(recorder.file.lock().unwrap(), "99 3 gran").expect("written");
         let lines = read(&path).expect("sound");
-        assert!(lines.iter().map(|line| line.at).eq(1..=10));
+        assert!(lines.iter().map(|line| line.at).eq(1..=15));
         assert!(lines.into_iter().map(|line| line.event).eq(events()));
     }
 

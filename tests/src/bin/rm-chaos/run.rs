@@ -10,6 +10,7 @@
 //! Where anything was violated, the directory with all records and logs stays, the report says where, and with what to run the
 //! same schedule again.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -18,19 +19,23 @@ use std::time::Duration;
 use tokio::signal::ctrl_c;
 use tokio::time::{Instant, sleep_until};
 
-use crate::client::{LOCKS, RECORD, lock_name};
+use crate::client::RECORD;
 use crate::cluster::{Cluster, Settings, log_path};
-use crate::faults::{Fault, plan};
+use crate::faults::Fault;
+use crate::heartbeat::Heartbeats;
 use crate::history::{self, Phases, Turn};
 use crate::network::{Network, Wish};
 use crate::place::{Coordinator, Group, Layout};
 use crate::record::{self, now};
 use crate::register::Register;
-use crate::registers;
-use crate::verdict::Verdict;
+use crate::schedule::Schedule;
+use crate::verdict::{Judgment, Verdict};
+use crate::{disk, notices, registers};
 
 /// How often the processes are looked at.
 const LOOK: Duration = Duration::from_millis(100);
+/// How late a step of the schedule may be before the rest of the schedule is postponed.
+const LATENESS_MAX: Duration = Duration::from_millis(300);
 /// The healed phase, in leases: long enough for everybody to be granted something after the longest wait that is allowed.
 const HEALED_LEASES: u32 = 9;
 /// The most clients and servers: each is a process.
@@ -51,7 +56,7 @@ pub(crate) struct RunArgs {
     /// How many servers [default: 1 standalone, 3 with etcd]
     #[arg(long)]
     servers: Option<usize>,
-    /// How many client processes
+    /// How many workers; two listeners, two shells and an agent are added
     #[arg(long, default_value_t = 10)]
     clients: usize,
     /// How packets are dropped
@@ -63,6 +68,9 @@ pub(crate) struct RunArgs {
     /// Where records and logs go, and stay [default: a new directory, which stays only if something was violated]
     #[arg(long)]
     dir: Option<PathBuf>,
+    /// The directory with the rmd and rmctl to test [default: the directory of this program]
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
     /// Clients go on after a loss: the judgement must find them out
     #[arg(long, hide = true)]
     ignore_loss: bool,
@@ -131,27 +139,30 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
     let layout = args.layout()?;
     let span = args.faulty()?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
-    let rmd = rmd()?;
+    let programs = args.programs.as_deref();
+    let (rmd, rmctl) = (program(programs, "rmd")?, program(programs, "rmctl")?);
     let keep = Keep::new(args.dir.as_deref())?;
     let network = Network::new(args.network, layout).await?;
     let name = network.name();
-    let faults = plan(seed, &layout, network.abilities(), args.lease(), span);
+    let schedule = Schedule::plan(seed, &layout, network.abilities(), args.lease(), span);
     let again = args.again(seed, &layout, name);
     println!("$ {again}");
+    let dir = keep.path().canonicalize();
     let settings = Settings {
         rmd,
-        dir: keep.path().to_owned(),
+        rmctl,
+        dir: dir.map_err(|error| format!("cannot resolve {}: {error}", keep.path().display()))?,
         layout,
         lease: args.lease(),
         seed,
         ignore_loss: args.ignore_loss,
     };
     let done = tokio::select! {
-        done = live_and_judge(settings, network, &faults, span) => done,
+        done = live_and_judge(settings, network, &schedule.faults, span) => done,
         _ = ctrl_c() => Err("interrupted".into()),
     };
-    let is_good = done.map(|(turns, phases, violations)| {
-        let verdict = Verdict::new(name, seed, &faults, &turns, phases, violations);
+    let is_good = done.map(|(turns, phases, judgment)| {
+        let verdict = Verdict::new(name, seed, &schedule, &turns, phases, judgment);
         println!("\n{verdict}");
         verdict.is_good()
     });
@@ -170,15 +181,16 @@ async fn live_and_judge(
     network: Network,
     faults: &[Fault],
     span: Duration,
-) -> Result<(Vec<Turn>, Phases, Vec<String>), String> {
+) -> Result<(Vec<Turn>, Phases, Judgment), String> {
     let Settings { layout, lease, .. } = settings;
     let dir = settings.dir.clone();
     let mut cluster = Cluster::start(settings, network).await?;
     let phases = live(&mut cluster, faults, lease, span).await?;
-    let mut violations = cluster.stop().await;
-    let turns = read_records(&dir)?;
-    violations.extend(judge(&turns, &layout, phases, lease, &dir)?);
-    Ok((turns, phases, violations))
+    let of_processes = cluster.stop().await;
+    let (turns, heartbeats) = read_records(&dir)?;
+    let mut judgment = judge(&turns, &heartbeats, &layout, phases, lease, &dir)?;
+    judgment.violations.splice(..0, of_processes);
+    Ok((turns, phases, judgment))
 }
 
 /// The faulty phase and the healed one.
@@ -188,19 +200,22 @@ async fn live(
     lease: Duration,
     span: Duration,
 ) -> Result<Phases, String> {
-    watch(cluster, Instant::now() + lease).await;
+    watch(cluster, Instant::now() + lease).await?;
     let broken = now();
     let began = Instant::now();
+    let mut delay = Duration::ZERO;
     let mut steps: Vec<(Duration, bool, &Fault)> = Vec::new();
     for fault in faults {
         steps.push((fault.at, false, fault));
         // What goes on at the end of the phase is healed with it.
-        let end = (fault.at + fault.lasts).min(span);
+        let end = fault.end().min(span);
         steps.push((end, true, fault));
     }
     steps.sort_by_key(|(at, is_end, _)| (*at, *is_end));
     for (at, is_end, fault) in steps {
-        watch(cluster, began + at).await;
+        watch(cluster, began + delay + at).await?;
+        // If a slow step were not to postpone the later ones, their faults would end immediately.
+        delay = delay.max(began.elapsed().saturating_sub(at + LATENESS_MAX));
         if is_end {
             cluster.end(fault).await?;
         } else {
@@ -208,10 +223,10 @@ async fn live(
             cluster.begin(fault).await?;
         }
     }
-    watch(cluster, began + span).await;
+    watch(cluster, began + delay + span).await?;
     let healed = now();
     println!("healed after {:.2} s", began.elapsed().as_secs_f64());
-    watch(cluster, Instant::now() + lease * HEALED_LEASES).await;
+    watch(cluster, Instant::now() + lease * HEALED_LEASES).await?;
     let ended = now();
     Ok(Phases {
         broken,
@@ -221,33 +236,35 @@ async fn live(
 }
 
 /// Looks at the processes until then.
-async fn watch(cluster: &mut Cluster, until: Instant) {
+async fn watch(cluster: &mut Cluster, until: Instant) -> Result<(), String> {
     loop {
-        cluster.look();
+        cluster.look()?;
         let next = Instant::now() + LOOK;
         if next >= until {
-            return sleep_until(until).await;
+            sleep_until(until).await;
+            return Ok(());
         }
         sleep_until(next).await;
     }
 }
 
-/// The server's program: it is built beside this one.
-fn rmd() -> Result<PathBuf, String> {
+/// Finds the program `name` in `dir`, or next to this program.
+fn program(dir: Option<&Path>, name: &str) -> Result<PathBuf, String> {
     let this = std::env::current_exe();
     let this = this.map_err(|error| format!("cannot find this program: {error}"))?;
-    let rmd = this.with_file_name("rmd");
-    if rmd.is_file() {
-        return Ok(rmd);
+    let path = dir.map_or_else(|| this.with_file_name(name), |dir| dir.join(name));
+    if path.is_file() {
+        return Ok(path);
     }
-    let rmd = rmd.display();
+    let path = path.display();
     Err(format!(
-        "{rmd} is not there: run `cargo xtask chaos`, which builds it"
+        "{path} does not exist: run `cargo xtask chaos`, which builds it"
     ))
 }
 
-/// The turns of all client processes.
-fn read_records(dir: &Path) -> Result<Vec<Turn>, String> {
+/// Reads the turns and the heartbeats of all client processes.
+fn read_records(dir: &Path) -> Result<(Vec<Turn>, Heartbeats), String> {
+    let mut heartbeats = Heartbeats::default();
     let failed = |error| format!("cannot read {}: {error}", dir.display());
     let mut turns = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed)? {
@@ -258,21 +275,31 @@ fn read_records(dir: &Path) -> Result<Vec<Turn>, String> {
         {
             let process = path.file_stem().unwrap_or_default().to_string_lossy();
             turns.extend(history::turns(&process, record::read(&path)?)?);
+            heartbeats.read(&process, &path)?;
         }
     }
     turns.sort_by_key(|turn| turn.asked);
-    Ok(turns)
+    Ok((turns, heartbeats))
 }
 
 /// Everything that is wrong with the records, the registers and the logs of a run.
 fn judge(
     turns: &[Turn],
+    heartbeats: &Heartbeats,
     layout: &Layout,
     phases: Phases,
     lease: Duration,
     dir: &Path,
-) -> Result<Vec<String>, String> {
-    let mut violations = judge_records(turns, dir)?;
+) -> Result<Judgment, String> {
+    let mut judgment = judge_records(turns, heartbeats, dir)?;
+    let wanted = notices::judge_wanted(turns, heartbeats, phases, lease);
+    judgment.add("holds that had to hear of a waiter", wanted);
+    for server in layout.of(Group::Server) {
+        for call in disk::failed_calls(dir, server) {
+            *judgment.failed_disk_calls.entry(call).or_default() += 1;
+        }
+    }
+    let violations = &mut judgment.violations;
     let clients = layout.of(Group::Client);
     let clients: Vec<String> = clients.iter().map(ToString::to_string).collect();
     violations.extend(history::judge_healing(turns, &clients, phases, lease));
@@ -285,23 +312,31 @@ fn judge(
             violations.push(format!("{place}: {line}"));
         }
     }
-    Ok(violations)
+    Ok(judgment)
 }
 
 /// The same of records and registers, which is what is left when nobody knows the phases any more.
-fn judge_records(turns: &[Turn], dir: &Path) -> Result<Vec<String>, String> {
-    let mut violations = history::judge(turns);
-    for lock in (0..LOCKS).map(lock_name) {
-        let entries = Register::of(dir, &lock).history()?;
-        violations.extend(registers::judge(&lock, &entries, turns));
+fn judge_records(turns: &[Turn], heartbeats: &Heartbeats, dir: &Path) -> Result<Judgment, String> {
+    let mut judgment = Judgment {
+        violations: history::judge(turns),
+        ..Judgment::default()
+    };
+    let locks: BTreeSet<&str> = turns.iter().map(|turn| &*turn.lock).collect();
+    for lock in locks {
+        let entries = Register::of(dir, lock).history()?;
+        let violations = registers::judge(lock, &entries, turns);
+        judgment.violations.extend(violations);
     }
-    Ok(violations)
+    let losses = notices::judge_losses(turns, heartbeats);
+    judgment.add("holds that had to end before the next grant", losses);
+    judgment.add("exit codes of rmctl", notices::judge_exits(turns));
+    Ok(judgment)
 }
 
 /// Judges the records in `dir` once more, and says by the code whether all was well.
 pub(crate) fn judge_again(dir: &Path) -> Result<ExitCode, String> {
-    let turns = read_records(dir)?;
-    let violations = judge_records(&turns, dir)?;
+    let (turns, heartbeats) = read_records(dir)?;
+    let violations = judge_records(&turns, &heartbeats, dir)?.violations;
     for violation in &violations {
         println!("{violation}");
     }

@@ -4,12 +4,31 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use crate::faults::{Fault, Kind};
 use crate::history::{End, Outcome, Phases, Turn};
-use crate::record::{Event, Mode};
+use crate::notices::Findings;
+use crate::record::{Event, Interface, Mode};
+use crate::schedule::{Scenario, Schedule};
 
 /// So many violations are printed; the rest is counted.
 const SHOWN_MAX: usize = 20;
+
+/// The results of all checks of a run.
+#[derive(Debug, Default)]
+pub(crate) struct Judgment {
+    pub(crate) violations: Vec<String>,
+    /// The number of cases to which each rule for notifications applied.
+    pub(crate) checked: BTreeMap<&'static str, u64>,
+    /// The number of failures that disk faults caused, by system call.
+    pub(crate) failed_disk_calls: BTreeMap<String, u64>,
+}
+
+impl Judgment {
+    /// Adds the findings of a rule that applies to `cases`.
+    pub(crate) fn add(&mut self, cases: &'static str, findings: Findings) {
+        self.checked.insert(cases, findings.checked as u64);
+        self.violations.extend(findings.violations);
+    }
+}
 
 /// The verdict with which a run ends.
 #[derive(Debug)]
@@ -17,9 +36,9 @@ pub(crate) struct Verdict {
     pub(crate) network: &'static str,
     pub(crate) seed: u64,
     pub(crate) lasted: Duration,
-    faults: BTreeMap<Kind, u64>,
+    faults: BTreeMap<Scenario, u64>,
     counts: Counts,
-    violations: Vec<String>,
+    judgment: Judgment,
 }
 
 #[derive(Debug, Default)]
@@ -27,6 +46,8 @@ struct Counts {
     turns: u64,
     reads: u64,
     writes: u64,
+    /// Turns that started a new client process.
+    short_lived: u64,
     register_writes: u64,
     /// Uses of a register that came too late: the token was too old.
     refused: u64,
@@ -42,15 +63,11 @@ impl Verdict {
     pub(crate) fn new(
         network: &'static str,
         seed: u64,
-        faults: &[Fault],
+        schedule: &Schedule,
         turns: &[Turn],
         phases: Phases,
-        violations: Vec<String>,
+        judgment: Judgment,
     ) -> Self {
-        let mut by_kind = BTreeMap::new();
-        for fault in faults {
-            *by_kind.entry(fault.kind).or_default() += 1;
-        }
         let mut counts = Counts::default();
         for turn in turns {
             counts.add(turn, phases);
@@ -61,21 +78,24 @@ impl Verdict {
             network,
             seed,
             lasted: Duration::from_nanos(phases.ended.saturating_sub(began)),
-            faults: by_kind,
+            faults: schedule.counts.clone(),
             counts,
-            violations,
+            judgment,
         }
     }
 
     /// Returns whether nothing was violated.
     pub(crate) const fn is_good(&self) -> bool {
-        self.violations.is_empty()
+        self.judgment.violations.is_empty()
     }
 }
 
 impl Counts {
     fn add(&mut self, turn: &Turn, phases: Phases) {
         self.turns += 1;
+        if matches!(turn.interface, Interface::RmctlHold | Interface::RmctlLock) {
+            self.short_lived += 1;
+        }
         let waited = Duration::from_nanos(turn.waited(phases.ended));
         let phase =
             usize::from(turn.asked >= phases.broken) + usize::from(turn.asked >= phases.healed);
@@ -90,7 +110,7 @@ impl Counts {
                 }
                 match &hold.end {
                     End::Open => self.killed += 1,
-                    End::Lost { cause } => *self.lost.entry(cause.clone()).or_default() += 1,
+                    End::Lost { cause, .. } => *self.lost.entry(cause.clone()).or_default() += 1,
                     End::Released(_) => {}
                 }
                 for (_, event) in &hold.register {
@@ -123,6 +143,7 @@ impl Display for Verdict {
             turns,
             reads,
             writes,
+            short_lived,
             register_writes,
             refused,
             killed,
@@ -142,6 +163,13 @@ impl Display for Verdict {
         for (kind, count) in &self.faults {
             writeln!(f, "  {count:>4} {kind}")?;
         }
+        let Judgment {
+            violations,
+            checked,
+            failed_disk_calls,
+        } = &self.judgment;
+        writeln!(f, "failed disk calls: {}", listed(failed_disk_calls))?;
+        writeln!(f, "short-lived clients: {short_lived}")?;
         writeln!(
             f,
             "requests: {turns}; granted to read {reads}, to write {writes}; not granted: {}",
@@ -160,8 +188,9 @@ impl Display for Verdict {
             f,
             "longest wait: {before:.1?} before the faults, {during:.1?} during them, {after:.1?} after the healing"
         )?;
-        writeln!(f, "violations: {}", self.violations.len())?;
-        for violation in self.violations.iter().take(SHOWN_MAX) {
+        writeln!(f, "checked: {}", listed(checked))?;
+        writeln!(f, "violations: {}", violations.len())?;
+        for violation in violations.iter().take(SHOWN_MAX) {
             writeln!(f, "  {violation}")?;
         }
         Ok(())

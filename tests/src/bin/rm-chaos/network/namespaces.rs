@@ -20,6 +20,7 @@ use std::process::Stdio;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
+use tokio::task::JoinSet;
 
 use super::{Condition, Link};
 use crate::place::{Group, Layout, Place};
@@ -86,7 +87,7 @@ impl Namespaces {
     pub(super) fn address(&self, place: Place) -> String {
         let port = match place.group() {
             Group::Etcd => ETCD_PORT,
-            Group::Server | Group::Client => SERVER_PORT,
+            Group::Server | Group::Agent | Group::Client => SERVER_PORT,
         };
         format!("{}:{port}", self.host_address(place))
     }
@@ -98,7 +99,7 @@ impl Namespaces {
         condition: impl Fn(Link) -> Condition,
     ) -> Result<(), String> {
         let mut changes: BTreeMap<Place, String> = BTreeMap::new();
-        for &(from, to) in links {
+        for &(from, to) in links.iter().filter(|&&link| carries_traffic(link)) {
             let address = self.host_address(to);
             let is_cut = self.cut.contains(&(from, to));
             let lines = changes.entry(from).or_default();
@@ -117,10 +118,12 @@ impl Namespaces {
                 (Condition::Cut, true) | (Condition::Good | Condition::Slow, false) => {}
             }
         }
+        let mut commands = JoinSet::new();
         for (from, lines) in changes {
-            ip(Some(&self.name(from)), &lines).await?;
+            let namespace = self.name(from);
+            commands.spawn(async move { ip(Some(&namespace), &lines).await });
         }
-        Ok(())
+        commands.join_all().await.into_iter().collect()
     }
 
     fn switch(&self) -> String {
@@ -146,6 +149,12 @@ impl Drop for Namespaces {
             drop(remove.status());
         }
     }
+}
+
+/// Returns `true` if packets use `link`. Cutting the other links would only cost time.
+fn carries_traffic((from, to): Link) -> bool {
+    let has_server = from.group() == Group::Server || to.group() == Group::Server;
+    has_server && !from.uses_agent() && !to.uses_agent()
 }
 
 /// Runs lines of `ip`, in one process, in a namespace if one is named.

@@ -59,7 +59,8 @@ impl Proxies {
         for server in layout.of(Group::Server) {
             match layout.coordinator {
                 Coordinator::Standalone => {
-                    for client in layout.of(Group::Client) {
+                    let clients = layout.networked(Group::Client);
+                    for client in clients.into_iter().chain([Place::Agent]) {
                         proxies.push(Proxy::new(Some(client), server).await?);
                     }
                 }
@@ -87,7 +88,7 @@ impl Proxies {
                 Some(address) => Ok(address.to_string()),
                 None => Err("this run has no etcd".into()),
             },
-            Group::Server | Group::Client => Ok("127.0.0.1:0".into()),
+            Group::Server | Group::Agent | Group::Client => Ok("127.0.0.1:0".into()),
         }
     }
 

@@ -1,0 +1,169 @@
+//! The habits of a client's tasks: which locks they request, in which mode, and for how long.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::{ClientArgs, Role, Worker};
+use crate::locks::{ARCHIVES, VOLUMES};
+use crate::record::{Interface, Mode};
+
+/// The tasks of a worker, in addition to its visitors.
+const TASKS: [Habit; 5] = [
+    Habit::Busy,
+    Habit::Busy,
+    Habit::Keeper,
+    Habit::Keeper,
+    Habit::Keeper,
+];
+/// In so many parts of 100 turns:
+const BUSY_WRITES: u32 = 35;
+const KEEPER_WRITES: u32 = 60;
+pub(super) const CARELESS_HOLDERS: u32 = 50;
+const IMPATIENT_REQUESTS: u32 = 10;
+/// How long a volume is held, in milliseconds.
+const BUSY_HOLD_MS: std::ops::Range<u64> = 0..30;
+/// How long an archive is held, in parts of a hundred of a lease.
+const KEEPER_HOLD_PERCENT: std::ops::Range<u32> = 40..120;
+/// How long a task rests between two turns.
+const REST_MS: std::ops::Range<u64> = 10..80;
+/// How long a watched lock is held, in percent of a lease: long enough to span a failover, and
+/// shorter than the longest wait that the judge accepts.
+const WATCHED_HOLD_PERCENT: std::ops::Range<u32> = 250..450;
+/// How long the tasks rest that would otherwise use up the CPU: visitors, and tasks of shells.
+const LONG_REST_MS: std::ops::Range<u64> = 300..900;
+/// How long a patient request waits, in leases: longer than anybody may have to wait once all faults are over.
+const PATIENCE_LEASES: u32 = 7;
+
+/// The habit of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Habit {
+    Busy,
+    Keeper,
+    /// Takes a watched lock for a moment.
+    Visitor(usize),
+    /// Holds a watched lock for several leases.
+    Watcher(usize, Interface),
+    /// Runs short commands under `rmctl lock` on the volumes.
+    Script,
+}
+
+/// The plan of a turn.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn {
+    pub(super) op: u64,
+    pub(super) lock: usize,
+    pub(super) mode: Mode,
+    pub(super) patience: Duration,
+    pub(super) hold: Duration,
+    pub(super) care: Care,
+    pub(super) interface: Interface,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Care {
+    Careful,
+    Careless,
+}
+
+/// Returns the habit of each task of a process.
+pub(super) fn habits(args: &ClientArgs) -> Vec<Habit> {
+    use Interface::{Lost, RmctlHold, RmctlLock, Wanted};
+    let locks = args.watched.iter().copied();
+    let watchers = |interfaces: &'static [Interface]| {
+        let pairs = locks.clone().zip(interfaces.iter().cycle());
+        pairs.map(|(lock, &interface)| Habit::Watcher(lock, interface))
+    };
+    match args.role {
+        Role::Worker => TASKS.into_iter().chain(locks.map(Habit::Visitor)).collect(),
+        Role::Listener => watchers(&[Lost, Wanted]).collect(),
+        Role::Shell => {
+            let watchers = watchers(&[RmctlHold, RmctlHold, RmctlLock, RmctlHold]);
+            watchers.chain([Habit::Script]).collect()
+        }
+    }
+}
+
+impl Worker {
+    /// Returns the length of the pause before the next turn.
+    pub(super) fn draw_rest(&mut self) -> Duration {
+        let rest = match self.habit {
+            Habit::Busy | Habit::Keeper => REST_MS,
+            Habit::Watcher(_, Interface::Lost | Interface::Wanted) => REST_MS,
+            Habit::Watcher(..) | Habit::Visitor(_) | Habit::Script => LONG_REST_MS,
+        };
+        Duration::from_millis(self.random.u64(rest))
+    }
+
+    /// Returns what the next turn is to be.
+    pub(super) fn draw(&mut self) -> Turn {
+        let lease = Duration::from_millis(self.shared.args.lease_ms);
+        let writes = match self.habit {
+            Habit::Busy | Habit::Script => BUSY_WRITES,
+            Habit::Keeper | Habit::Watcher(..) => KEEPER_WRITES,
+            // A visitor must conflict with the holder.
+            Habit::Visitor(_) => 100,
+        };
+        let mode = if self.is_one_of(writes) {
+            Mode::Write
+        } else {
+            Mode::Read
+        };
+        let patience = if self.is_one_of(IMPATIENT_REQUESTS) {
+            lease / 4
+        } else {
+            lease * PATIENCE_LEASES
+        };
+        let care = if self.is_one_of(self.shared.args.careless) {
+            Care::Careless
+        } else {
+            Care::Careful
+        };
+        let hold = match self.habit {
+            Habit::Busy | Habit::Visitor(_) | Habit::Script => {
+                Duration::from_millis(self.random.u64(BUSY_HOLD_MS))
+            }
+            Habit::Keeper => lease * self.random.u32(KEEPER_HOLD_PERCENT) / 100,
+            Habit::Watcher(..) => lease * self.random.u32(WATCHED_HOLD_PERCENT) / 100,
+        };
+        let interface = match self.habit {
+            Habit::Busy | Habit::Keeper | Habit::Visitor(_) => Interface::Polling,
+            Habit::Watcher(_, interface) => interface,
+            Habit::Script => Interface::RmctlLock,
+        };
+        Turn {
+            // Only told apart, so nothing has to be seen with it.
+            op: self.shared.turns.fetch_add(1, Ordering::Relaxed),
+            lock: self.draw_lock(),
+            mode,
+            patience,
+            hold,
+            care,
+            interface,
+        }
+    }
+
+    /// True so many times in 100.
+    fn is_one_of(&mut self, parts: u32) -> bool {
+        self.random.u32(0..100) < parts
+    }
+
+    fn draw_lock(&mut self) -> usize {
+        match self.habit {
+            Habit::Keeper => VOLUMES + self.random.usize(0..ARCHIVES),
+            Habit::Visitor(lock) | Habit::Watcher(lock, _) => lock,
+            Habit::Busy | Habit::Script => self.draw_volume(),
+        }
+    }
+
+    /// Draws a volume. The n-th volume is drawn 1/n times as often as the first.
+    fn draw_volume(&mut self) -> usize {
+        let weight = |index: usize| 60 / (index + 1);
+        let mut point = self.random.usize(0..(0..VOLUMES).map(weight).sum());
+        let mut index = 0;
+        while point >= weight(index) {
+            point -= weight(index);
+            index += 1;
+        }
+        index
+    }
+}

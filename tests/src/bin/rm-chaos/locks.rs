@@ -1,0 +1,50 @@
+//! The locks of a run, which are numbered from zero, and the clients that use them.
+//!
+//! Workers share the *volumes* and the *archives*. Each *watched* lock belongs to one listener or
+//! shell, which holds it nearly all the time, and has one worker as its *visitor*, which nearly
+//! always waits for it. If the holder loses the lock, a conflicting grant therefore follows.
+
+use std::ops::Range;
+
+use crate::place::{Group, Layout, Place};
+
+/// The number of locks that are wanted all the time.
+pub(crate) const VOLUMES: usize = 6;
+/// The number of locks that workers hold for about a lease. Few workers wait for each other here.
+pub(crate) const ARCHIVES: usize = 16;
+/// The number of locks of a client that connects directly: enough that some move between any two of
+/// three servers.
+const WATCHED_DIRECTLY: usize = 30;
+/// The number of locks of a client that uses the agent.
+const WATCHED_THROUGH_AGENT: usize = 9;
+
+/// Returns the name of a lock.
+pub(crate) fn lock_name(index: usize) -> String {
+    if index < VOLUMES {
+        format!("volume-{}", index + 1)
+    } else if index < VOLUMES + ARCHIVES {
+        format!("archive-{}", index - VOLUMES + 1)
+    } else {
+        format!("watched-{}", index - VOLUMES - ARCHIVES + 1)
+    }
+}
+
+/// Returns the watched locks that `client` holds or, if it is a worker, visits.
+pub(crate) fn watched_by(client: Place, layout: &Layout) -> Vec<usize> {
+    let first = VOLUMES + ARCHIVES;
+    let mut owned: Range<usize> = first..first;
+    for owner in layout.of(Group::Client) {
+        let count = match owner {
+            Place::Listener(_) | Place::Shell(_) if owner.uses_agent() => WATCHED_THROUGH_AGENT,
+            Place::Listener(_) | Place::Shell(_) => WATCHED_DIRECTLY,
+            Place::Client(_) | Place::Server(_) | Place::Agent | Place::Etcd => continue,
+        };
+        owned = owned.end..owned.end + count;
+        if owner == client {
+            return owned.collect();
+        }
+    }
+    let visitor = |lock: &usize| Place::Client(lock % layout.clients + 1);
+    let all = first..owned.end;
+    all.filter(|lock| visitor(lock) == client).collect()
+}

@@ -1,0 +1,183 @@
+//! Tests of the rules for notifications and exit codes, on made-up histories.
+//!
+//! Times in the records are in heartbeat intervals.
+
+use std::ops::Range;
+
+use super::*;
+use crate::history;
+use crate::record::Line;
+
+const BEAT: Nanos = heartbeat::INTERVAL.as_nanos() as Nanos;
+const LEASE: Duration = Duration::from_nanos(20 * BEAT);
+/// The links count as healthy from 160 on.
+const PHASES: Phases = Phases {
+    broken: 0,
+    healed: 100 * BEAT,
+    ended: 300 * BEAT,
+};
+/// A process that runs all the time.
+const ALWAYS: Range<Nanos> = 0..0;
+
+/// Judges the records of two processes. The first does not run during `stopped`.
+fn judge(first: &str, stopped: Range<Nanos>, second: &str) -> Vec<String> {
+    let mut turns = Vec::new();
+    let mut heartbeats = Heartbeats::default();
+    for (process, text, stopped) in [("a.1", first, stopped), ("b.1", second, ALWAYS)] {
+        let parse = |line: &str| {
+            let (at, event) = line.trim().split_once(' ').expect("a time and an event");
+            let at = at.parse::<Nanos>().expect("a time") * BEAT;
+            format!("{at} 1 {event}").parse::<Line>().expect("a line")
+        };
+        let lines = text.split(';').filter(|line| !line.is_empty());
+        turns.extend(history::turns(process, lines.map(parse).collect()).expect("sound"));
+        let beats = (0..300).filter(|beat| !stopped.contains(beat));
+        heartbeats.insert(process, beats.map(|beat| beat * BEAT).collect());
+    }
+    let mut found = history::judge(&turns);
+    found.extend(judge_losses(&turns, &heartbeats).violations);
+    found.extend(judge_wanted(&turns, &heartbeats, PHASES, LEASE).violations);
+    found.extend(judge_exits(&turns).violations);
+    found
+}
+
+#[track_caller]
+fn assert_found(found: &[String], words: &str) {
+    assert!(found.iter().any(|what| what.contains(words)), "{found:?}");
+}
+
+#[track_caller]
+fn assert_good(found: &[String]) {
+    assert!(found.is_empty(), "{found:?}");
+}
+
+/// A writer that is granted the lock at 50.
+const SUCCESSOR: &str = "5 asked x write; 50 granted 5; 55 released";
+
+fn holder(interface: &str, rest: &str) -> String {
+    format!("1 asked x write; 1 uses {interface}; 2 granted 3;{rest}")
+}
+
+/// Returns the lines of a command that runs from 2 to `until`.
+fn running(until: Nanos) -> String {
+    (2..=until).map(|at| format!("{at} running;")).collect()
+}
+
+#[test]
+fn a_holder_that_is_told_of_its_loss_late_or_never_is_found() {
+    for interface in ["lost", "wanted", "rmctl-hold"] {
+        for end in ["61 lost LeaseExpired", ""] {
+            let found = judge(&holder(interface, end), ALWAYS, SUCCESSOR);
+            assert_found(&found, "had not been told of its loss");
+        }
+    }
+}
+
+#[test]
+fn a_holder_that_is_told_within_the_allowance_for_load_is_good() {
+    let told = holder("lost", "60 lost LeaseExpired");
+    assert_good(&judge(&told, ALWAYS, SUCCESSOR));
+}
+
+#[test]
+fn a_pause_excuses_a_late_notification_only_while_it_lasts() {
+    let told = holder("lost", "90 lost LeaseExpired");
+    assert_good(&judge(&told, 20..89, SUCCESSOR));
+    assert_found(&judge(&told, 20..70, SUCCESSOR), "had not been told");
+}
+
+#[test]
+fn a_killed_holder_need_not_be_told() {
+    assert_good(&judge(&holder("lost", ""), 20..300, SUCCESSOR));
+}
+
+#[test]
+fn a_predecessor_that_records_its_grant_late_is_no_successor() {
+    let predecessor = "0 asked x write; 50 granted 1; 50 lost LeaseExpired";
+    assert_good(&judge(&holder("lost", "90 released"), ALWAYS, predecessor));
+}
+
+#[test]
+fn a_reader_is_no_successor_of_a_reader() {
+    let first = "1 asked x read; 1 uses lost; 2 granted 2; 90 released";
+    let second = "5 asked x read; 50 granted 4; 55 released";
+    assert_good(&judge(first, ALWAYS, second));
+}
+
+#[test]
+fn a_command_that_runs_after_the_next_grant_is_found() {
+    let command = |until| holder("rmctl-lock", &format!("{} 90 exited 113", running(until)));
+    assert_good(&judge(&command(49), ALWAYS, SUCCESSOR));
+    assert_found(&judge(&command(70), ALWAYS, SUCCESSOR), "still running");
+}
+
+#[test]
+fn a_command_may_outlast_its_lock_while_rmctl_is_paused() {
+    let command = holder("rmctl-lock", &format!("{} 90 exited 113", running(89)));
+    assert_good(&judge(&command, 20..88, SUCCESSOR));
+}
+
+#[test]
+fn a_command_that_survives_a_killed_rmctl_is_found() {
+    let command = |until| holder("rmctl-lock", &running(until));
+    assert_good(&judge(&command(21), 20..300, SUCCESSOR));
+    assert_found(&judge(&command(70), 20..300, SUCCESSOR), "still running");
+}
+
+#[test]
+fn an_rmctl_that_reports_success_after_a_loss_is_found_even_if_it_was_paused() {
+    for (interface, end) in [
+        ("rmctl-lock", "52 finished; 90 exited 7"),
+        ("rmctl-hold", "90 released; 90 exited 0"),
+    ] {
+        let found = judge(&holder(interface, end), 20..89, SUCCESSOR);
+        assert_found(&found, "conflict at once");
+    }
+}
+
+#[test]
+fn only_the_exit_codes_that_match_the_events_are_good() {
+    for (interface, events, good) in [
+        ("rmctl-hold", "", &[1, 75][..]),
+        ("rmctl-hold", "2 granted 3;", &[]),
+        ("rmctl-hold", "2 granted 3; 3 released;", &[0]),
+        ("rmctl-hold", "2 granted 3; 3 lost Reported;", &[113]),
+        ("rmctl-lock", "", &[1, 75, 113]),
+        ("rmctl-lock", "2 granted 3;", &[113]),
+        ("rmctl-lock", "2 granted 3; 3 finished;", &[7, 113]),
+    ] {
+        for code in [0, 1, 7, 75, 101, 113, 137] {
+            let record = format!("1 asked x write; 1 uses {interface};{events} 4 exited {code}");
+            let found = judge(&record, ALWAYS, "");
+            assert_eq!(
+                found.is_empty(),
+                good.contains(&code),
+                "{record}: {found:?}"
+            );
+        }
+    }
+}
+
+/// A writer that waits from 170 to 200.
+const WAITER: &str = "170 asked x write; 200 granted 5; 201 released";
+
+#[test]
+fn a_holder_that_hears_of_a_waiter_late_or_never_is_found() {
+    for rest in ["199 released", "195 wanted; 199 released"] {
+        let found = judge(&holder("wanted", rest), ALWAYS, WAITER);
+        assert_found(&found, "wanted() did not complete");
+    }
+    let in_time = holder("wanted", "175 wanted; 199 released");
+    assert_good(&judge(&in_time, ALWAYS, WAITER));
+}
+
+#[test]
+fn a_holder_need_not_hear_of_a_waiter_before_the_links_are_healthy() {
+    let early = "110 asked x write; 175 failed Timeout";
+    assert_good(&judge(&holder("wanted", "199 released"), ALWAYS, early));
+}
+
+#[test]
+fn a_holder_that_cannot_run_need_not_hear_of_a_waiter() {
+    assert_good(&judge(&holder("wanted", "199 released"), 175..198, WAITER));
+}

@@ -1,0 +1,403 @@
+//! The schedule of faults, which follows from the seed and the layout.
+//!
+//! The scenarios that the layout allows are dealt from a shuffled deck. Most are a single fault,
+//! which lasts either a fraction of a lease or more than one. The others combine faults in a way
+//! that a short run would rarely produce at random. Scenarios overlap, but two faults never act on
+//! one process or one disk at the same time.
+//!
+//! If a run is too short for the whole deck, the gaps between scenarios shrink until it fits.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::disk::DiskFault;
+use crate::faults::{Abilities, Fault, Kind, Way};
+use crate::place::{Coordinator, DIRECT_LISTENER, DIRECT_SHELL, Group, Layout, Place};
+
+// All durations in this file are in thousandths of a lease.
+
+/// The time from the start of one scenario to the start of the next.
+const GAP: Range<u32> = 300..1_100;
+/// The length of a short fault.
+const SHORT: Range<u32> = 150..600;
+/// The length of a long fault.
+const LONG: Range<u32> = 1_100..2_000;
+/// The minimum time between two faults of one process or disk.
+const RECOVERY: u32 = 100;
+/// The percentages of [`GAP`] that are tried, in this order, until the whole deck fits.
+const PACES: [u32; 8] = [100, 90, 80, 70, 60, 50, 40, 30];
+
+/// A single fault, or a fixed combination of faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scenario {
+    Single(Kind),
+    /// A server restarts while its disk has a fault.
+    RestartOnBadDisk(DiskFault),
+    /// The link between two members is cut, and then a third member is killed.
+    MemberCutThenKill,
+    /// Holders lose their sessions with one member, and then another member is killed. They cannot
+    /// claim the locks that move to the first member, and no message tells them of the loss.
+    ClientCutThenKill,
+    /// A client arrives while the disk of a standalone server is read-only, and is cut off. The
+    /// server then crashes and restarts on the repaired disk, which has no record of that client.
+    UnrecordedClient,
+}
+
+/// All faults of a run.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Schedule {
+    /// The faults, in the order in which they begin. Some end after the faulty phase.
+    pub(crate) faults: Vec<Fault>,
+    /// The number of occurrences of each scenario that the layout allows, which may be zero.
+    pub(crate) counts: BTreeMap<Scenario, u64>,
+}
+
+impl Schedule {
+    /// Plans a faulty phase of the given `length`.
+    pub(crate) fn plan(
+        seed: u64,
+        layout: &Layout,
+        abilities: Abilities,
+        lease: Duration,
+        length: Duration,
+    ) -> Self {
+        let deck = deck(layout, abilities);
+        let plan = |pace| {
+            let planner = Planner {
+                random: fastrand::Rng::with_seed(seed),
+                layout: *layout,
+                lease,
+                at: Duration::ZERO,
+                faults: Vec::new(),
+            };
+            planner.deal(&deck, pace, length)
+        };
+        let complete = PACES.into_iter().map(plan).find(Self::is_complete);
+        complete.unwrap_or_else(|| plan(PACES[0]))
+    }
+
+    /// Returns `true` if every scenario that the layout allows occurs.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.counts.values().all(|&count| count > 0)
+    }
+}
+
+/// Returns each scenario as often as it occurs in one deal.
+fn deck(layout: &Layout, abilities: Abilities) -> Vec<Scenario> {
+    use DiskFault::{DirectorySync, IoError, ReadOnly, Sync};
+    use Group::{Agent, Client, Etcd, Server};
+    let ways = [Way::Both, Way::In, Way::Out];
+    let mut kinds = vec![
+        Kind::Kill(Server),
+        Kind::Kill(Server),
+        Kind::Restart(Server),
+        Kind::Pause(Server),
+        Kind::Kill(Client),
+        Kind::Kill(Client),
+        Kind::Restart(Client),
+        Kind::Kill(Agent),
+        Kind::Restart(Agent),
+        Kind::Pause(Agent),
+    ];
+    kinds.extend([Kind::Pause(Client); 4]);
+    kinds.extend(ways.map(|way| Kind::CutOff(Server, way)));
+    let disk_faults = [IoError, ReadOnly, Sync, DirectorySync];
+    let mut deck = disk_faults.map(Scenario::RestartOnBadDisk).to_vec();
+    if abilities.any_link {
+        kinds.extend(ways.map(|way| Kind::CutOff(Client, way)));
+        kinds.push(Kind::CutOff(Agent, Way::Both));
+    }
+    if abilities.slow {
+        kinds.push(Kind::Slow(Server));
+    }
+    match layout.coordinator {
+        Coordinator::Etcd => {
+            kinds.extend([Kind::Kill(Etcd), Kind::Pause(Etcd)]);
+            kinds.push(Kind::CutApart(Server, Etcd, Way::Both));
+            kinds.push(Kind::CutApart(Server, Etcd, Way::Out));
+        }
+        // A member writes only when it registers; a standalone server writes for every client.
+        Coordinator::Standalone => {
+            kinds.extend([Kind::Disk(IoError), Kind::Disk(ReadOnly)]);
+            deck.extend(abilities.any_link.then_some(Scenario::UnrecordedClient));
+        }
+    }
+    if layout.servers > 1 && abilities.any_link {
+        kinds.push(Kind::CutApart(Server, Server, Way::Both));
+        kinds.push(Kind::CutApart(Server, Server, Way::Out));
+        kinds.push(Kind::CutApart(Client, Server, Way::Both));
+        kinds.push(Kind::CutApart(Client, Server, Way::In));
+        kinds.push(Kind::CutApart(Agent, Server, Way::Both));
+        deck.push(Scenario::ClientCutThenKill);
+        deck.extend((layout.servers > 2).then_some(Scenario::MemberCutThenKill));
+    }
+    deck.extend(kinds.into_iter().map(Scenario::Single));
+    deck
+}
+
+/// A schedule under construction.
+struct Planner {
+    random: fastrand::Rng,
+    layout: Layout,
+    lease: Duration,
+    /// The start of the next scenario.
+    at: Duration,
+    faults: Vec<Fault>,
+}
+
+impl Planner {
+    fn deal(mut self, deck: &[Scenario], pace: u32, length: Duration) -> Schedule {
+        let mut counts: BTreeMap<_, _> = deck.iter().map(|&scenario| (scenario, 0)).collect();
+        let mut hand = Vec::new();
+        let last_start = length.saturating_sub(self.time(SHORT.start));
+        while self.at <= last_start {
+            if hand.is_empty() {
+                hand = deck.to_vec();
+                self.random.shuffle(&mut hand);
+            }
+            let scenario = hand.pop().expect("no deck is empty");
+            let faults = self.place(scenario);
+            let end = last_end(&faults);
+            // The healing may shorten a single fault, but a combination must run to its end.
+            let is_single = matches!(scenario, Scenario::Single(_));
+            if self.at > last_start || (!is_single && end > length) {
+                continue;
+            }
+            *counts.entry(scenario).or_default() += 1;
+            self.faults.extend(faults);
+            if scenario.runs_alone() {
+                self.at = end;
+            }
+            let gap = self.random.u32(GAP);
+            self.at += self.time(gap * pace / 100);
+        }
+        self.faults.sort_by_key(|fault| fault.at);
+        let faults = self.faults;
+        Schedule { faults, counts }
+    }
+
+    /// Advances to the first time at which `scenario` can begin, and returns its faults.
+    fn place(&mut self, scenario: Scenario) -> Vec<Fault> {
+        if scenario.runs_alone() {
+            self.at = self.at.max(last_end(&self.faults));
+        }
+        let recovery = self.time(RECOVERY);
+        loop {
+            let mut faults = self.draw(scenario);
+            let drawn = faults.len();
+            faults.retain(|new| !self.faults.iter().any(|old| old.excludes(new, recovery)));
+            let is_single = matches!(scenario, Scenario::Single(_));
+            if faults.len() == drawn || (is_single && !faults.is_empty()) {
+                return faults;
+            }
+            self.at += recovery;
+        }
+    }
+
+    fn draw(&mut self, scenario: Scenario) -> Vec<Fault> {
+        use Group::{Client, Server};
+        let mut servers = self.layout.of(Server);
+        self.random.shuffle(&mut servers);
+        match scenario {
+            Scenario::Single(kind) => self.draw_single(kind),
+            Scenario::RestartOnBadDisk(fault) => {
+                servers.retain(|server| server.has_disk());
+                // A graceful shutdown syncs the directory too.
+                let stop = match fault {
+                    DiskFault::IoError | DiskFault::ReadOnly => Kind::Kill(Server),
+                    DiskFault::Sync | DiskFault::DirectorySync => Kind::Restart(Server),
+                };
+                vec![
+                    self.fault(0..1_100, Kind::Disk(fault), servers[0]),
+                    self.fault(150..450, stop, servers[0]),
+                ]
+            }
+            Scenario::MemberCutThenKill => vec![
+                self.cut(0..2_500, servers[0], servers[1]),
+                self.fault(300..2_500, Kind::Kill(Server), servers[2]),
+            ],
+            // The sessions expire before the kill. The fault then lasts until the new root has
+            // waited out the leases and granted the locks again.
+            Scenario::ClientCutThenKill => vec![
+                self.cut(0..3_700, DIRECT_LISTENER, servers[0]),
+                self.cut(0..3_700, DIRECT_SHELL, servers[0]),
+                self.cut(0..3_700, Place::Agent, servers[0]),
+                self.fault(1_300..3_700, Kind::Kill(Server), servers[1]),
+            ],
+            // A recorded client that is gone makes the server wait a whole lease after the restart,
+            // which protects the unrecorded client too. So the short-lived clients stop first, and
+            // the server has time to forget the clients of earlier faults before the disk fails.
+            Scenario::UnrecordedClient => vec![
+                self.fault(0..3_600, Kind::Restart(Client), DIRECT_SHELL),
+                self.fault(0..2_100, Kind::Restart(Client), DIRECT_LISTENER),
+                self.fault(2_000..2_620, Kind::Disk(DiskFault::ReadOnly), servers[0]),
+                self.fault(
+                    2_600..3_600,
+                    Kind::CutOff(Client, Way::Both),
+                    DIRECT_LISTENER,
+                ),
+                self.fault(2_610..2_630, Kind::Kill(Server), servers[0]),
+            ],
+        }
+    }
+
+    fn draw_single(&mut self, kind: Kind) -> Vec<Fault> {
+        let lengths = if self.random.bool() { SHORT } else { LONG };
+        let during = 0..self.random.u32(lengths);
+        let mut places = match kind {
+            Kind::Kill(group) | Kind::Restart(group) | Kind::Pause(group) => self.layout.of(group),
+            Kind::CutOff(group, _) | Kind::CutApart(group, ..) | Kind::Slow(group) => {
+                self.layout.networked(group)
+            }
+            Kind::Disk(_) => {
+                let servers = self.layout.of(Group::Server).into_iter();
+                servers.filter(|server| server.has_disk()).collect()
+            }
+        };
+        self.random.shuffle(&mut places);
+        // A third of the clients fail together, as if they shared a machine. Another client then
+        // probably wants a lock that one of them holds.
+        let count = match kind {
+            Kind::Kill(Group::Client)
+            | Kind::Pause(Group::Client)
+            | Kind::CutOff(Group::Client, _) => places.len().div_ceil(3),
+            _ => 1,
+        };
+        let draw = |&place: &Place| {
+            let mut fault = self.fault(during.clone(), kind, place);
+            if let Kind::CutApart(_, group, _) = kind {
+                let mut others = self.layout.of(group);
+                others.retain(|&other| other != place);
+                fault.other = self.random.choice(others);
+            }
+            fault
+        };
+        places[..count].iter().map(draw).collect()
+    }
+
+    /// Returns a fault whose times are relative to the start of the current scenario.
+    fn fault(&self, during: Range<u32>, kind: Kind, place: Place) -> Fault {
+        Fault {
+            at: self.at + self.time(during.start),
+            lasts: self.time(during.end - during.start),
+            kind,
+            place,
+            other: None,
+        }
+    }
+
+    fn cut(&self, during: Range<u32>, place: Place, other: Place) -> Fault {
+        let kind = Kind::CutApart(place.group(), other.group(), Way::Both);
+        Fault {
+            other: Some(other),
+            ..self.fault(during, kind, place)
+        }
+    }
+
+    fn time(&self, thousandths: u32) -> Duration {
+        self.lease * thousandths / 1_000
+    }
+}
+
+fn last_end(faults: &[Fault]) -> Duration {
+    faults.iter().map(Fault::end).max().unwrap_or_default()
+}
+
+impl Scenario {
+    /// Returns `true` if no other scenario may overlap this one, because almost any other fault
+    /// would hide the defects that it exposes.
+    const fn runs_alone(self) -> bool {
+        matches!(self, Self::ClientCutThenKill | Self::UnrecordedClient)
+    }
+}
+
+impl Display for Scenario {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Single(kind) => kind.fmt(f),
+            Self::RestartOnBadDisk(fault) => write!(f, "{fault} while the server restarts"),
+            Self::MemberCutThenKill => f.write_str("two servers cut apart, then a third killed"),
+            Self::ClientCutThenKill => {
+                f.write_str("holders cut from one server, then another server killed")
+            }
+            Self::UnrecordedClient => {
+                f.write_str("client arrives while the disk is read-only, then the server killed")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE: Duration = Duration::from_secs(3);
+    const ALL: Abilities = Abilities {
+        any_link: true,
+        slow: true,
+    };
+    const CLUSTER: Layout = Layout {
+        servers: 3,
+        clients: 10,
+        coordinator: Coordinator::Etcd,
+    };
+    const STANDALONE: Layout = Layout {
+        servers: 1,
+        clients: 10,
+        coordinator: Coordinator::Standalone,
+    };
+
+    fn long_plan(seed: u64) -> Schedule {
+        Schedule::plan(seed, &CLUSTER, ALL, LEASE, LEASE * 200)
+    }
+
+    #[test]
+    fn a_seed_gives_one_schedule_and_another_seed_another() {
+        assert_eq!(long_plan(7), long_plan(7));
+        assert_ne!(long_plan(7), long_plan(8));
+    }
+
+    #[test]
+    fn runs_as_short_as_those_of_ci_include_every_scenario() {
+        for seed in 0..2_000 {
+            for (layout, leases) in [(CLUSTER, 32), (STANDALONE, 23)] {
+                let schedule = Schedule::plan(seed, &layout, ALL, LEASE, LEASE * leases);
+                assert!(schedule.is_complete(), "seed {seed}: {:?}", schedule.counts);
+            }
+        }
+    }
+
+    #[test]
+    fn a_run_that_is_too_short_reports_the_scenarios_that_it_omits() {
+        let schedule = Schedule::plan(1, &CLUSTER, ALL, LEASE, LEASE * 2);
+        assert!(!schedule.is_complete());
+        assert_eq!(schedule.counts[&Scenario::ClientCutThenKill], 0);
+    }
+
+    #[test]
+    fn no_process_and_no_disk_has_two_faults_at_once() {
+        let is_disk = |fault: &Fault| matches!(fault.kind, Kind::Disk(_));
+        for selected in [Fault::acts_on_process, is_disk] {
+            let mut faults = long_plan(1).faults;
+            faults.retain(selected);
+            for (index, fault) in faults.iter().enumerate() {
+                let mut later = faults[index + 1..].iter();
+                assert!(later.all(|next| next.place != fault.place || next.at > fault.end()));
+            }
+        }
+    }
+
+    #[test]
+    fn one_standalone_server_without_any_link_to_choose_still_has_faults() {
+        let none = Abilities {
+            any_link: false,
+            slow: false,
+        };
+        let faults = Schedule::plan(1, &STANDALONE, none, LEASE, LEASE * 200).faults;
+        let needs_no_link = |fault: &Fault| fault.other.is_none() && fault.place != Place::Etcd;
+        assert!(faults.iter().all(needs_no_link));
+        assert!(faults.len() > 100);
+    }
+}
