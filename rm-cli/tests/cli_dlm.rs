@@ -1,5 +1,8 @@
 //! Programs that were written for `libdlm`, at the agents of two hosts: what they are answered, and what their end leaves.
 
+#[cfg(feature = "etcd")]
+#[path = "cli_dlm/cluster.rs"]
+mod cluster;
 #[path = "cli_dlm/flags.rs"]
 mod flags;
 #[path = "cli_dlm/fork.rs"]

@@ -1,0 +1,46 @@
+//! In a cluster, the locks of one program depend on leases with different servers.
+
+use std::os::unix::process::ExitStatusExt as _;
+
+use rm_net::testing::Etcd;
+use rustix::process::Signal;
+
+use self::proxy::{Cable, Proxy};
+use crate::program::{self, Program, WAIT, eventually};
+use crate::support::agent::Agent;
+use crate::support::{Daemon, objects};
+
+#[path = "../../../rm-net/tests/common/proxy.rs"]
+#[expect(dead_code, reason = "other tests use the rest")]
+mod proxy;
+
+#[test]
+fn a_program_is_ended_when_the_server_of_some_of_its_locks_is_unreachable() {
+    program::prepare();
+    let Some(etcd) = Etcd::start() else { return };
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to("127.0.0.1:0"));
+    let coordinator = format!("etcd={}", etcd.endpoint());
+    let member = |flags: &[&str]| {
+        Daemon::start_with(&[&["--lease", "4s", "--coordinator", &coordinator], flags].concat())
+    };
+    // With these names, the lockspace's own lock is at the member that stays reachable.
+    let distant = member(&["--name", "n1", "--advertise", &proxy.endpoint]);
+    proxy.lead_to(&distant.address);
+    let near = member(&["--name", "n2"]);
+    eventually("both members are active", || {
+        let status = objects(&near.run(&["--json", "status"]));
+        let mut lines = status.iter();
+        lines.any(|line| line["members"] == 2 && line["standing"] == "active")
+    });
+    let host = Agent::with(&near, "4s", &["--dlm"]);
+    let (mut holder, mut idle) = (Program::join(&host), Program::join(&host));
+    for lock in 0..32 {
+        let status = holder.ask(&format!("dlm_ls_lock 0 {WAIT:x} 5 volume-{lock}"));
+        assert_eq!(status, "granted");
+    }
+    proxy.set(Cable::Cut);
+    let ended = holder.0.end();
+    assert_eq!(ended.signal(), Some(Signal::TERM.as_raw()), "{ended}");
+    idle.ok("leave");
+}
