@@ -59,6 +59,20 @@ fn a_join_outlasts_the_lease_of_a_paused_host_that_believes_it_is_alone() {
     assert_ne!(first.try_lock(), "granted");
 }
 
+#[test]
+fn a_join_waits_for_an_agent_that_is_still_connecting() {
+    program::prepare();
+    let server = Daemon::start();
+    server.signal(Signal::STOP);
+    let host = host(&server);
+    let mut program = Program::start(&host, Library::Threads);
+    program.send("join");
+    // The server stays unresponsive for longer than one attempt to join.
+    std::thread::sleep(Duration::from_millis(500));
+    server.signal(Signal::CONT);
+    assert_eq!(program.0.lines.next().as_deref(), Some("ok"));
+}
+
 #[tokio::test]
 async fn a_join_waits_for_the_next_check_of_an_agent_that_polls() {
     let server = Daemon::start();

@@ -6,8 +6,9 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use rm_core::runtime::AcquireError;
 use rm_dlm::Mode;
 use rm_dlm::manager::{
     Call, CallError, Completion, Flags, Follows, Join, JoinError, LeaveError, LockId, Lockspace,
@@ -22,6 +23,9 @@ use super::processes::Processes;
 use super::server::{DlmContext, Ending};
 use super::socket::PacketSocket;
 use crate::cli::args::LossPolicy;
+
+/// How long a join waits for the agent to connect to a server, as it must right after its start.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves a connection until its program closes it, or says what is no call.
 pub(super) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::Result<()> {
@@ -92,7 +96,15 @@ async fn enter(shared: &DlmContext, open: &packet::Open) -> Result<Lockspace, Co
 }
 
 async fn join(shared: &DlmContext, name: &[u8], how: Join) -> Result<Lockspace, Code> {
-    let joined = shared.manager.join(name, how).await;
+    let started = Instant::now();
+    let joined = loop {
+        match shared.manager.join(name, how).await {
+            // Each attempt waits briefly for a connection.
+            Err(JoinError::Failed(AcquireError::Unavailable))
+                if started.elapsed() < CONNECT_TIMEOUT => {}
+            joined => break joined,
+        }
+    };
     joined.map_err(|error| match error {
         JoinError::BadName => Code::Invalid,
         JoinError::Exists => Code::Exists,
