@@ -73,6 +73,7 @@ impl IdleChild {
     pub(crate) fn start() -> Self {
         let (mut reader, writer) = pipe().expect("a pipe");
         let (_, writer) = spawn(writer, |writer| {
+            alarm::cancel();
             drop(writer);
             let _ = reader.read(&mut [0]);
         });

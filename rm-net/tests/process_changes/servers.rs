@@ -1,7 +1,7 @@
 //! Servers in a process that forks.
 
 use std::io::Read as _;
-use std::net::TcpStream;
+use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 
 use rm_net::Node;
@@ -27,9 +27,7 @@ fn a_stopped_server_frees_its_addresses_while_a_child_keeps_its_sockets_open() {
         let _child = IdleChild::start();
         wait(server.node.stop());
 
-        until("the port is closed", || {
-            TcpStream::connect(address).is_err()
-        });
+        until("the port is free", || TcpListener::bind(address).is_ok());
         let data = tempfile::tempdir().expect("a directory");
         let successor = || {
             Node::builder()
