@@ -133,3 +133,8 @@ fn cut_off_host(on_lost: &str, expected: Option<&str>) {
 fn a_libdlm_program_that_ignores_sigterm_is_killed_before_another_host_gets_its_lock() {
     cut_off_host("kill", None);
 }
+
+#[test]
+fn with_on_lost_close_a_libdlm_program_is_disconnected_before_another_host_gets_its_lock() {
+    cut_off_host("close", Some("lost"));
+}
