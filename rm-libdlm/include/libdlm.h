@@ -75,7 +75,7 @@ struct dlm_lksb {
 #define LKF_TIMEOUT 0x00040000     /* wait at most *timeout hundredths of a second; no limit without one */
 #define LKF_WAIT 0x80000000        /* wait like the _wait functions; astaddr is not called */
 
-/* HEADQUE and NOORDER pass new requests and conversions from NL that are up to a second older.
+/* HEADQUE and NOORDER pass new requests and conversions from NL, however long those have waited.
  * Conversions from other modes always go first, in the order in which they were requested.
  */
 

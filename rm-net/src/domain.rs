@@ -21,6 +21,8 @@ pub(crate) struct DomainLimits {
     pub(crate) session_resources_max: Option<usize>,
     /// Bytes of a value.
     pub(crate) value_bytes_max: Option<usize>,
+    /// The largest priority that a request of this process can have.
+    pub(crate) priority_max: Option<Duration>,
 }
 
 impl DomainLimits {
@@ -34,6 +36,7 @@ impl DomainLimits {
         settings.debtor_resources_max = self
             .session_resources_max
             .unwrap_or(settings.debtor_resources_max);
+        settings.priority_max = self.priority_max.unwrap_or(settings.priority_max);
         let owner = &mut settings.owner;
         owner.value_bytes_max = self.value_bytes_max.unwrap_or(owner.value_bytes_max);
         settings

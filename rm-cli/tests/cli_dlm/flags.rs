@@ -1,14 +1,18 @@
 //! Every flag that the C interface accepts has its effect, and other flags are refused.
 
+use std::time::Duration;
+
 use rm_dlm::Mode;
 use rustix::io::Errno;
 
 use crate::host;
-use crate::program::{NOQUEUE, Program, WAIT};
+use crate::program::{NOQUEUE, Program, WAIT, eventually};
 use crate::support::Daemon;
 use crate::support::library::Library;
 
 const EXPEDITE: u32 = 0x400;
+const HEADQUE: u32 = 0x1000;
+const NOORDER: u32 = 0x2000;
 const TIMEOUT: u32 = 0x4_0000;
 
 #[test]
@@ -50,6 +54,23 @@ fn lkf_wait_waits_while_another_host_holds_the_lock() {
     let _holder = Program::holding(&one, 0);
     let mut program = Program::join(&other);
     assert_eq!(program.lock(0, WAIT | TIMEOUT, Mode::Ex), "timed out");
+}
+
+#[test]
+fn lkf_noorder_and_lkf_headque_pass_a_request_that_has_waited_long_at_another_host() {
+    let server = Daemon::start();
+    let (one, other) = (host(&server), host(&server));
+    let (mut reader, mut writer) = (Program::join(&one), Program::join(&other));
+    assert_eq!(reader.lock(0, WAIT, Mode::Pr), "granted");
+    assert_eq!(writer.lock(0, 0, Mode::Ex), "pending");
+    eventually("the writer blocks new readers", || {
+        reader.lock(1, WAIT | NOQUEUE, Mode::Pr) == "busy"
+    });
+    // The writer must be older than the default limit of priorities, which is one second.
+    std::thread::sleep(Duration::from_millis(1200));
+    assert_eq!(reader.lock(2, WAIT | HEADQUE, Mode::Pr), "granted");
+    assert_eq!(reader.lock(3, HEADQUE, Mode::Ex), "pending");
+    assert_eq!(reader.lock(4, WAIT | NOORDER, Mode::Pr), "granted");
 }
 
 #[test]

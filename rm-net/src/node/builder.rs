@@ -268,6 +268,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets the largest priority that a request of this process can have.
+    #[cfg(all(feature = "cli", target_os = "linux"))]
+    pub(crate) const fn priority_max(mut self, priority: Duration) -> Self {
+        self.domain_limits.priority_max = Some(priority);
+        self
+    }
+
     /// Sets how many messages may wait for a peer's acknowledgement: 262,144 by default. For tests.
     #[doc(hidden)]
     #[must_use]

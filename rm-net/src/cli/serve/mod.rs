@@ -215,6 +215,11 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     for address in &args.creditor {
         builder = builder.creditor(address);
     }
+    #[cfg(target_os = "linux")]
+    if args.serving.dlm {
+        // LKF_HEADQUE and LKF_NOORDER pass waiting requests of any age.
+        builder = builder.priority_max(Duration::MAX);
+    }
     if let Some(name) = &args.name {
         builder = builder.name(name);
     }
