@@ -47,7 +47,7 @@ impl Place {
     /// Returns `true` for a client that connects to the agent's socket and has no network links.
     pub(crate) const fn uses_agent(self) -> bool {
         match self {
-            Self::Client(number) => number % WORKERS_PER_AGENT_USER == 0,
+            Self::Client(number) => number.is_multiple_of(WORKERS_PER_AGENT_USER),
             Self::Listener(number) | Self::Shell(number) => number > 1,
             Self::Server(_) | Self::Agent | Self::Etcd => false,
         }
