@@ -65,6 +65,15 @@ pub struct Node {
     member: Option<Arc<ClusterMember>>,
 }
 
+impl Drop for Node {
+    fn drop(&mut self) {
+        if self.is_inherited() {
+            // The leaked clone keeps every shared part alive, so none of their destructors runs.
+            std::mem::forget(self.clone());
+        }
+    }
+}
+
 /// The report of how a node stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -141,6 +150,14 @@ impl Node {
         &self.domain
     }
 
+    /// Returns `true` if the node belongs to a process that this one was forked from.
+    ///
+    /// An inherited node cannot be used. Stopping or dropping it has no effect on the parent.
+    #[must_use]
+    pub fn is_inherited(&self) -> bool {
+        self.domain.is_inherited()
+    }
+
     /// Sums over its resources.
     #[must_use]
     pub fn totals(&self) -> Totals {
@@ -171,6 +188,9 @@ impl Node {
     /// [`Client::publish_metrics`](crate::Client::publish_metrics).
     #[cfg(feature = "metrics")]
     pub fn publish_metrics(&self) {
+        if self.is_inherited() {
+            return;
+        }
         #[cfg(feature = "objects")]
         if let Some(objects) = self.context.objects.get() {
             crate::telemetry::set_transactions(objects.pending());
@@ -197,6 +217,9 @@ impl Node {
     /// Returns whether the node can lend: a root can always, a node in the middle while it has a session with its creditor.
     #[must_use]
     pub fn is_connected(&self) -> bool {
+        if self.is_inherited() {
+            return false;
+        }
         let phase = self.phase.as_ref();
         phase.is_none_or(|phase| matches!(*phase.borrow(), ClientPhase::Connected { .. }))
     }
@@ -243,12 +266,11 @@ impl Node {
     ///
     /// In a forked child this does nothing, and reports a stop that is not clean.
     pub async fn stop(&self) -> StopReport {
-        if !self.context.executor.process().is_current() {
-            return StopReport {
-                is_clean: false,
-                loans: 0,
-            };
-        }
+        let stopped = self.context.executor.process().confine(self.stop_here());
+        stopped.await.unwrap_or_default()
+    }
+
+    async fn stop_here(&self) -> StopReport {
         #[cfg(feature = "etcd")]
         if let Some(member) = &self.member {
             return self.stop_member(Arc::clone(member)).await;
@@ -294,6 +316,9 @@ impl Node {
     ///
     /// It looks at every resource before it returns.
     pub fn set_rules(&self, rules: Rules) {
+        if self.is_inherited() {
+            return;
+        }
         self.context.rules.set(Arc::new(rules));
         #[cfg(feature = "etcd")]
         if let Some(registration) = self

@@ -337,7 +337,14 @@ impl NodeBuilder {
     ///
     /// # Errors
     /// Where an address, the directory, the name or the lease cannot be used, or there are no threads for it.
-    pub async fn start(self) -> Result<Node, StartError> {
+    pub async fn start(mut self) -> Result<Node, StartError> {
+        self.transport
+            .fix_socket_paths(self.creditors.iter().chain(&self.listen));
+        #[cfg(feature = "objects")]
+        if let Some(objects) = &self.objects {
+            self.transport
+                .fix_socket_paths(objects.homes.iter().map(|(_, address)| address));
+        }
         let executor = Executor::for_server(self.threads).map_err(StartError::NoThread)?;
         // There, since its sockets are to wait for what comes there.
         executor.run(self.start_on(executor.clone())).await?

@@ -19,6 +19,9 @@ impl Node {
     /// coordinator, little more than its name and counters.
     #[must_use]
     pub fn status(&self) -> StatusView {
+        if self.is_inherited() {
+            return self.outline();
+        }
         #[cfg(feature = "etcd")]
         if let Some(member) = &self.member {
             return match member.registration() {
@@ -43,6 +46,11 @@ impl Node {
     /// Sums and lists go over all resources: with millions of them that takes part of a second, so do not ask on a thread
     /// of a runtime that others need. Cancel safe.
     pub async fn inspect(&self, query: Query) -> Answer {
+        let answered = self.context.executor.process().confine(self.answer(query));
+        answered.await.unwrap_or(Answer::Unknown)
+    }
+
+    async fn answer(&self, query: Query) -> Answer {
         #[cfg(feature = "etcd")]
         if let Some(member) = &self.member {
             return match (member.registration(), &query) {
@@ -108,6 +116,11 @@ impl Node {
     ///
     /// Cancel safe: an order is not lost.
     pub async fn drain_ordered(&self) -> Duration {
-        self.context.operators.drain_ordered().await
+        let ordered = self.context.operators.drain_ordered();
+        match self.context.executor.process().confine(ordered).await {
+            Some(within) => within,
+            // Operators only reach the parent of a forked child.
+            None => std::future::pending().await,
+        }
     }
 }

@@ -9,7 +9,7 @@ use rm_file::{FileLock, FileLockError};
 use rm_net::{Client, Node};
 use tempfile::TempDir;
 
-use crate::harness::{isolated, pending, until, wait};
+use crate::harness::{builder, isolated, pending, until, wait};
 
 /// Changes to a new, empty directory.
 fn enter_new_dir() -> TempDir {
@@ -94,6 +94,18 @@ fn a_client_reconnects_to_the_same_relative_socket_after_chdir() {
             let _server = wait(builder.start()).expect("the server starts again");
             until("the client has reconnected", || client.is_connected());
         }
+    });
+}
+
+#[test]
+fn a_relay_reaches_its_relative_creditor_after_chdir() {
+    isolated(|| {
+        let first = enter_new_dir();
+        let relay = Node::builder().listen("unix:relay").creditor("unix:socket");
+        let relay = wait(relay.start()).expect("the relay starts");
+        let _second = enter_new_dir();
+        let _server = wait(builder(first.path()).start()).expect("the server starts");
+        until("the relay has connected", || relay.is_connected());
     });
 }
 

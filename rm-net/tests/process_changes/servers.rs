@@ -52,3 +52,24 @@ fn a_peer_sees_a_connection_end_while_a_child_keeps_it_open() {
         peer.read_to_end(&mut Vec::new()).expect("the end");
     });
 }
+
+#[test]
+fn a_child_that_stops_an_inherited_server_leaves_it_running() {
+    isolated(|| {
+        #[cfg(feature = "objects")]
+        let server = TestServer::with(rm_net::NodeBuilder::objects);
+        #[cfg(not(feature = "objects"))]
+        let server = TestServer::start();
+        let guard = wait(server.client().rw_lock("lock").write_owned()).expect("free");
+
+        in_child((), |()| {
+            assert!(!server.node.is_connected());
+            assert!(!wait(server.node.wind_up(TIMEOUT)).is_complete);
+            assert!(!wait(server.node.stop()).is_clean);
+        });
+
+        assert!(guard.is_valid());
+        assert!(wait(server.client().rw_lock("lock").try_write()).is_err());
+        assert!(wait(builder(server.dir.path()).start()).is_err());
+    });
+}
