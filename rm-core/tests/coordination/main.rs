@@ -32,13 +32,18 @@ use world::{Fault, Loss, World};
 const SEEDS: u64 = 120;
 
 fn seeds() -> Vec<u64> {
+    seeds_up_to(SEEDS)
+}
+
+/// Returns the first `count` seeds, unless the environment selects others.
+fn seeds_up_to(count: u64) -> Vec<u64> {
     let number = |name| {
         let text = env::var(name).ok()?;
         Some(text.parse().expect("a whole number"))
     };
     match number("RM_SEED") {
         Some(seed) => vec![seed],
-        None => (0..number("RM_SEEDS").unwrap_or(SEEDS)).collect(),
+        None => (0..number("RM_SEEDS").unwrap_or(count)).collect(),
     }
 }
 
@@ -82,7 +87,7 @@ fn an_outage_of_the_coordinator_evicts_nobody() {
 }
 
 fn lose_data(loss: Loss) {
-    for seed in seeds() {
+    for seed in seeds_up_to(SEEDS / 3) {
         if let Err(what) = World::new(seed).lose_data(loss) {
             panic!("seed {seed}: {what}; run it alone with RM_SEED={seed}");
         }

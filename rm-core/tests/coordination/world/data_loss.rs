@@ -60,11 +60,30 @@ impl World {
             Loss::Emptied | Loss::FoundedByNewNode => self.coordinator.store_mut().lose_all(),
         }
         self.restart_some(loss);
+        if loss == Loss::FoundedByNewNode && self.random.percent(50) {
+            self.overtake_lost_epoch()?;
+        }
         // Nodes also restart and lose their connection during the wait.
         self.next_fault = self.now.after(M / 2);
         self.go_on(self.now.after(LEASE), &[Fault::Kill, Fault::Disconnect])?;
         self.go_on(self.now.after(HEALED_AFTER), &[])?;
         self.heal()
+    }
+
+    /// Lets the founder of the new cluster reach the lost epoch before any other node connects, so
+    /// that only the origin tells the two clusters apart.
+    fn overtake_lost_epoch(&mut self) -> Result<(), String> {
+        let cuts = std::mem::take(&mut self.mend_at);
+        let lost = self.lost.as_ref().map(|lost| lost.last_view.epoch());
+        while self.last_view.as_ref().map(View::epoch) <= lost
+            || self.coordinator.store().snapshot().view.is_none()
+        {
+            let now = self.nodes[0].clock(self.now);
+            self.command(Fault::NewEpoch, 0, now);
+            self.go_on(self.now.after(M / 4), &[])?;
+        }
+        self.mend_at = cuts;
+        Ok(())
     }
 
     fn believed_until(&self) -> Time {
