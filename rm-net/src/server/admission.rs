@@ -9,7 +9,7 @@ use rm_core::runtime::Host as _;
 use rm_core::session::packet::{Body, Hello, Packet, RefuseCode};
 #[cfg(feature = "objects")]
 use rm_core::session::packet::{WIRE_VERSION, Welcome};
-use rm_core::session::{Admission, Refusal, check_stamp, check_ticket, check_version};
+use rm_core::session::{Admission, Membership, Refusal, check_stamp, check_ticket, check_version};
 use rm_core::stamp::STAMP_AHEAD_MAX;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::Decoder as _;
@@ -235,6 +235,11 @@ impl Server {
         check_ticket(&hello).map_err(refuse)?;
         self.check_access(&hello, identity).map_err(refuse)?;
         let is_another = hello.reg != 0 && hello.reg != self.config.reg;
+        if hello.session == 0 && self.context.standing.membership() == Membership::Suspended {
+            // An evicted member's view may share no member with the current one, and the caller
+            // would conclude that its endpoints belong to different clusters.
+            return Err(gone());
+        }
         if hello.session == 0 || (is_another && self.lender.is_some()) {
             // It asks who the members are, or has to know.
             return Err(self

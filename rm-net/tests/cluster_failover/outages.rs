@@ -1,8 +1,11 @@
 //! Tests of a coordinator that is away: shorter than the members trust each other, longer, and longer than any lease.
 
 use rm_core::inspect::Standing;
+use rm_net::Client;
+use rm_net::coordinator::EtcdConfig;
 use rm_rwlock::LostReason;
 
+use crate::common::proxy::{Cable, Proxy};
 use crate::common::{LOOK, now, until, within};
 use crate::trio::{NAMES, Trio};
 use crate::{LEASE, granted, next, write};
@@ -112,4 +115,25 @@ async fn an_outage_longer_than_the_lease_loses_holds_at_their_deadline_and_jeopa
     let (theirs, at) = granted(waiting).await;
     assert!(at > last_valid && theirs.fence() > token);
     assert!(!guard.is_valid(), "what is lost stays lost");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_evicted_member_with_a_stale_view_is_not_mistaken_for_another_cluster() {
+    let Some(mut trio) = Trio::empty(LEASE) else {
+        return;
+    };
+    let proxy = Proxy::to(&trio.etcd.endpoint()).await;
+    let config = EtcdConfig::new("test", &proxy.endpoint).expect("a configuration");
+    trio.join_with("a", |member| member.etcd(config)).await;
+    trio.until_members().await;
+    proxy.set(Cable::Cut);
+    trio.join("b").await;
+    until("`b` has evicted `a`", || {
+        let view = trio.node("b").domain().view();
+        view.is_some_and(|view| view.members().iter().all(|member| member.name == b"b"))
+    })
+    .await;
+    let builder = Client::builder().endpoint(trio.endpoint("b"));
+    let client = builder.endpoint(trio.endpoint("a")).connect().await;
+    assert!(client.is_ok(), "{client:?}");
 }
