@@ -1,4 +1,4 @@
-//! How a node finds out whether other nodes are in a lockspace.
+//! Detection of the other nodes in a lockspace.
 //!
 //! Every node in the lockspace holds CR on the lock `NAME/hosts`, so a node is alone if it can
 //! convert that lock to EX. It keeps EX for as long as it relies on being alone. A joining node

@@ -1,4 +1,4 @@
-//! What happens to programs, and to the host, when locks are lost.
+//! The actions that the agent takes against programs and the host when locks are lost.
 //!
 //! `libdlm` has no way to report a lost lock, so a program must not keep running without its locks.
 //! It gets `SIGTERM` an eighth of a lease before one of them expires, and `SIGKILL` when one

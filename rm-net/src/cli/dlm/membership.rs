@@ -30,7 +30,7 @@ const OLD_AGENT_DELAY: Duration = Duration::from_millis(1500);
 
 /// The lockspaces that appear in the files.
 #[derive(Debug)]
-pub(super) struct Membership {
+pub(super) struct LockspaceMembership {
     files: Arc<Files>,
     spaces: Mutex<BTreeMap<String, ShownSpace>>,
 }
@@ -43,7 +43,7 @@ struct ShownSpace {
     is_visible: watch::Receiver<bool>,
 }
 
-impl Membership {
+impl LockspaceMembership {
     pub(super) fn new(files: Files) -> Self {
         Self {
             files: Arc::new(files),

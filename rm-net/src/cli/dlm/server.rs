@@ -17,7 +17,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::abandon;
 use super::files::Files;
 use super::lost::{self, LeaseLength};
-use super::membership::Membership;
+use super::membership::LockspaceMembership;
 use super::program;
 use super::socket::{DlmListener, PacketSocket};
 use crate::cli::args::LossPolicy;
@@ -57,7 +57,7 @@ impl DlmServer {
         abandon::on_panic(args.dlm_on_lost.clone(), output);
         let shared = Arc::new(DlmContext {
             manager: Manager::new(domain.clone(), |task| drop(abandon::spawn(task))),
-            membership: Membership::new(files),
+            membership: LockspaceMembership::new(files),
             lease: LeaseLength::new(domain.clone()),
             on_lost: args.dlm_on_lost.clone(),
             ending: Sender::new(Ending::Serves),
@@ -160,7 +160,7 @@ pub(super) enum Ending {
 #[derive(Debug)]
 pub(super) struct DlmContext {
     pub(super) manager: Manager,
-    pub(super) membership: Membership,
+    pub(super) membership: LockspaceMembership,
     pub(super) lease: LeaseLength,
     pub(super) on_lost: LossPolicy,
     /// Each program listens for the end of the daemon.
