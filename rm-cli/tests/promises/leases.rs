@@ -64,10 +64,7 @@ async fn requests_wait_and_tries_fail_while_the_server_stays_away() {
     let lock = client.rw_lock("y");
     let becomes_unavailable = async {
         // The session ends shortly after the guard's deadline.
-        while !matches!(
-            lock.try_write().await,
-            Err(AcquireError::Unavailable { .. })
-        ) {
+        while !matches!(lock.try_write().await, Err(AcquireError::Unavailable)) {
             tokio::time::sleep(LOOK).await;
         }
     };

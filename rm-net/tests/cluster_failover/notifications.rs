@@ -43,7 +43,7 @@ impl Partition {
         drop(write(&successor, &lock).await);
         for member in ["a", "b", "c"] {
             let request = trio.node(member).rw_lock(&lock).write_owned();
-            let guard = within("a member reaches `a`", async { request.await }).await;
+            let guard = within("a member reaches `a`", request).await;
             drop(guard.expect("granted"));
         }
         // Established connections stay open, and new ones fail.
