@@ -31,7 +31,7 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
         .await;
     let mut guard = match asked.unwrap_or(Err(Status::Cancelled)) {
         // Another incarnation of the lockspace may have begun.
-        Ok(_) if !lock.is_in_space() => {
+        Ok(_) | Err(Status::Cancelled) if !lock.is_in_space() => {
             return lock.decided(StepOutcome::of(None, Status::NotConnected));
         }
         Ok(guard) => guard,
@@ -41,15 +41,16 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
     loop {
         match lock.event(&guard).await {
             LockEvent::Work(Work::Convert(request)) => {
-                let outcome = convert(&lock, &mut guard, &request, &label).await;
-                let is_held = outcome.mode.is_some();
-                if !is_held {
+                let mut outcome = convert(&lock, &mut guard, &request, &label).await;
+                if !lock.is_in_space() {
+                    outcome = StepOutcome::of(None, Status::NotConnected);
+                }
+                if outcome.mode.is_none() {
                     lock.record_loss();
+                    let_go(guard, Release::Doubt);
+                    return lock.decided(outcome);
                 }
                 lock.decided(outcome);
-                if !is_held {
-                    return;
-                }
                 if guard.is_wanted() {
                     // Those who waited before wait for the new mode.
                     lock.wanted(Mode::Ex);
@@ -65,6 +66,8 @@ pub(super) async fn drive(lock: Arc<Lock>, request: ValidCall, label: String) {
             LockEvent::Wanted(mode) => lock.wanted(mode),
             LockEvent::Lost => {
                 lock.record_loss();
+                // The guard is still valid if only the lockspace was lost.
+                let_go(guard, Release::Doubt);
                 return lock.lost();
             }
         }

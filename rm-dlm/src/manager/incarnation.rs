@@ -7,7 +7,7 @@
 //! Who comes asks for EX for a moment, also where others are in. So one who is just leaving is not taken for one who stays, and
 //! all others are told. **The value may be lost**, with the root of that lock: then those who are told write it again.
 
-use core::future::{Future as _, poll_fn};
+use core::future::{Future, poll_fn};
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
@@ -61,7 +61,9 @@ struct LeaveSignal {
 }
 
 impl Presence {
-    /// Comes in, and learns the incarnation. The task that comes with it has to run as long as the presence lasts.
+    /// Comes in, and learns the incarnation.
+    ///
+    /// The caller must run the returned task, which completes when the presence is dropped or lost.
     pub(super) async fn enter(
         lock: DlmLock,
         census: DlmLock,
@@ -166,13 +168,26 @@ async fn restore_value(
         }
         changes.record();
         // Who asked has given up by then. If this fails, it asks again.
-        let writer = lock.lock_owned(Mode::Pw).timeout(TELL * 10).await;
+        let request = async { lock.lock_owned(Mode::Pw).timeout(TELL * 10).await };
+        let Some(writer) = unless_lost(&guard, request).await else {
+            return;
+        };
         if let Ok(writer) = writer
             && self::incarnation(&writer) == Ok(None)
         {
             drop(writer.set_value(incarnation.to_be_bytes()));
         }
     }
+}
+
+/// Waits for `future`. Returns `None` if `guard` is lost first.
+async fn unless_lost<F: Future>(guard: &OwnedGuard, future: F) -> Option<F::Output> {
+    let (mut lost, mut future) = (pin!(guard.lost()), pin!(future));
+    poll_fn(|cx| match lost.as_mut().poll(cx) {
+        Poll::Ready(_) => Poll::Ready(None),
+        Poll::Pending => future.as_mut().poll(cx).map(Some),
+    })
+    .await
 }
 
 fn poll_left(departure: &Mutex<LeaveSignal>, cx: &Context<'_>) -> Poll<()> {

@@ -36,6 +36,8 @@ struct LockState {
     owner: Weak<LockOwner>,
     /// The driver, while it waits.
     driver: Option<Waker>,
+    /// The loss of the lock has been counted.
+    is_loss_recorded: bool,
 }
 
 /// The end of a step of the driver.
@@ -69,6 +71,7 @@ impl Lock {
             machine: LockMachine::new(callback, flags),
             owner,
             driver: None,
+            is_loss_recorded: false,
         });
         Self {
             id,
@@ -101,15 +104,23 @@ impl Lock {
         leases.into_iter().flatten().min()
     }
 
-    /// Counts the loss of this lock, unless its owner has already released it.
+    /// Counts the loss of this lock once, unless its owner has already released it.
     pub(super) fn record_loss(&self) {
-        let state = self.state();
-        let (owner, is_held) = (state.owner.upgrade(), state.machine.is_held());
+        let mut state = self.state();
+        let is_new = state.machine.is_held() && !state.is_loss_recorded;
+        state.is_loss_recorded |= is_new;
+        let owner = state.owner.upgrade();
         drop(state);
-        if is_held {
+        if is_new {
             self.space.record_loss();
             owner.inspect(|owner| owner.record_loss());
         }
+    }
+
+    /// Counts this lock as lost with its lockspace, and wakes the driver to end it.
+    pub(super) fn space_lost(&self) {
+        self.record_loss();
+        self.tell(|_| ());
     }
 
     fn state(&self) -> MutexGuard<'_, LockState> {
@@ -164,15 +175,18 @@ impl Lock {
         self.tell(|machine| machine.adopt(callback, flags));
     }
 
-    /// Waits for `asked`, or until its owner withdraws it. Then there is nothing, unless it has just been decided.
+    /// Waits for `asked`. Returns `None` if the owner withdraws it or the lockspace is lost first.
     pub(super) async fn unless_stopped<F: Future>(&self, asked: F) -> Option<F::Output> {
         let mut asked = pin!(asked);
         poll_fn(|cx| {
             if let Poll::Ready(decided) = asked.as_mut().poll(cx) {
                 return Poll::Ready(Some(decided));
             }
-            self.poll(cx, |machine| machine.is_stopped().then_some(()))
-                .map(|()| None)
+            let stopped = self.poll(cx, |machine| machine.is_stopped().then_some(()));
+            if stopped.is_ready() || !self.is_in_space() {
+                return Poll::Ready(None);
+            }
+            Poll::Pending
         })
         .await
     }
@@ -183,6 +197,10 @@ impl Lock {
         poll_fn(|cx| {
             if let Poll::Ready(work) = self.poll(cx, LockMachine::next) {
                 return Poll::Ready(LockEvent::Work(work));
+            }
+            // The waker is registered by now, so `space_lost` reports any later loss.
+            if !self.is_in_space() {
+                return Poll::Ready(LockEvent::Lost);
             }
             wanted.as_mut().poll(cx).map(|told| match told {
                 // Where the mode is not known, it may be any.

@@ -141,7 +141,6 @@ impl Manager {
         }
         let lock = |end: &[u8]| DlmLock::new(&self.node.domain, [name, end].concat());
         let (presence, incarnation, task) = Presence::enter(lock(b"/"), lock(b"/hosts")).await?;
-        (self.node.spawn)(Box::pin(task));
         let space = Arc::new(Space::new(
             Arc::clone(&self.node),
             name,
@@ -149,6 +148,11 @@ impl Manager {
             presence,
         ));
         self.node.add_space(&space);
+        let watched = Arc::downgrade(&space);
+        space.spawn(async move {
+            task.await;
+            watched.upgrade().inspect(|space| space.propagate_loss());
+        });
         let mut all = self.joined();
         // Another may have joined it meanwhile.
         if let Some(space) = join_again(&mut all, name, how)? {
@@ -333,7 +337,8 @@ impl Lockspace {
         self.space.presence.census().await
     }
 
-    /// Waits until this node is in it no longer, since its lease is over, and says why. All its locks are lost then.
+    /// Waits until this node's hold on the lockspace expires or is revoked, and returns the reason.
+    /// All of the node's locks in the lockspace are lost then, including orphans.
     pub async fn lost(&self) -> LostReason {
         self.space.presence.guard().lost().await
     }
@@ -432,6 +437,15 @@ impl Space {
         self.ids().used.values().filter_map(Weak::upgrade).collect()
     }
 
+    /// Ends all locks and requests as lost if this node is no longer in the lockspace.
+    ///
+    /// Their names belong to this incarnation, so they exclude no node that starts the next one.
+    fn propagate_loss(&self) {
+        if !self.is_valid() {
+            self.all_locks().iter().for_each(|lock| lock.space_lost());
+        }
+    }
+
     /// Counts a lock that was lost while it was held.
     pub(super) fn record_loss(&self) {
         self.node.losses.record();
@@ -512,6 +526,8 @@ impl Space {
 
     /// Releases the orphans of a process; 0: of all.
     pub(super) fn purge(&self, process: u32) {
+        // A purge that follows the loss of the lockspace must not hide that orphans were lost.
+        self.propagate_loss();
         let is_of = |orphan: &mut OrphanLock| process == 0 || orphan.process == process;
         let purged: Vec<_> = self.orphans().extract_if(.., is_of).collect();
         purged.iter().for_each(|orphan| orphan.owned.lock.abandon());
