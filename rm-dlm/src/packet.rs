@@ -22,6 +22,16 @@ pub const SOCKET: &str = "/run/rm/dlm.sock";
 /// The environment variable with another path.
 pub const SOCKET_VARIABLE: &str = "RM_DLM_SOCKET";
 
+/// The packet with which a process asks to be killed when the locks of a connection are lost.
+///
+/// The process sends it on the socket for calls, with two descriptors: a socket for the [`Answer`],
+/// and a kill switch. The answer has its own socket because a parent or a child may be waiting for
+/// another answer on the shared one. Send this only to an agent that reports [`ACCEPTS_REGISTER`],
+/// because other agents close the connection.
+pub const REGISTER: &[u8] = &[9];
+/// The bit in the result of [`Request::Attach`] that is set if the agent accepts [`REGISTER`].
+pub const ACCEPTS_REGISTER: u64 = 1;
+
 /// A part of a packet.
 trait PacketPart: Sized {
     fn write(&self, out: &mut Vec<u8>);

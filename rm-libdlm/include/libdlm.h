@@ -10,6 +10,9 @@
  * shared handle from one process only, because each notice goes to the process that reads it
  * first. Threads are not inherited: the child may start its own. The child may also open new
  * handles. Handles are closed on exec.
+ *
+ * When locks are lost, the agent kills each process that has used their handle for anything except
+ * closing or releasing it. A child's first use registers it with the agent, and fails if that fails.
  */
 #ifndef __LIBDLM_H
 #define __LIBDLM_H

@@ -59,8 +59,13 @@ fn handle(opened: Result<usize, Errno>) -> *mut c_void {
     }
 }
 
+/// Returns the lockspace of a handle that this process is about to use.
 fn find(handle: *mut c_void) -> Result<Arc<OpenSpace>, Errno> {
-    handles::find(handle.addr())
+    handles::find(handle.addr()).and_then(supervised)
+}
+
+fn supervised(space: Arc<OpenSpace>) -> Result<Arc<OpenSpace>, Errno> {
+    space.supervise().map(|()| space)
 }
 
 /// The default lockspace, which is opened when it is first needed.
@@ -363,7 +368,7 @@ pub extern "C" fn dlm_ls_get_fd(ls: *mut c_void) -> c_int {
 /// Runs the routines for the notices that are there.
 #[unsafe(no_mangle)]
 pub extern "C" fn dlm_dispatch(fd: c_int) -> c_int {
-    let space = handles::find_by_notices(fd);
+    let space = handles::find_by_notices(fd).and_then(supervised);
     answer(space.and_then(|space| space.dispatch()))
 }
 
@@ -423,7 +428,7 @@ pub unsafe extern "C" fn dlm_release_lockspace(
         let is_forced = u32::from(force != 0);
         Ok(Request::Leave(Leave { is_forced, name }))
     });
-    let left = leave.and_then(|leave| match find(ls) {
+    let left = leave.and_then(|leave| match handles::find(ls.addr()) {
         // On the shared connection, the request would also release the other process's locks.
         Ok(space) if handles::is_shared(ls.addr()) => {
             let path = space.path().to_owned();

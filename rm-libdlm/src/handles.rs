@@ -56,7 +56,7 @@ impl Handles {
             // SAFETY: the descriptors stay open while their lockspace is in the table. Their
             // former owner is leaked below and cannot be closed, so it never closes them.
             let sockets = space.fds().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
-            let own = OpenSpace::new(space.path().to_owned(), sockets);
+            let own = space.inherit(sockets);
             mem::forget(mem::replace(space, Arc::new(own)));
         }
     }

@@ -5,19 +5,22 @@ use std::io::IoSlice;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle, ThreadId};
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, connect, recv, sendmsg, socket_with};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, connect, recv, sendmsg};
+use rustix::net::{socket_with, socketpair};
 use rustix::process::{Pid, getpid};
 
 use crate::block::{StatusBlock, tell};
 use crate::kill_switch;
 use crate::packet::{
-    Answer, Code, Notice, Open, PACKET_MAX, Request, SOCKET, SOCKET_VARIABLE, VERSION,
+    ACCEPTS_REGISTER, Answer, Code, Notice, Open, PACKET_MAX, REGISTER, Request, SOCKET,
+    SOCKET_VARIABLE, VERSION,
 };
 
 /// The statuses that only `libdlm` has.
@@ -31,6 +34,12 @@ pub(crate) struct OpenSpace {
     /// The agent's socket.
     path: PathBuf,
     process: Pid,
+    /// Another process opened the lockspace.
+    is_inherited: bool,
+    /// The agent accepts [`REGISTER`].
+    can_register: bool,
+    /// Written only while `calls` is locked.
+    is_registered: AtomicBool,
     /// `None` after the lockspace was closed.
     calls: Mutex<Option<CallSocket>>,
     /// The descriptor in `calls`, for a forked child, which cannot lock that mutex.
@@ -48,7 +57,7 @@ pub(crate) struct OpenSpace {
 #[derive(Debug)]
 struct CallSocket {
     socket: OwnedFd,
-    /// This process's end of its [`kill_switch`], if the agent needs one.
+    /// This process's end of its [`kill_switch`], once the process has registered.
     kill_switch: Option<OwnedFd>,
 }
 
@@ -92,7 +101,7 @@ pub(crate) fn agent_path() -> PathBuf {
 
 /// Makes one call on a new connection.
 pub(crate) fn call_once(path: &Path, request: &Request) -> Result<u64, Errno> {
-    call(&dial(path)?, request, &[])
+    call(&dial(path)?, request)
 }
 
 fn dial(path: &Path) -> Result<OwnedFd, Errno> {
@@ -102,22 +111,59 @@ fn dial(path: &Path) -> Result<OwnedFd, Errno> {
     Ok(socket)
 }
 
-/// Sends a request with the descriptors `fds`, and returns the result.
-fn call(calls: &OwnedFd, request: &Request, fds: &[BorrowedFd<'_>]) -> Result<u64, Errno> {
-    let lost = |error| match error {
+/// Sends a request and returns the result.
+fn call(calls: &OwnedFd, request: &Request) -> Result<u64, Errno> {
+    send(calls, &request.encode(), &[])?;
+    receive_answer(calls)
+}
+
+/// Registers this process with the agent, and returns this process's end of the kill switch.
+fn register(calls: &OwnedFd) -> Result<OwnedFd, Errno> {
+    let flags = SocketFlags::CLOEXEC;
+    let (reply, agents_reply) =
+        socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
+    let (switch, agents_switch) = kill_switch::create()?;
+    send(
+        calls,
+        REGISTER,
+        &[agents_reply.as_fd(), agents_switch.as_fd()],
+    )?;
+    drop((agents_reply, agents_switch));
+    // A concurrent fork may keep `agents_reply` open, so also watch for a hangup of the agent.
+    let mut fds = [
+        PollFd::new(&reply, PollFlags::IN),
+        PollFd::new(calls, PollFlags::empty()),
+    ];
+    rustix::io::retry_on_intr(|| poll(&mut fds, None))?;
+    if fds[0].revents().is_empty() {
+        return Err(Errno::NOTCONN);
+    }
+    receive_answer(&reply).map(|_| switch)
+}
+
+/// Maps the errors of a closed connection to `ENOTCONN`.
+fn disconnected(error: Errno) -> Errno {
+    match error {
         Errno::PIPE | Errno::CONNRESET => Errno::NOTCONN,
         error => error,
-    };
-    let mut control = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    }
+}
+
+/// Sends a packet with up to two descriptors.
+fn send(socket: &OwnedFd, packet: &[u8], fds: &[BorrowedFd<'_>]) -> Result<(), Errno> {
+    let mut control = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut control);
     if !fds.is_empty() {
         control.push(SendAncillaryMessage::ScmRights(fds));
     }
-    let packet = request.encode();
-    let packet = [IoSlice::new(&packet)];
-    sendmsg(calls, &packet, &mut control, SendFlags::NOSIGNAL).map_err(lost)?;
+    let packet = [IoSlice::new(packet)];
+    let sent = sendmsg(socket, &packet, &mut control, SendFlags::NOSIGNAL);
+    sent.map(drop).map_err(disconnected)
+}
+
+fn receive_answer(socket: &OwnedFd) -> Result<u64, Errno> {
     let mut room = [0; PACKET_MAX];
-    let len = receive(calls, &mut room, RecvFlags::empty()).map_err(lost)?;
+    let len = receive(socket, &mut room, RecvFlags::empty()).map_err(disconnected)?;
     let answer = Answer::decode(&room[..len]).ok_or(Errno::NOTCONN)?;
     match Code::of(answer.code) {
         Some(Code::Done) => Ok(answer.result),
@@ -165,16 +211,30 @@ impl OpenSpace {
             how,
             name,
         };
-        let number = call(&calls, &Request::Open(open), &[])?;
-        call(&notices, &Request::Attach(number), &[])?;
-        Ok(Self::new(path, [calls, notices]))
+        let number = call(&calls, &Request::Open(open))?;
+        let features = call(&notices, &Request::Attach(number))?;
+        Ok(Self {
+            can_register: features & ACCEPTS_REGISTER != 0,
+            ..Self::new(path, [calls, notices])
+        })
     }
 
-    /// Creates this process's state for sockets that are connected to the agent at `path`.
-    pub(crate) fn new(path: PathBuf, [calls, notices]: [OwnedFd; 2]) -> Self {
+    /// Creates a forked child's state for the `sockets` of this lockspace.
+    pub(crate) fn inherit(&self, sockets: [OwnedFd; 2]) -> Self {
+        Self {
+            is_inherited: true,
+            can_register: self.can_register,
+            ..Self::new(self.path.clone(), sockets)
+        }
+    }
+
+    fn new(path: PathBuf, [calls, notices]: [OwnedFd; 2]) -> Self {
         Self {
             path,
             process: getpid(),
+            is_inherited: false,
+            can_register: false,
+            is_registered: AtomicBool::new(false),
             calls_fd: calls.as_raw_fd(),
             calls: Mutex::new(Some(CallSocket {
                 socket: calls,
@@ -221,19 +281,36 @@ impl OpenSpace {
         *lock(&self.calls) = None;
     }
 
-    /// Makes a call, and returns its result.
-    pub(crate) fn call(&self, request: &Request) -> Result<u64, Errno> {
+    /// Makes sure that the agent will kill this process when the locks are lost.
+    ///
+    /// Only the first successful call in each process contacts the agent.
+    pub(crate) fn supervise(&self) -> Result<(), Errno> {
+        // Relaxed: the flag publishes no data.
+        let is_registered = || self.is_registered.load(Ordering::Relaxed);
+        if !self.can_register || is_registered() {
+            return Ok(());
+        }
         let mut calls = lock(&self.calls);
         let calls = calls.as_mut().ok_or(Errno::NOTCONN)?;
-        match call(&calls.socket, request, &[]) {
-            // The agent grants no lock to a process that it cannot kill.
-            Err(Errno::ACCESS) if matches!(request, Request::Lock(_)) => {
-                let (own, agents) = kill_switch::create()?;
-                calls.kill_switch = Some(own);
-                call(&calls.socket, request, &[agents.as_fd()])
-            }
-            result => result,
+        if is_registered() {
+            return Ok(());
         }
+        match register(&calls.socket) {
+            Ok(switch) => {
+                calls.kill_switch = Some(switch);
+                self.is_registered.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+            Err(error) if self.is_inherited => Err(error),
+            // The agent knows the opening process, and refuses its locks if it cannot kill it.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Makes a call, and returns its result.
+    pub(crate) fn call(&self, request: &Request) -> Result<u64, Errno> {
+        let calls = lock(&self.calls);
+        call(&calls.as_ref().ok_or(Errno::NOTCONN)?.socket, request)
     }
 
     /// The right to read and write the status blocks of its locks. No routine of the program may run meanwhile.

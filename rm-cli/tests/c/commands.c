@@ -19,6 +19,7 @@
 static dlm_lshandle_t space;
 static struct dlm_lksb blocks[8];
 static int completions;
+static int notice_fd;
 
 static void on_completion(void *argument)
 {
@@ -80,6 +81,8 @@ static int in_child(const char *action)
 	if (IS(action, "cleanup"))
 		return dlm_pthread_cleanup() != 0;
 #endif
+	if (IS(action, "get-fd"))
+		return dlm_ls_get_fd(space) < 0;
 	if (IS(action, "open")) {
 		space = dlm_open_lockspace("default");
 		return !space || lock("dlm_ls_lock", &block, LKM_EXMODE, LKF_WAIT, "child") || block.sb_status;
@@ -149,9 +152,20 @@ static void run(const char *line)
 		while (block->sb_status == EINPROG && poll(&notices, 1, 20000) == 1 && dlm_dispatch(notices.fd) == 0)
 			;
 		print_status(0, block);
+	} else if (IS(command, "dlm_ls_get_fd")) {
+		notice_fd = dlm_ls_get_fd(space);
+		print_result(notice_fd < 0);
+	} else if (IS(command, "dlm_get_fd")) {
+		print_result(dlm_get_fd() < 0);
+	} else if (IS(command, "dlm_dispatch")) {
+		print_result(dlm_dispatch(notice_fd));
+	} else if (IS(command, "dlm_ls_purge")) {
+		print_result(dlm_ls_purge(space, 0, 1));
 	} else if (IS(command, "completions")) {
 		printf("%d\n", completions);
 #ifndef LT
+	} else if (IS(command, "dlm_pthread_init")) {
+		print_result(dlm_pthread_init());
 	} else if (IS(command, "threads")) {
 		print_result(dlm_ls_pthread_init(space) || dlm_pthread_init());
 #endif

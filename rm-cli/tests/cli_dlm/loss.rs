@@ -5,10 +5,11 @@
 use std::os::unix::process::ExitStatusExt as _;
 
 use rm_dlm::Mode;
+use rustix::io::Errno;
 use rustix::process::{Signal, geteuid};
 
 use crate::host;
-use crate::program::{self, PERSISTENT, Program, WAIT, eventually};
+use crate::program::{self, CONVERT, PERSISTENT, Program, WAIT, eventually};
 use crate::support::agent::Agent;
 use crate::support::{Daemon, code, objects, stderr};
 
@@ -37,6 +38,10 @@ fn revoke_disk(server: &Daemon) {
     let listed = objects(&server.run(&["--json", "ls", "default/"]));
     let mut names = listed.iter().filter_map(|lock| lock["name"].as_str());
     let name = names.find(|name| name.ends_with("/disk")).expect("listed");
+    revoke(server, name);
+}
+
+fn revoke(server: &Daemon, name: &str) {
     let output = server.run(&["release", "--force", "--type=dlm", "--reason=test", name]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
 }
@@ -81,6 +86,105 @@ fn the_on_lost_command_runs_when_an_orphaned_lock_is_revoked() {
     drop(Program::holding(&host, PERSISTENT));
     revoke_disk(&server);
     eventually("the command runs", || reset.exists());
+}
+
+#[test]
+fn the_on_lost_command_runs_when_the_lock_of_a_lockspace_is_revoked() {
+    for is_orphan in [true, false] {
+        let server = Daemon::start();
+        let dir = tempfile::tempdir().expect("a directory");
+        let reset = dir.path().join("reset");
+        let command = format!("touch {}", reset.display());
+        let host = Agent::with(&server, "15s", &["--dlm", "--dlm-on-lost", &command]);
+        let holder = Some(Program::holding(&host, PERSISTENT)).filter(|_| !is_orphan);
+        revoke(&server, "default/");
+        eventually("the command runs", || reset.exists());
+        holder.into_iter().for_each(assert_killed);
+    }
+}
+
+#[test]
+fn a_lockspace_whose_lock_is_revoked_keeps_no_orphan() {
+    let server = Daemon::start();
+    let host = host(&server);
+    let mut holder = Program::holding(&host, PERSISTENT);
+    assert_eq!(holder.lock(1, WAIT | PERSISTENT, Mode::Nl), "granted");
+    // This conversion waits for the first lock.
+    assert_eq!(holder.lock(1, CONVERT | PERSISTENT, Mode::Ex), "pending");
+    revoke(&server, "default/");
+    assert_killed(holder);
+    let socket = host.runtime_dir.path().join("rm/dlm.sock");
+    let socket = socket.display().to_string();
+    eventually("the host has no lock", || {
+        let spaces = objects(&host.run(&["--json", "dlm", "--socket", &socket, "ls"]));
+        spaces.iter().all(|space| space["locks"] == 0)
+    });
+}
+
+/// Checks each way to use an inherited handle. The child runs `prelude` first.
+fn assert_children_are_killed(server: &Daemon, host: &Agent, prelude: &[&str]) {
+    for (lock, command) in [
+        ("dlm_ls_lock", "threads"),
+        ("dlm_ls_lock", "dlm_ls_get_fd"),
+        ("dlm_ls_lock", "dlm_dispatch"),
+        ("dlm_ls_lock", "dlm_ls_purge"),
+        ("dlm_lock", "dlm_get_fd"),
+        ("dlm_lock", "dlm_pthread_init"),
+    ] {
+        eprintln!("the child calls {command}");
+        let mut daemon = Program::join(host);
+        assert_eq!(daemon.call(lock, 0, WAIT, Mode::Ex), "granted");
+        daemon.ok("dlm_ls_get_fd");
+        daemon.ok("dlm_get_fd");
+        daemon.ok("daemonize");
+        for command in prelude.iter().chain([&command]) {
+            daemon.ok(command);
+        }
+        revoke_disk(server);
+        assert_eq!(daemon.0.lines.next(), None, "its output ends when it exits");
+    }
+}
+
+#[test]
+fn a_child_is_killed_whichever_function_it_has_called_on_the_handle() {
+    let server = Daemon::start();
+    assert_children_are_killed(&server, &host(&server), &[]);
+}
+
+#[test]
+fn an_agent_without_cap_kill_kills_a_child_that_has_requested_no_lock() {
+    let server = Daemon::start();
+    if let Some(host) = agent_without_capabilities(&server, &["--dlm"]) {
+        assert_children_are_killed(&server, &host, &["change-user"]);
+    }
+}
+
+#[test]
+fn an_agent_without_cap_kill_kills_a_program_that_changed_its_user_after_locking() {
+    let server = Daemon::start();
+    let flags = ["--dlm", "--dlm-on-lost", "true"];
+    let Some(host) = agent_without_capabilities(&server, &flags) else {
+        return;
+    };
+    let mut program = Program::holding(&host, 0);
+    program.ok("change-user");
+    revoke_disk(&server);
+    assert_killed(program);
+}
+
+#[test]
+fn a_child_cannot_start_using_a_handle_whose_locks_are_lost() {
+    let server = Daemon::start();
+    let host = host(&server);
+    let mut daemon = Program::holding(&host, 0);
+    daemon.ok("daemonize");
+    revoke_disk(&server);
+    // Each attempt is the first use in a new child.
+    eventually("the handle is unusable", || {
+        daemon.ask("child-get-fd") != "ok"
+    });
+    let not_connected = format!("error {}", Errno::NOTCONN.raw_os_error());
+    assert_eq!(daemon.ask("dlm_ls_get_fd"), not_connected);
 }
 
 #[test]

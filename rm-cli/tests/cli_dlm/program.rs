@@ -13,6 +13,7 @@ use crate::support::library::{Library, run_at};
 use crate::support::{PATIENCE, Running};
 
 pub(crate) const NOQUEUE: u32 = 0x1;
+pub(crate) const CONVERT: u32 = 0x4;
 pub(crate) const PERSISTENT: u32 = 0x80;
 pub(crate) const WAIT: u32 = 0x8000_0000;
 

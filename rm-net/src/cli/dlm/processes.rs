@@ -1,7 +1,7 @@
 //! The processes that use one connection, and the means to kill them.
 //!
 //! A forked child shares its parent's connection. The agent learns of the child from the
-//! credentials of its first call.
+//! credentials of its registration, or of its first call if its library is of an earlier version.
 
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,8 +31,8 @@ struct CallingProcess {
     id: Pid,
     /// Unlike the ID, this never refers to another process.
     pidfd: Result<OwnedFd, Errno>,
-    /// A socket on which a datagram makes the kernel kill the process. The library provides it if
-    /// the agent may not send signals to the process.
+    /// A socket on which a datagram makes the kernel kill the process. The agent uses it if it
+    /// may not send signals to the process.
     kill_switch: Option<OwnedFd>,
 }
 

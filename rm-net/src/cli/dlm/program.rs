@@ -15,13 +15,14 @@ use rm_dlm::manager::{
     Notice, Session, Status, Unlock,
 };
 use rm_dlm::packet::{self, Answer, Code, Name, PACKET_MAX, Request, Value};
+use rustix::net::SendFlags;
 use rustix::process::Pid;
 use tokio::sync::oneshot;
 
 use super::lost;
 use super::processes::Processes;
 use super::server::{DlmContext, Ending};
-use super::socket::PacketSocket;
+use super::socket::{PacketOrigin, PacketSocket};
 use crate::cli::args::LossPolicy;
 
 /// How long a join waits for the agent to connect to a server, as it must right after its start.
@@ -49,7 +50,8 @@ pub(super) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::
                     socket.send(&answer(Err(Code::NotFound)).encode()).await?;
                     return Ok(());
                 };
-                socket.send(&answer(Ok(0)).encode()).await?;
+                let attached = answer(Ok(packet::ACCEPTS_REGISTER));
+                socket.send(&attached.encode()).await?;
                 // A program that is gone has no use for it.
                 drop(program.send(socket));
                 return Ok(());
@@ -172,10 +174,14 @@ impl Program {
         loop {
             let (request, origin) = match calls.receive_from(&mut room).await? {
                 ([], _) => return Ok(None),
+                (packet::REGISTER, origin) => {
+                    self.register(origin);
+                    continue;
+                }
                 (packet, origin) => (Request::decode(packet), origin),
             };
             let caller = origin.process.unwrap_or(self.process);
-            let added = self.processes.add(caller, origin.descriptor);
+            let added = self.processes.add(caller, None);
             let result = match request {
                 Some(Request::Lock(call)) => added
                     .and_then(|()| self.admit(caller))
@@ -193,17 +199,30 @@ impl Program {
         }
     }
 
+    /// Records a process that starts to use the connection. See [`packet::REGISTER`].
+    fn register(&self, origin: PacketOrigin) {
+        let caller = origin.process.unwrap_or(self.process);
+        let mut descriptors = origin.descriptors.into_iter();
+        let Some(reply) = descriptors.next() else {
+            return;
+        };
+        let added = self.processes.add(caller, descriptors.next());
+        let result = added.and_then(|()| self.admit(caller)).map(|()| 0);
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        // If this fails, the process sees the socket close and treats that as a refusal.
+        let _ = rustix::net::send(&reply, &answer(result).encode(), flags);
+    }
+
     /// Checks that the agent could stop `caller` from using a lock that it loses.
     fn admit(&self, caller: Pid) -> Result<(), Code> {
         if self.processes.is_killed() || *self.shared.ending.borrow() == Ending::Ends {
             return Err(Code::NotConnected);
         }
         if self.shared.on_lost == LossPolicy::Kill && !self.processes.can_kill(caller) {
-            // The library responds by repeating the call with a kill switch.
             tracing::warn!(
                 process = %caller,
-                "this agent may not signal the program, so its locks are refused unless its \
-                 library provides a kill switch; give the agent CAP_KILL"
+                "refusing a program that this agent may not signal and that has provided no kill \
+                 switch; give the agent CAP_KILL"
             );
             return Err(Code::NotAllowed);
         }

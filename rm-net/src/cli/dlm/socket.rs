@@ -81,7 +81,7 @@ impl PacketSocket {
     ) -> io::Result<(&'a [u8], PacketOrigin)> {
         let receive = || {
             let mut control =
-                [MaybeUninit::uninit(); rustix::cmsg_space!(ScmCredentials(1), ScmRights(1))];
+                [MaybeUninit::uninit(); rustix::cmsg_space!(ScmCredentials(1), ScmRights(2))];
             let mut control = RecvAncillaryBuffer::new(&mut control);
             let packet = &mut [IoSliceMut::new(room)];
             let received = recvmsg(&self.0, packet, &mut control, RecvFlags::CMSG_CLOEXEC)?;
@@ -105,20 +105,18 @@ impl PacketSocket {
     }
 }
 
-/// The sender of a packet, and the descriptor that it attached.
+/// The sender of a packet, and the descriptors that it attached.
 #[derive(Debug, Default)]
 pub(super) struct PacketOrigin {
     pub(super) process: Option<Pid>,
-    pub(super) descriptor: Option<OwnedFd>,
+    pub(super) descriptors: Vec<OwnedFd>,
 }
 
 impl PacketOrigin {
     fn add(&mut self, message: RecvAncillaryMessage<'_>) {
         match message {
             RecvAncillaryMessage::ScmCredentials(sender) => self.process = Some(sender.pid),
-            RecvAncillaryMessage::ScmRights(mut descriptors) => {
-                self.descriptor = descriptors.next();
-            }
+            RecvAncillaryMessage::ScmRights(descriptors) => self.descriptors.extend(descriptors),
             _ => {}
         }
     }
