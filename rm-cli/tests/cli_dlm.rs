@@ -239,9 +239,7 @@ fn call(path: &Path, packet: &[u8]) -> Option<Answer> {
 fn commands_join_list_and_leave_lockspaces() {
     let server = Daemon::start();
     let host = host(&server);
-    let path = host.runtime_dir.path().join("rm/dlm.sock");
-    let path = path.display().to_string();
-    let dlm = |args: &[&str]| host.run(&[&["--json", "dlm", "--socket", &path], args].concat());
+    let dlm = |args: &[&str]| program::rmctl_dlm(&host, args);
     assert_eq!(code(&dlm(&["join", "vg0"])), Some(0));
     let listed = objects(&dlm(&["ls"]));
     assert_eq!(

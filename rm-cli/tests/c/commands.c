@@ -27,6 +27,13 @@ static void on_completion(void *argument)
 	completions++;
 }
 
+static void on_sigterm(int number)
+{
+	(void)number;
+	if (write(STDOUT_FILENO, "SIGTERM\n", 8) != 8)
+		_exit(1);
+}
+
 static void print_result(int result)
 {
 	if (result)
@@ -177,6 +184,8 @@ static void run(const char *line)
 		daemonize();
 	} else if (IS(command, "ignore-sigterm")) {
 		print_result(signal(SIGTERM, SIG_IGN) == SIG_ERR);
+	} else if (IS(command, "report-sigterm")) {
+		print_result(signal(SIGTERM, on_sigterm) == SIG_ERR);
 	} else if (IS(command, "change-user")) {
 		print_result(setuid(65534));
 	} else if (IS(command, "no-more-files")) {

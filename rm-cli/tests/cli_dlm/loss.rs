@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use rustix::process::{Signal, geteuid};
 
 use crate::host;
-use crate::program::{self, CONVERT, PERSISTENT, Program, WAIT, eventually};
+use crate::program::{self, CONVERT, PERSISTENT, Program, WAIT, eventually, listed_locks};
 use crate::support::agent::Agent;
 use crate::support::{Daemon, code, objects, stderr};
 
@@ -54,6 +54,25 @@ fn a_program_that_ignores_sigterm_is_killed_while_the_server_is_unresponsive() {
     program.ok("ignore-sigterm");
     server.signal(Signal::STOP);
     assert_killed(program);
+}
+
+#[test]
+fn a_program_gets_sigterm_in_each_outage() {
+    program::prepare();
+    // After the first signal, the server has an eighth of this lease to renew it.
+    let server = Daemon::start_with_lease("8s");
+    let host = Agent::with(&server, "8s", &["--dlm"]);
+    let mut program = Program::holding(&host, 0);
+    program.ok("report-sigterm");
+    for outage in 1..=2 {
+        // A new lock needs an answer from the server.
+        let lock = format!("dlm_ls_lock {outage} {WAIT:x} 5 lock{outage}");
+        assert_eq!(program.ask(&lock), "granted");
+        server.signal(Signal::STOP);
+        let line = program.0.lines.next();
+        server.signal(Signal::CONT);
+        assert_eq!(line.as_deref(), Some("SIGTERM"), "outage {outage}");
+    }
 }
 
 #[test]
@@ -113,12 +132,7 @@ fn a_lockspace_whose_lock_is_revoked_keeps_no_orphan() {
     assert_eq!(holder.lock(1, CONVERT | PERSISTENT, Mode::Ex), "pending");
     revoke(&server, "default/");
     assert_killed(holder);
-    let socket = host.runtime_dir.path().join("rm/dlm.sock");
-    let socket = socket.display().to_string();
-    eventually("the host has no lock", || {
-        let spaces = objects(&host.run(&["--json", "dlm", "--socket", &socket, "ls"]));
-        spaces.iter().all(|space| space["locks"] == 0)
-    });
+    eventually("the host has no lock", || listed_locks(&host) == 0);
 }
 
 /// Checks each way to use an inherited handle. The child runs `prelude` first.

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::process::Output;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::agent::Agent;
 use crate::support::library::{Library, run_at};
-use crate::support::{PATIENCE, Running};
+use crate::support::{PATIENCE, Running, objects};
 
 pub(crate) const NOQUEUE: u32 = 0x1;
 pub(crate) const CONVERT: u32 = 0x4;
@@ -91,6 +92,20 @@ impl Program {
     pub(crate) fn try_lock(&mut self) -> String {
         self.lock(7, WAIT | NOQUEUE, Mode::Ex)
     }
+}
+
+/// Runs `rmctl --json dlm` with `args` on a host.
+pub(crate) fn rmctl_dlm(host: &Agent, args: &[&str]) -> Output {
+    let socket = host.runtime_dir.path().join("rm/dlm.sock");
+    let socket = socket.display().to_string();
+    host.run(&[&["--json", "dlm", "--socket", &socket], args].concat())
+}
+
+/// Returns the total number of locks that `rmctl dlm ls` lists.
+pub(crate) fn listed_locks(host: &Agent) -> u64 {
+    let spaces = objects(&rmctl_dlm(host, &["ls"]));
+    let counts = spaces.iter().map(|space| space["locks"].as_u64());
+    counts.map(|count| count.expect("a number")).sum()
 }
 
 /// Polls until `condition` holds.

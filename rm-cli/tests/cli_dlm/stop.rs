@@ -6,7 +6,7 @@ use rm_dlm::Mode;
 use rustix::process::Signal;
 
 use crate::host;
-use crate::program::{self, PERSISTENT, Program, WAIT, eventually};
+use crate::program::{self, PERSISTENT, Program, WAIT, eventually, listed_locks, rmctl_dlm};
 use crate::support::agent::Agent;
 use crate::support::{Daemon, Running, code, send, stderr};
 
@@ -94,6 +94,32 @@ fn a_stop_keeps_an_orphaned_lock_of_a_lockspace_that_was_left_by_force() {
         drop(holder);
         send(&agent.child, Signal::TERM);
     });
+}
+
+#[test]
+fn the_list_counts_locks_of_a_lockspace_that_was_left_or_joined_again() {
+    let server = Daemon::start();
+    let host = host(&server);
+    let mut holder = Program::holding(&host, 0);
+    holder.ok("child-force");
+    assert_eq!(listed_locks(&host), 1);
+    let mut second = Program::join(&host);
+    assert_eq!(second.lock(0, WAIT, Mode::Nl), "granted");
+    assert_eq!(listed_locks(&host), 2);
+}
+
+#[test]
+fn a_forced_leave_releases_the_orphans_of_a_lockspace_that_was_already_left() {
+    let (server, _other, mut rival) = server_and_rival();
+    let host = host(&server);
+    let mut holder = Program::holding(&host, PERSISTENT);
+    holder.ok("child-force");
+    drop(holder);
+    // The lock becomes an orphan when the agent notices that the program has exited.
+    eventually("the orphan is released", || {
+        code(&rmctl_dlm(&host, &["leave", "--force", "default"])) == Some(0)
+    });
+    assert_eq!(rival.call("dlm_ls_lock", 0, WAIT, Mode::Ex), "granted");
 }
 
 #[test]

@@ -57,9 +57,13 @@ impl ManagerHost {
         spaces.push(Arc::downgrade(space));
     }
 
-    fn locks(&self) -> impl Iterator<Item = Arc<Lock>> {
+    fn live_spaces(&self) -> impl Iterator<Item = Arc<Space>> {
         let spaces: Vec<_> = self.spaces().iter().filter_map(Weak::upgrade).collect();
-        spaces.into_iter().flat_map(|space| space.all_locks())
+        spaces.into_iter()
+    }
+
+    fn locks(&self) -> impl Iterator<Item = Arc<Lock>> {
+        self.live_spaces().flat_map(|space| space.all_locks())
     }
 
     /// Returns the shortest validity of all of the node's leases if that is above `exact_within`.
@@ -185,25 +189,47 @@ impl Manager {
         spaces.map(|space| Lockspace { space }).collect()
     }
 
-    /// Leaves a lockspace. Sessions that are there go on until they end; with `is_forced` orphans are released.
+    /// Returns the number of locks in each lockspace that this node has joined, and in each one
+    /// that it has left but that still has locks.
+    #[must_use]
+    pub fn lock_counts(&self) -> BTreeMap<Box<[u8]>, usize> {
+        let mut counts: BTreeMap<_, _> = self.joined().keys().map(|it| (it.clone(), 0)).collect();
+        for space in self.node.live_spaces().filter(|space| space.locks() > 0) {
+            *counts.entry(space.name.clone()).or_default() += space.locks();
+        }
+        counts
+    }
+
+    /// Leaves a lockspace. Existing sessions continue until they end.
+    ///
+    /// With `is_forced`, the last leave releases all orphans. Repeat it to release the orphans of
+    /// sessions that end later.
     ///
     /// # Errors
     /// [`LeaveError::Busy`] where there are locks in it, unless it is forced.
     pub fn leave(&self, name: impl AsRef<[u8]>, is_forced: bool) -> Result<(), LeaveError> {
         let name = name.as_ref();
+        let spaces = self.node.live_spaces();
+        let to_purge: Vec<_> = spaces
+            .filter(|space| is_forced && *space.name == *name && !space.orphans().is_empty())
+            .collect();
         let mut all = self.joined();
-        let joined = all.get_mut(name).ok_or(LeaveError::NotJoined)?;
-        if joined.times > 1 {
-            joined.times -= 1;
-            return Ok(());
-        }
-        if !is_forced && joined.space.locks() > 0 {
-            return Err(LeaveError::Busy);
+        match all.get_mut(name) {
+            Some(joined) if joined.times > 1 => {
+                joined.times -= 1;
+                return Ok(());
+            }
+            Some(joined) if !is_forced && joined.space.locks() > 0 => return Err(LeaveError::Busy),
+            None if to_purge.is_empty() => return Err(LeaveError::NotJoined),
+            Some(_) | None => {}
         }
         let left = all.remove(name);
         drop(all);
         if let Some(left) = left {
             left.space.purge(0);
+        }
+        for space in to_purge {
+            space.purge(0);
         }
         Ok(())
     }
@@ -442,7 +468,9 @@ impl Space {
     /// Their names belong to this incarnation, so they exclude no node that starts the next one.
     fn propagate_loss(&self) {
         if !self.is_valid() {
-            self.all_locks().iter().for_each(|lock| lock.space_lost());
+            for lock in self.all_locks() {
+                lock.space_lost();
+            }
         }
     }
 

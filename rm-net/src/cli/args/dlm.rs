@@ -98,7 +98,7 @@ pub(crate) struct DlmArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DlmCommand {
-    /// List the lockspaces that this host has joined
+    /// List the lockspaces that this host has joined or still has locks in
     Ls,
     /// Join a lockspace, and stay in it until it is left as often
     Join {

@@ -27,7 +27,7 @@ const CONFIG: &str = "/sys/kernel/config";
 /// The variable by which the loader of programs finds libraries.
 const LIBRARIES: &str = "LD_LIBRARY_PATH";
 
-/// A lockspace that this host has joined.
+/// A lockspace that this host has joined or still has locks in.
 #[derive(JsonSchema, Serialize)]
 pub(in crate::cli) struct SpaceLine {
     /// The name, readable: bytes that are no text as `\xNN`.

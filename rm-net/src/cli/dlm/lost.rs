@@ -66,11 +66,14 @@ pub(super) async fn watch_program(
     let mut ending = shared.ending.subscribe();
     let lease = shared.lease.get();
     let lease = lease.max(space.valid_for().unwrap_or_default());
-    let mut watch = LeaseWatch::new(OnLost::Kill, lease);
+    // Unlike `Kill`, `Notify` warns again in the next outage if the lease is renewed in time.
+    let mut watch = LeaseWatch::new(OnLost::Notify, lease);
     loop {
         let left = session.valid_for(lease / 8);
-        if let Some(signal) = watch.look(left).and_then(|action| action.signal) {
-            send(signal);
+        match watch.look(left) {
+            Some(_) if watch.is_over() => send(Signal::KILL),
+            Some(_) => send(Signal::TERM),
+            None => {}
         }
         let now = *ending.borrow_and_update();
         let pause = match now {

@@ -220,15 +220,12 @@ impl DlmContext {
 
     /// The lockspace after the one that is known, with its number of locks.
     pub(super) fn next_space(&self, list: &List) -> Answer {
-        let all = self.manager.all();
-        let next = all
-            .iter()
-            .find(|space| space.name() > list.after.as_slice());
-        match next {
-            Some(space) => Answer {
+        let mut counts = self.manager.lock_counts().into_iter();
+        match counts.find(|(name, _)| **name > *list.after.as_slice()) {
+            Some((name, locks)) => Answer {
                 code: Code::Done as u32,
-                result: space.locks() as u64,
-                name: Name::new(space.name()).unwrap_or_default(),
+                result: locks as u64,
+                name: Name::new(&name).unwrap_or_default(),
             },
             None => Answer {
                 code: Code::NotFound as u32,
