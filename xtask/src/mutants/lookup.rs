@@ -74,8 +74,12 @@ fn tests_of_target(args: &[&str], packages: &[Package]) -> Result<Vec<String>, S
     let source = &target
         .ok_or_else(|| format!("{name} has no test target `{test}`"))?
         .source;
-    let folder = source.parent().filter(|_| source.ends_with("main.rs"));
-    tests_under(folder.unwrap_or(source))
+    if let Some(folder) = source.parent().filter(|_| source.ends_with("main.rs")) {
+        return tests_under(folder);
+    }
+    // The modules of `NAME.rs` are in the folder `NAME`, if it has any.
+    let modules = tests_under(&source.with_extension(""))?;
+    Ok([tests_under(source)?, modules].concat())
 }
 
 /// Returns the names of the loom models. A macro turns each function of the suite into a test.
