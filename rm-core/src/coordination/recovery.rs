@@ -199,8 +199,14 @@ impl Coordination {
         let Some(remembered) = self.recovery.remembered else {
             return;
         };
-        self.recovery.needs_reset = !remembered.is_continued_by(snapshot, &self.name);
-        let origin = snapshot.view.as_ref().and_then(|it| it.value.origin());
+        // A restored coordinator can reach the remembered epoch again with other members.
+        let stored = snapshot.view.as_ref().map(|stored| &stored.value);
+        let has_diverged = self.view().zip(stored).is_some_and(|(seen, stored)| {
+            seen.epoch() == stored.epoch() && seen.members() != stored.members()
+        });
+        self.recovery.needs_reset =
+            has_diverged || !remembered.is_continued_by(snapshot, &self.name);
+        let origin = stored.and_then(View::origin);
         let was_reset = (self.seen_view()).is_some_and(|seen| !seen.matches_origin(origin));
         if self.recovery.needs_reset || was_reset {
             // The coordinator may give the same numbers to other processes now.
