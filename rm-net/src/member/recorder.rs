@@ -3,7 +3,8 @@
 //! A member grants nothing until the task has tried to record its first view. Later views are
 //! recorded in the background, so that a slow disk never delays a failover; a reset skips
 //! [`EPOCH_MARGIN`](rm_core::coordination::EPOCH_MARGIN) epochs to make up for that. A failed write
-//! is logged and repeated in full. It does not stop the member, which needs no directory to run.
+//! is logged and repeated in full. It stops the member from granting only while the directory
+//! records no cluster at all, because a restart would then look like that of a new member.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) enum Recording {
     /// The first view has not been written yet.
     Pending,
-    /// The first view has been written, or the attempt has failed.
+    /// The first view has been written, or the directory has an earlier record.
     Started,
     /// The task has ended, or the member has no data directory.
     Ended,
@@ -53,12 +54,14 @@ pub(super) async fn record(
                 Ok(()) => on_disk = wanted,
                 Err(error) if !is_failing => tracing::error!(
                     %error,
-                    "cannot write to the data directory: until it works again, this member may not notice after a restart that etcd lost its data"
+                    "cannot write to the data directory: until it works again, a new member grants no locks, and any other member may not notice after a restart that etcd lost its data"
                 ),
                 Err(_) => {}
             }
             is_failing = written.is_err();
-            progress.send_replace(Recording::Started);
+            if !is_failing || dir.remembered.is_some() {
+                progress.send_replace(Recording::Started);
+            }
         }
         tokio::select! {
             biased;

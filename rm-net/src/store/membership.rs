@@ -138,15 +138,27 @@ impl MemberDir {
         let given = path.given().to_owned();
         let dir = LockedDir::take(path)?;
         let standalone = read(&dir.file(STATE))?;
-        if standalone.as_ref().is_some_and(|state| state.lent) {
+        let remembered = remembered(&dir, lease)?;
+        // The original of a copy may have granted locks since the copy was made.
+        let lock = standalone.as_ref().and_then(|state| state.lock.as_ref());
+        let is_copy = remembered.is_none() && lock.is_some_and(|it| dir.identity.is_copy_of(it));
+        if is_copy || standalone.as_ref().is_some_and(|state| state.lent) {
             return Err(StartError::DataDirStandsAlone { path: given });
         }
         let predecessor = read_registration(&dir)?.and_then(|file| {
             let is_same = dir.identity.is_same_lock(&file.lock?);
             is_same.then_some(file.reg)
         });
+        if remembered.is_none() {
+            // The member could join, but would grant nothing until it has recorded the cluster.
+            let unusable = |source| StartError::DataDir {
+                path: given,
+                source,
+            };
+            stage(&dir.file(CLUSTER), b"\n").map_err(unusable)?;
+        }
         Ok(Self {
-            remembered: remembered(&dir, lease)?,
+            remembered,
             standalone_epoch: standalone.map_or(0, |state| state.epoch),
             predecessor,
             dir,

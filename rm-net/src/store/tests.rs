@@ -193,6 +193,14 @@ fn a_member_knows_the_last_epoch_of_a_standalone_server_in_its_directory() {
 }
 
 #[test]
+fn a_member_refuses_a_copy_of_a_standalone_directory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(open(dir.path(), LEASE));
+    let opened = MemberDir::open(FixedPath::new(copy_of(dir.path()).path()), LEASE);
+    assert!(matches!(opened, Err(StartError::DataDirStandsAlone { .. })));
+}
+
+#[test]
 fn a_registration_of_an_older_version_shows_a_cluster_but_proves_no_death() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("member.json"), r#"{"format":1,"reg":5}"#).expect("written");

@@ -3,17 +3,17 @@
 //! A restarted member listens on a new port, so the old holder cannot find it and claim its lock.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rm_core::inspect::Standing;
 use rm_core::time::Time;
 use rm_net::coordinator::EtcdConfig;
 use rm_net::testing::Etcd;
-use rm_net::{Client, Node};
+use rm_net::{Client, Node, StartError};
 use rm_rwlock::OwnedWriteGuard;
 
-use crate::common::{LOOK, connect, now, until};
+use crate::common::{LOOK, connect, now, until, within};
 use crate::life::Life;
 use crate::{LEASE, LONG, granted, next, write};
 
@@ -124,4 +124,45 @@ async fn a_member_on_a_copy_of_a_data_directory_does_not_evict_the_original() {
         );
         tokio::time::sleep(LOOK).await;
     }
+}
+
+/// Makes every write of `cluster.json` fail until the returned directory is removed.
+fn block_cluster_file(dir: &Path) -> PathBuf {
+    let staged = dir.join("cluster.json.new");
+    if staged.exists() {
+        fs::remove_file(&staged).expect("removed");
+    }
+    fs::create_dir(&staged).expect("created");
+    staged
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_member_does_not_start_on_a_directory_that_cannot_be_written() {
+    let Some(etcd) = Etcd::start() else {
+        return;
+    };
+    let dir = tempfile::tempdir().expect("a directory");
+    block_cluster_file(dir.path());
+    let config = EtcdConfig::new("test", &etcd.endpoint()).expect("a configuration");
+    let builder = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
+    let started = builder.etcd(config).start().await;
+    assert!(matches!(started, Err(StartError::DataDir { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_member_grants_nothing_until_its_directory_records_the_cluster() {
+    let Some(mut etcd) = Etcd::start() else {
+        return;
+    };
+    let dir = tempfile::tempdir().expect("a directory");
+    etcd.kill();
+    let member = start(&etcd, "a", dir.path(), LEASE).await;
+    let obstacle = block_cluster_file(dir.path());
+    etcd.start_again();
+    until("it has a view", || member.node.domain().view().is_some()).await;
+    let lock = member.node.rw_lock("x");
+    let early = lock.write().timeout(Duration::from_secs(2)).await;
+    assert!(early.is_err(), "granted without a record");
+    fs::remove_dir(obstacle).expect("removed");
+    assert!(within("it is granted", lock.write()).await.is_ok());
 }
