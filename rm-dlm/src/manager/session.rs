@@ -182,7 +182,11 @@ impl Session {
     #[must_use]
     pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
         let owner = &self.owner;
+        if self.has_lost_a_lock() {
+            return Some(Duration::ZERO);
+        }
         let valid_for = owner.space.valid_with(exact_within, || owner.locks());
+        // A lock that was lost during the scan is no longer part of the result.
         if self.has_lost_a_lock() {
             return Some(Duration::ZERO);
         }

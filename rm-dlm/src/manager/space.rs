@@ -256,7 +256,7 @@ impl Manager {
     /// A result above `exact_within` may be a lower bound, which is cheaper than visiting each lock.
     #[must_use]
     pub fn valid_for(&self, exact_within: Duration) -> Option<Duration> {
-        let exact = || self.node.locks().filter_map(|lock| lock.valid_for()).min();
+        let exact = || shortest_validity(self.node.locks());
         self.node.valid_for(exact_within, exact)
     }
 
@@ -270,6 +270,21 @@ impl Manager {
     pub async fn losses_exceed(&self, seen: u64) {
         self.node.losses.exceeds(seen).await;
     }
+}
+
+/// Returns the shortest validity among `locks`.
+///
+/// Stops at the first expired lock. Visiting an expired lock processes its loss, and doing that for
+/// many locks would delay the caller's reaction beyond the end of the lease.
+fn shortest_validity(locks: impl IntoIterator<Item = Arc<Lock>>) -> Option<Duration> {
+    let mut shortest = None;
+    for left in locks.into_iter().filter_map(|lock| lock.valid_for()) {
+        if left.is_zero() {
+            return Some(left);
+        }
+        shortest = Some(left.min(shortest.unwrap_or(left)));
+    }
+    shortest
 }
 
 /// The lockspace, if this node is in it. One that was lost is begun anew.
@@ -454,7 +469,11 @@ impl Space {
         exact_within: Duration,
         locks: impl FnOnce() -> Vec<Arc<Lock>>,
     ) -> Option<Duration> {
-        let exact = || locks().iter().filter_map(|lock| lock.valid_for()).min();
+        let of_space = self.valid_for();
+        if of_space == Some(Duration::ZERO) {
+            return of_space;
+        }
+        let exact = || shortest_validity(locks());
         let of_locks = self.node.valid_for(exact_within, exact);
         of_locks.into_iter().chain(self.valid_for()).min()
     }
