@@ -302,7 +302,7 @@ impl Client {
     /// cluster to take over: for half of the lease, 7.5 s by default.
     pub async fn close(&self) {
         let closed = async {
-            // Also where nobody waits for the rest of this.
+            // The guard stops the client even if this future is dropped.
             let stop = self.context.stopping.clone().drop_guard();
             self.cluster.settle().await;
             drop(stop);

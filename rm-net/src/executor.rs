@@ -150,8 +150,8 @@ impl Executor {
         self.handle.spawn_blocking(f)
     }
 
-    /// Runs `future` here, whoever awaits it; it ends with whoever does. Fails if the runtime has ended, or
-    /// in a forked child.
+    /// Runs `future` on this executor, and aborts it if the caller stops waiting. Fails if the
+    /// runtime has ended, or in a forked child.
     pub(crate) async fn run<F>(&self, future: F) -> io::Result<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,

@@ -86,7 +86,7 @@ fn a_note_that_finds_no_room_leaves_what_is_on_disk() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut store = open(dir.path(), LEASE).0;
     store.set_lent().expect("written");
-    // In the way of the next note, as a full disk would be.
+    // Makes the next write fail, as a full disk would.
     fs::create_dir(staged(&dir.path().join(STATE))).expect("made");
     store.set_all_back().expect_err("there is no room");
     store.set_lent().expect("that is what is there");

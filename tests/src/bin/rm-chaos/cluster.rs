@@ -1,6 +1,6 @@
 //! The processes of a run: what each is started with, and what faults do to them.
 //!
-//! A process that ends though nobody ended it is a violation. The only exception is a server that
+//! A process that exits on its own is a violation. The only exception is a server that
 //! exits because its disk has failed. The run starts such a server again once the disk works.
 
 use std::collections::{BTreeMap, BTreeSet};

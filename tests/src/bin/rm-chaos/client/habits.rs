@@ -15,7 +15,7 @@ const TASKS: [Habit; 5] = [
     Habit::Keeper,
     Habit::Keeper,
 ];
-/// In so many parts of 100 turns:
+// The following constants are percentages of all turns.
 const BUSY_WRITES: u32 = 35;
 const KEEPER_WRITES: u32 = 60;
 pub(super) const CARELESS_HOLDERS: u32 = 50;
@@ -142,7 +142,7 @@ impl Worker {
         }
     }
 
-    /// True so many times in 100.
+    /// Returns `true` with a probability of `parts` percent.
     fn is_one_of(&mut self, parts: u32) -> bool {
         self.random.u32(0..100) < parts
     }
