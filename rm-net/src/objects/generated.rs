@@ -41,6 +41,9 @@ pub struct Introduction {
     /// Other homes that it knows.
     #[prost(message, repeated, tag = "4")]
     pub places: ::prost::alloc::vec::Vec<Place>,
+    /// Whether the server honors `Transaction.needs_confirmation`.
+    #[prost(bool, tag = "5")]
+    pub confirms: bool,
 }
 /// Where a home is.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -72,7 +75,7 @@ pub struct Request {
     /// The number of the answer.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    #[prost(oneof = "request::Question", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "request::Question", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub question: ::core::option::Option<request::Question>,
 }
 /// Nested message and enum types in `Request`.
@@ -99,7 +102,34 @@ pub mod request {
         /// The objects whose keys begin like that, in order. The answer is `values`, at most 1,000, and at most 4 MiB of them.
         #[prost(message, tag = "8")]
         Find(super::Find),
+        /// Commits a transaction that was answered with `prepared`. The answer is that of `run`, or
+        /// the failure NOTHING if the attempt is over and the client must send `run` again.
+        #[prost(message, tag = "9")]
+        Confirm(super::Confirmation),
+        /// Lists fencing marks in key order. The answer is `values`, with each token as the version.
+        #[prost(message, tag = "10")]
+        Marks(super::Find),
+        /// An operator's request about the database as a whole.
+        #[prost(message, tag = "11")]
+        Maintenance(super::Maintenance),
     }
+}
+/// Identifies the attempt of a transaction that has locked all of its objects.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Confirmation {
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<Id>,
+    #[prost(message, optional, tag = "2")]
+    pub attempt: ::core::option::Option<Attempt>,
+    /// A secret that only the client of the transaction receives.
+    #[prost(fixed64, tag = "3")]
+    pub ticket: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Maintenance {
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MaintenanceReply {
 }
 /// What is to be done, all or nothing.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -120,6 +150,10 @@ pub struct Transaction {
     /// For people.
     #[prost(string, tag = "6")]
     pub label: ::prost::alloc::string::String,
+    /// Whether the coordinator answers `prepared` once all objects are locked, and commits only
+    /// after `confirm`.
+    #[prost(bool, tag = "7")]
+    pub needs_confirmation: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodePart {
@@ -139,7 +173,7 @@ pub struct Part {
 pub struct Step {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    #[prost(oneof = "step::Operation", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "step::Operation", tags = "2, 3, 4, 5, 6, 7")]
     pub operation: ::core::option::Option<step::Operation>,
 }
 /// Nested message and enum types in `Step`.
@@ -159,6 +193,9 @@ pub mod step {
         /// The mark of a lock: no lower token comes after this one.
         #[prost(uint64, tag = "6")]
         Fence(u64),
+        /// Adds to the value, a decimal number of 64 bits with a sign. An absent object counts as 0.
+        #[prost(sint64, tag = "7")]
+        Add(i64),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -199,7 +236,7 @@ pub struct Settlement {
 pub struct Response {
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    #[prost(oneof = "response::Answer", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "response::Answer", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub answer: ::core::option::Option<response::Answer>,
 }
 /// Nested message and enum types in `Response`.
@@ -218,12 +255,32 @@ pub mod response {
         /// Settled, or nothing was to be settled.
         #[prost(bool, tag = "6")]
         Settled(bool),
+        /// All objects are locked, and the coordinator waits for `confirm`.
+        #[prost(message, tag = "7")]
+        Prepared(super::Confirmation),
+        /// Replaces `committed` for a transaction with `add` steps.
+        #[prost(message, tag = "8")]
+        Sums(super::Sums),
+        #[prost(message, tag = "9")]
+        Maintenance(super::MaintenanceReply),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Sums {
+    /// The version of the commit.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// The new value of each object that has an `add` step.
+    #[prost(message, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<Seen>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Values {
     #[prost(message, repeated, tag = "1")]
     pub values: ::prost::alloc::vec::Vec<Seen>,
+    /// In the answer to `read`: an upper bound for the versions of all deletions at this server.
+    #[prost(uint64, optional, tag = "2")]
+    pub last_deletion: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Seen {

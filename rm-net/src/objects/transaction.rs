@@ -265,6 +265,7 @@ impl Transaction {
                 .unwrap_or(u64::MAX)
                 .max(1),
             label: self.label.to_string(),
+            needs_confirmation: false,
         }
     }
 
@@ -350,7 +351,7 @@ impl Transaction {
                 Err(CommitError::Unknown { id, node })
             }
             Answer::Failure(failure) => Err(CommitError::of(failure)),
-            Answer::Pending(_) | Answer::Settled(_) => {
+            _ => {
                 let text = "the home answered something else".into();
                 Err(CommitError::Invalid { text })
             }

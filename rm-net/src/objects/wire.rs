@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message as _;
 use rm_txn::{
     Attempt, HomeId, Key, Message, Operation, Part, Refusal, Say, Seen, Step, TransactionId, Value,
@@ -22,6 +22,9 @@ use thiserror::Error;
 #[path = "generated.rs"]
 pub(crate) mod generated;
 
+mod frame;
+
+pub(crate) use self::frame::{ROOM, append, next, weight, weight_of};
 pub(crate) use self::generated as pb;
 pub(crate) use self::generated::said::Body as Said;
 
@@ -40,8 +43,6 @@ pub(crate) const HOMES_MAX: usize = 64;
 /// The most bytes of a label.
 pub(crate) const LABEL_BYTES_MAX: usize = 128;
 
-const HEAD_BYTES: usize = 4;
-
 /// The error of bytes that are no frame of this format.
 #[derive(Debug, Error)]
 pub(crate) enum BadFrame {
@@ -51,66 +52,6 @@ pub(crate) enum BadFrame {
     Malformed(#[from] prost::DecodeError),
     #[error("{0}")]
     Invalid(&'static str),
-}
-
-/// Appends one frame.
-pub(crate) fn append(said: Said, out: &mut BytesMut) {
-    let packet = pb::Packet {
-        said: Some(pb::Said { body: Some(said) }),
-    };
-    let bytes = packet.encoded_len();
-    out.reserve(HEAD_BYTES + bytes);
-    out.put_u32(u32::try_from(bytes).unwrap_or(u32::MAX));
-    packet.encode(out).expect("the buffer grows");
-}
-
-/// Takes the next frame out of `input`, if it is whole. Those of a later version are skipped.
-pub(crate) fn next(input: &mut BytesMut) -> Result<Option<Said>, BadFrame> {
-    while let Some(head) = input.first_chunk::<HEAD_BYTES>() {
-        let bytes = usize::try_from(u32::from_be_bytes(*head)).unwrap_or(usize::MAX);
-        if bytes > FRAME_BYTES_MAX {
-            return Err(BadFrame::TooLong(bytes));
-        }
-        if input.len() < HEAD_BYTES + bytes {
-            return Ok(None);
-        }
-        input.advance(HEAD_BYTES);
-        let packet = pb::Packet::decode(input.split_to(bytes).freeze())?;
-        if let Some(said) = packet.said.and_then(|said| said.body) {
-            return Ok(Some(said));
-        }
-    }
-    Ok(None)
-}
-
-/// The room of one connection, in pieces of 1 KiB: for its requests that are under way, and the answers that are not written.
-pub(crate) const ROOM: usize = 65_536;
-const PIECE_BYTES: usize = 1 << 10;
-
-/// The room that there must be before something is read. Transactions may wait for long, and what withdraws them comes behind them: so
-/// they are refused where there is no room, and not left unread.
-pub(crate) fn weight(said: &Said) -> u32 {
-    match said {
-        Said::Request(pb::Request {
-            question: Some(pb::request::Question::Run(_)),
-            ..
-        }) => 0,
-        Said::Request(request) => weight_of(request),
-        Said::Introduction(_) | Said::Message(_) | Said::Response(_) => 0,
-    }
-}
-
-/// The room for a request, or for its answer, whichever is larger.
-pub(crate) fn weight_of(request: &pb::Request) -> u32 {
-    use pb::request::Question;
-    let bytes = match &request.question {
-        Some(Question::Read(keys)) => keys.keys.len().saturating_mul(VALUE_BYTES_MAX),
-        Some(Question::Find(_)) => PIECE_BYTES * 4_096,
-        Some(Question::Withdraw(_)) => return 0,
-        _ => request.encoded_len(),
-    };
-    let pieces = bytes.min(FRAME_BYTES_MAX) / PIECE_BYTES + 1;
-    u32::try_from(pieces).unwrap_or(u32::MAX)
 }
 
 pub(crate) fn id_out(id: TransactionId) -> pb::Id {
@@ -200,7 +141,9 @@ pub(crate) fn part_in(part: pb::Part) -> Result<Part, BadFrame> {
                 Some(In::Put(value)) => Operation::Put(value[..].into()),
                 Some(In::Delete(_)) => Operation::Delete,
                 Some(In::Fence(token)) => Operation::Fence(token),
-                None => return Err(BadFrame::Invalid("an operation is not known here")),
+                Some(In::Add(_)) | None => {
+                    return Err(BadFrame::Invalid("an operation is not known here"));
+                }
             },
         })
     };
@@ -259,6 +202,7 @@ pub(crate) fn values_out(seen: &[Seen], names: &BTreeMap<HomeId, String>) -> pb:
     };
     pb::Values {
         values: seen.iter().map(named).collect(),
+        last_deletion: None,
     }
 }
 

@@ -8,10 +8,10 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use rm_core::access::Identity;
 use rm_txn::{
     Effect, Home, HomeId, Input, Key, Limits, Outcome, Part, PartId, Refusal, Reminder, Request,
     Say, Standing, TransactionId,
@@ -20,17 +20,18 @@ use tokio::sync::oneshot;
 
 use super::log::{HomeAddress, Log};
 use super::participants::Job;
-use super::{ObjectHome, Responder, WITHIN};
+use super::submission::WITHIN;
+use super::{ObjectHome, Responder};
 use crate::clock::stamp_now;
 use crate::executor::AbortOnDrop;
 use crate::objects::outlet::Outlet;
 use crate::objects::wire::{self, pb};
 
+mod batches;
 mod failure;
+mod maintenance;
 mod operator;
 
-/// Inputs of one write.
-const BATCH_MAX: usize = 1_024;
 /// What was not answered is said again after so long; the pause doubles each time.
 const REMIND: Duration = Duration::from_millis(500);
 const REMIND_MAX: Duration = Duration::from_secs(30);
@@ -59,7 +60,10 @@ pub(super) enum Question {
     Withdraw(TransactionId),
     Outcome(TransactionId),
     Read(Vec<Key>),
+    Confirm(pb::Confirmation),
     Find(pb::Find),
+    Marks(pb::Find),
+    Maintenance(pb::Maintenance, Identity),
     Pending,
     Settle(pb::Settlement),
 }
@@ -117,6 +121,7 @@ pub(super) struct HomeDriver {
     applying: HashSet<PartId>,
     /// While the disk cannot be written.
     broken: Option<Broken>,
+    maintenance: maintenance::MaintenanceState,
 }
 
 impl HomeDriver {
@@ -136,56 +141,9 @@ impl HomeDriver {
             effects,
             answers: Vec::new(),
             broken: None,
+            maintenance: maintenance::MaintenanceState::default(),
             applying: HashSet::new(),
         })
-    }
-
-    /// Works until it is told to stop, or nobody can tell it anything any more.
-    pub(super) fn run(mut self, inbox: &Receiver<HomeEvent>) {
-        self.carry_out();
-        self.finish_jobs();
-        loop {
-            let first = match self.next(inbox) {
-                Ok(event) => Some(event),
-                Err(RecvTimeoutError::Timeout) => None,
-                Err(RecvTimeoutError::Disconnected) => return,
-            };
-            let mut stopped = None;
-            self.log.begin();
-            for event in first.into_iter().chain(inbox.try_iter().take(BATCH_MAX)) {
-                if let HomeEvent::Stop(done) = event {
-                    stopped = Some(done);
-                    break;
-                }
-                self.take(event);
-            }
-            self.ring();
-            match self.log.commit() {
-                Ok(()) => self.carry_out(),
-                Err(error) => self.on_failure(&error),
-            }
-            // Only between batches: within one, the write that ends the failure would not be synced.
-            if (self.broken.as_ref()).is_some_and(|broken| broken.until <= Instant::now()) {
-                self.recover();
-            }
-            if let Some(done) = stopped {
-                drop(self);
-                let _ = done.send(());
-                return;
-            }
-        }
-    }
-
-    fn next(&self, inbox: &Receiver<HomeEvent>) -> Result<HomeEvent, RecvTimeoutError> {
-        let alarm = self.alarms.peek().map(|Reverse((at, _))| *at);
-        let due = match &self.broken {
-            Some(broken) => Some(broken.until),
-            None => alarm,
-        };
-        match due {
-            Some(at) => inbox.recv_timeout(at.saturating_duration_since(Instant::now())),
-            None => inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
-        }
     }
 
     /// Lets participants make the changes that they had yet to make when the home stopped, or its disk failed.
@@ -262,6 +220,12 @@ impl HomeDriver {
                 let found = self.log.find(&find.prefix, &find.after);
                 let names = self.face.upgrade().map(|face| face.places.names());
                 Answer::Values(wire::values_out(&found, &names.unwrap_or_default()))
+            }
+            Question::Confirm(_) | Question::Marks(_) => {
+                return reply.fail(pb::failure::Code::Invalid, "unsupported request");
+            }
+            Question::Maintenance(request, who) => {
+                return self.maintenance.queue(request, who, reply);
             }
             Question::Pending => Answer::Pending(self.pending()),
             Question::Settle(settlement) => self.settle(settlement),

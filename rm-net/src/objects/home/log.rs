@@ -29,8 +29,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost::Message as _;
 use rm_txn::{
-    Attempt, CommitRecord, HomeId, InDoubt, Key, Known, Operation, Part, PartId, PartRecord,
-    PartState, Records, Seen, Storage, TransactionId, Version,
+    Attempt, CommitRecord, HomeId, InDoubt, Part, PartId, PartRecord, PartState, Records,
+    TransactionId, Version,
 };
 use rusqlite::types::FromSql;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params, Row, params};
@@ -43,13 +43,6 @@ pub(crate) const FILE: &str = "objects.db";
 const FORMAT: i64 = 1;
 /// From 1970 to 2020.
 const TO_2020: Duration = Duration::from_secs(1_577_836_800);
-/// The outcomes that are kept.
-const OUTCOMES_MAX: i64 = 1_000_000;
-/// The objects of one list, and about the most bytes of their values.
-const FOUND_MAX: i64 = 1_000;
-const FOUND_BYTES: usize = 4 << 20;
-/// So many are forgotten at once.
-const FORGOTTEN_AT_ONCE: i64 = 1_024;
 
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value) WITHOUT ROWID;
@@ -89,6 +82,8 @@ pub(crate) struct Log {
     horizon: u64,
     /// The number of those that are kept.
     outcomes: i64,
+    /// An upper bound for the versions of all deletions.
+    last_deletion: Version,
     /// The first error since the last [`begin`](Self::begin).
     failed: RefCell<Option<rusqlite::Error>>,
     is_writing: bool,
@@ -156,6 +151,7 @@ impl Log {
             run: 0,
             horizon: 0,
             outcomes: 0,
+            last_deletion: 0,
             failed: RefCell::default(),
             is_writing: false,
             participants,
@@ -187,9 +183,7 @@ impl Log {
         if let Some(known) = self.meta::<Vec<u8>>("home")? {
             self.id = home(&known);
         }
-        self.horizon = self.meta::<i64>("horizon")?.unwrap_or(0).cast_unsigned();
-        let count = "SELECT count(*) FROM outcomes";
-        self.outcomes = self.database.query_row(count, [], |row| row.get(0))?;
+        self.load_outcomes()?;
         self.next_run()?;
         let id = self.id.0.to_be_bytes();
         self.set_meta("format", FORMAT)?;
@@ -377,95 +371,6 @@ impl Log {
         self.note(found)
     }
 
-    fn change(&mut self, part: &Part, version: Version) {
-        let put = "INSERT OR REPLACE INTO objects VALUES (?, ?, ?)";
-        for step in part.steps.iter().filter(|step| step.operation.is_write()) {
-            let key = step.key.as_bytes();
-            match &step.operation {
-                Operation::Read | Operation::Expect(_) => {}
-                Operation::Put(value) => self.write(put, params![key, out(version), &**value]),
-                Operation::Fence(token) => {
-                    self.write(put, params![key, out(*token), None::<&[u8]>])
-                }
-                Operation::Delete => self.write("DELETE FROM objects WHERE key = ?", [key]),
-            }
-        }
-        self.write(
-            "INSERT INTO meta VALUES ('version', ?1) ON CONFLICT DO UPDATE SET value = max(value, ?1)",
-            [out(version)],
-        );
-    }
-
-    /// Forgets the outcomes with the lowest stamps, and notes up to which stamp some were.
-    fn forget_outcomes(&mut self) {
-        self.outcomes += 1;
-        if self.outcomes < OUTCOMES_MAX + FORGOTTEN_AT_ONCE {
-            return;
-        }
-        let sql = "SELECT stamp FROM outcomes ORDER BY stamp LIMIT 1 OFFSET ?";
-        let highest = self.one(sql, [FORGOTTEN_AT_ONCE - 1], |row| row.get::<_, i64>(0));
-        let highest = highest.unwrap_or(0);
-        self.write("DELETE FROM outcomes WHERE stamp <= ?", [highest]);
-        self.outcomes -= FORGOTTEN_AT_ONCE;
-        self.horizon = self.horizon.max(highest.cast_unsigned());
-        let horizon = out(self.horizon);
-        self.write(
-            "INSERT OR REPLACE INTO meta VALUES ('horizon', ?)",
-            [horizon],
-        );
-    }
-
-    /// The objects whose keys begin with `prefix` and come after `after`, in order; not all, if they are many or large.
-    pub(crate) fn find(&self, prefix: &[u8], after: &[u8]) -> Vec<Seen> {
-        let sql = "SELECT key, version, value FROM objects WHERE key >= ? AND key > ? ORDER BY key LIMIT ?";
-        let found = self.database.prepare_cached(sql).and_then(|mut statement| {
-            let mut rows = statement.query(params![prefix, after, FOUND_MAX])?;
-            let (mut all, mut bytes) = (Vec::new(), 0);
-            while let Some(row) = rows.next()? {
-                let (key, value): (Vec<u8>, Option<Vec<u8>>) = (row.get(0)?, row.get(2)?);
-                if !key.starts_with(prefix) || bytes > FOUND_BYTES {
-                    break;
-                }
-                bytes += value.as_ref().map_or(0, Vec::len);
-                // The marks of locks have no values.
-                if let (Ok(key), Some(value)) = (Key::new(&key), value) {
-                    all.push(Seen {
-                        home: self.id,
-                        key,
-                        version: number(row, 1)?,
-                        value: Some(value.into()),
-                    });
-                }
-            }
-            Ok(all)
-        });
-        self.note(found)
-    }
-
-    /// Returns what is known of a transaction that this home coordinated, also between writes.
-    pub(crate) fn known(&self, id: TransactionId) -> rusqlite::Result<Known> {
-        let known = self.outcome(id);
-        self.failed.take().map_or(Ok(known), Err)
-    }
-
-    /// Notes that a transaction is refused for good: also after the next start nothing becomes of it.
-    pub(crate) fn refuse(&mut self, id: TransactionId) {
-        if self.outcome(id) == Known::Nothing {
-            let sql = "INSERT INTO outcomes (stamp, client, version) VALUES (?, ?, ?)";
-            self.write(sql, [out(id.stamp), out(id.client), out(REFUSED)]);
-            self.forget_outcomes();
-        }
-    }
-
-    /// The version of another home's transaction that is done here, while that is remembered.
-    pub(crate) fn participated(&self, id: TransactionId) -> Option<Version> {
-        let sql = "SELECT version FROM parts WHERE stamp = ? AND client = ? AND state = ?";
-        let found = self.one(sql, params![out(id.stamp), out(id.client), DONE], |row| {
-            number(row, 0)
-        });
-        found.filter(|version| *version > 0)
-    }
-
     /// Returns where other homes were seen last.
     pub(crate) fn places(&self) -> rusqlite::Result<Vec<(HomeId, HomeAddress)>> {
         let mut places = self
@@ -521,6 +426,8 @@ fn homes_out(homes: &BTreeSet<HomeId>) -> Vec<u8> {
     homes.iter().flat_map(|home| home.0.to_be_bytes()).collect()
 }
 
+mod find;
+mod outcomes;
 mod storage;
 #[cfg(test)]
 mod tests;

@@ -358,6 +358,7 @@ impl ObjectHome {
     pub(super) fn introduction(&self) -> pb::Introduction {
         let places = self.places.all().into_iter();
         pb::Introduction {
+            confirms: true,
             home: wire::home_out(self.id),
             node: self.node.clone(),
             address: self.address.clone(),

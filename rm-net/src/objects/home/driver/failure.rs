@@ -23,6 +23,9 @@ impl HomeDriver {
                 question @ (Question::Read(_) | Question::Outcome(_) | Question::Pending),
                 reply,
             ) if is_readable => self.on_question(question, reply),
+            HomeEvent::Asked(question @ Question::Maintenance(..), reply) => {
+                self.on_question(question, reply);
+            }
             HomeEvent::Asked(Question::Run(run), reply) => self.fail(run.id, vec![reply], &why),
             HomeEvent::Asked(_, reply) => reply.fail(Unavailable, why),
             HomeEvent::Input(Input::Message { from, message })

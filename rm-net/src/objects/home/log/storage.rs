@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use rm_txn::{
-    Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Part, PartId, Storage,
+    Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Operation, Part, PartId, Storage,
     TransactionId, Value, Version,
 };
 use rusqlite::params;
@@ -158,6 +158,27 @@ impl Storage for Log {
         self.write(
             "INSERT OR REPLACE INTO over VALUES (?, ?, ?)",
             params![home, run, number],
+        );
+    }
+}
+
+impl Log {
+    fn change(&mut self, part: &Part, version: Version) {
+        let put = "INSERT OR REPLACE INTO objects VALUES (?, ?, ?)";
+        for step in part.steps.iter().filter(|step| step.operation.is_write()) {
+            let key = step.key.as_bytes();
+            match &step.operation {
+                Operation::Read | Operation::Expect(_) => {}
+                Operation::Put(value) => self.write(put, params![key, out(version), &**value]),
+                Operation::Fence(token) => {
+                    self.write(put, params![key, out(*token), None::<&[u8]>])
+                }
+                Operation::Delete => self.write("DELETE FROM objects WHERE key = ?", [key]),
+            }
+        }
+        self.write(
+            "INSERT INTO meta VALUES ('version', ?1) ON CONFLICT DO UPDATE SET value = max(value, ?1)",
+            [out(version)],
         );
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of the database of a home: what is there after a crash, and after an error.
 
+use rm_txn::{Key, Known, Operation, Storage as _};
+
 use super::*;
 
 fn id(stamp: u64) -> TransactionId {

@@ -1,0 +1,39 @@
+//! Lists objects by key prefix.
+
+use rm_txn::{Key, Seen};
+use rusqlite::params;
+
+use super::{Log, number};
+
+/// The objects of one list, and about the most bytes of their values.
+const FOUND_MAX: i64 = 1_000;
+const FOUND_BYTES: usize = 4 << 20;
+
+impl Log {
+    /// The objects whose keys begin with `prefix` and come after `after`, in order; not all, if they are many or large.
+    pub(crate) fn find(&self, prefix: &[u8], after: &[u8]) -> Vec<Seen> {
+        let sql = "SELECT key, version, value FROM objects WHERE key >= ? AND key > ? ORDER BY key LIMIT ?";
+        let found = self.database.prepare_cached(sql).and_then(|mut statement| {
+            let mut rows = statement.query(params![prefix, after, FOUND_MAX])?;
+            let (mut all, mut bytes) = (Vec::new(), 0);
+            while let Some(row) = rows.next()? {
+                let (key, value): (Vec<u8>, Option<Vec<u8>>) = (row.get(0)?, row.get(2)?);
+                if !key.starts_with(prefix) || bytes > FOUND_BYTES {
+                    break;
+                }
+                bytes += value.as_ref().map_or(0, Vec::len);
+                // The marks of locks have no values.
+                if let (Ok(key), Some(value)) = (Key::new(&key), value) {
+                    all.push(Seen {
+                        home: self.id,
+                        key,
+                        version: number(row, 1)?,
+                        value: Some(value.into()),
+                    });
+                }
+            }
+            Ok(all)
+        });
+        self.note(found)
+    }
+}
