@@ -1,5 +1,7 @@
 //! Tests of `rmd` as a service: settings from a file, the service manager's signals and its own, the log.
 
+#[path = "cli_daemon/settings.rs"]
+mod settings;
 mod support;
 
 use std::net::{TcpListener, TcpStream};

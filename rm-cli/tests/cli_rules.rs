@@ -1,5 +1,7 @@
 //! Tests of the rules of `rmd` as `rmctl` meets them, with real processes; and of what strangers write into logs.
 
+#[path = "cli_rules/reports.rs"]
+mod reports;
 mod support;
 
 use std::fs;

@@ -48,14 +48,14 @@ pub(super) fn own_dir() -> PathBuf {
     socket
 }
 
-/// Refuses an agent that would be its own creditor.
+/// Refuses an agent or relay that would be its own creditor.
 pub(super) fn refuse_ring(listen: &[String], creditors: &[String]) -> Result<(), Failure> {
     let Some(own) = listen.iter().find(|one| creditors.contains(one)) else {
         return Ok(());
     };
-    let error = format_args!("the agent would borrow from itself at {own}");
+    let error = format_args!("the server would borrow from itself at {own}");
     Err(Failure::new(Exit::CONFIG, error)
-        .hint("give --creditor the addresses of the cluster, not those of the agent"))
+        .hint("give --creditor the addresses of the cluster, not those of this server"))
 }
 
 /// Makes the directory of the socket, where nobody said another one and there is none yet.

@@ -9,19 +9,30 @@
 //! ```
 //!
 //! What is wrong with it is said with file, line, and what to do. Nothing is passed over: a word that nobody knows might
-//! be a rule that somebody relies on.
+//! be a rule that somebody relies on. Entries that are valid but can match nothing cause warnings: see [`lint`].
 
 use std::fmt::Display;
 use std::path::Path;
 
 use rm_core::access::{Action, BadRule, BadRules, Rule, Rules};
 use rm_core::id::TypeId;
+use rm_core::resource::ResourceType as _;
+use rm_types::{IdRangeType, SemaphoreType, SequenceType};
 use serde::Deserialize;
 use toml::Spanned;
 
+pub(crate) use self::lint::RuleContext;
 use super::exit::{Exit, Failure};
 use super::text_file;
+use crate::objects::OBJECT_TYPE_NAME;
 use crate::types::TypeList;
+
+mod lint;
+
+/// Maximum number of warnings that are reported for one file.
+const WARNINGS_MAX: usize = 100;
+/// Built-in types of which every use counts as writing.
+const WRITE_ONLY_TYPES: [&str; 3] = [SemaphoreType::NAME, IdRangeType::NAME, SequenceType::NAME];
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,18 +43,85 @@ struct Document {
     deny: Vec<Spanned<Section>>,
 }
 
+impl Document {
+    /// Returns the warnings of all rules in the order of the file, up to [`WARNINGS_MAX`].
+    fn warnings(&self, path: &Path, text: &str, context: &RuleContext) -> Vec<String> {
+        let allow = self.allow.iter().map(|rule| (rule, true));
+        let rules = allow.chain(self.deny.iter().map(|rule| (rule, false)));
+        let found = rules.flat_map(|(rule, is_allow)| rule.get_ref().warnings(is_allow, context));
+        let mut found: Vec<_> = found.collect();
+        found.sort_unstable();
+        let path = path.display();
+        let omitted = found.len().saturating_sub(WARNINGS_MAX);
+        let shown = found.iter().take(WARNINGS_MAX);
+        let shown = shown.map(|(at, warning)| format!("{path}:{}: {warning}", line_of(text, *at)));
+        let rest = (omitted > 0).then(|| format!("{path}: {omitted} more warnings are omitted"));
+        shown.chain(rest).collect()
+    }
+}
+
 /// One rule as it stands in the file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Section {
-    who: Vec<String>,
-    what: Vec<ActionName>,
-    names: Option<Vec<String>>,
+    who: Vec<Spanned<String>>,
+    what: Vec<Spanned<ActionName>>,
+    names: Option<Vec<Spanned<String>>>,
     types: Option<Vec<String>>,
 }
 
+impl Section {
+    /// Returns a warning for each entry that can match nothing, with its offset in the file.
+    fn warnings(&self, is_allow: bool, context: &RuleContext) -> Vec<(usize, String)> {
+        let list = if is_allow { "[[allow]]" } else { "[[deny]]" };
+        let has_only = |names: &[&str]| {
+            let types = self.types.as_ref();
+            types.is_some_and(|types| types.iter().all(|it| names.contains(&&**it)))
+        };
+        let mut found = Vec::new();
+        let mut add = |at: usize, entry: &str, key: &str, why: &str| {
+            let text = format!(
+                "{entry:?} in `{key}` of this {list} rule does not match as intended: {why}"
+            );
+            found.push((at, text));
+        };
+        for who in &self.who {
+            if let Some(why) = lint::identity(who.get_ref(), context) {
+                add(who.span().start, who.get_ref(), "who", &why);
+            }
+        }
+        for name in self.names.iter().flatten() {
+            if let Some(why) = lint::name(name.get_ref(), has_only(&[OBJECT_TYPE_NAME]), context) {
+                add(name.span().start, name.get_ref(), "names", &why);
+            }
+        }
+        let can_write = self
+            .what
+            .iter()
+            .any(|it| *it.get_ref() == ActionName::Write);
+        for what in &self.what {
+            let why = match what.get_ref() {
+                ActionName::Member if self.names.is_some() || self.types.is_some() => {
+                    "membership concerns the whole server: use a rule without `names` and `types`"
+                }
+                ActionName::Read if is_allow && !can_write && has_only(&WRITE_ONLY_TYPES) => {
+                    "every use of these types needs \"write\""
+                }
+                _ => continue,
+            };
+            add(
+                what.span().start,
+                Action::from(*what.get_ref()).name(),
+                "what",
+                why,
+            );
+        }
+        found
+    }
+}
+
 /// An action.
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
 enum ActionName {
     Read,
@@ -77,17 +155,21 @@ impl From<BadRule> for BadSection {
     }
 }
 
-/// The rules in a file. A file without any allows nothing, so it is refused.
-///
-/// # Errors
-/// Where it cannot be read, or does not say what rules can say.
-pub(crate) fn read(path: &Path, types: &TypeList) -> Result<Rules, Failure> {
-    let hint = "name another file with --rules or RM_RULES";
-    let text = text_file::read(path, "rules", hint)?;
-    parse(path, &text, types)
+/// Reads the text of a rules file.
+pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+    text_file::read(path, "rules", "name another file with --rules or RM_RULES")
 }
 
-fn parse(path: &Path, text: &str, types: &TypeList) -> Result<Rules, Failure> {
+/// Parses the text of a rules file. Returns the rules, and warnings with file and line.
+///
+/// # Errors
+/// Fails if a rule is invalid, or if there is none: such a file would allow nothing.
+pub(crate) fn parse(
+    path: &Path,
+    text: &str,
+    types: &TypeList,
+    context: &RuleContext,
+) -> Result<(Rules, Vec<String>), Failure> {
     let complain = |at: usize, error: &dyn Display| {
         let line = line_of(text, at);
         let error = format_args!("{}:{line}: {error}", path.display());
@@ -98,6 +180,7 @@ fn parse(path: &Path, text: &str, types: &TypeList) -> Result<Rules, Failure> {
         complain(at, &error.message())
             .hint("a rule is [[allow]] or [[deny]] with who, what, and perhaps names and types")
     })?;
+    let warnings = document.warnings(path, text, context);
     let allow_at: Vec<_> = document
         .allow
         .iter()
@@ -109,7 +192,8 @@ fn parse(path: &Path, text: &str, types: &TypeList) -> Result<Rules, Failure> {
             rule(section.into_inner(), types).map_err(|wrong| match wrong {
                 BadSection::Rule(bad) => complain(at, &bad).hint("see docs/SECURITY.md"),
                 BadSection::Type { name } => {
-                    let names = types.names().collect::<Vec<_>>().join(", ");
+                    let names = types.names().chain([OBJECT_TYPE_NAME]);
+                    let names = names.collect::<Vec<_>>().join(", ");
                     complain(
                         at,
                         &format_args!("there is no type '{}'", name.escape_debug()),
@@ -131,21 +215,22 @@ fn parse(path: &Path, text: &str, types: &TypeList) -> Result<Rules, Failure> {
         )
         .hint("add an [[allow]] section, or leave --rules out to allow everything"));
     }
-    Rules::new(allow, deny).map_err(|bad| {
+    let rules = Rules::new(allow, deny).map_err(|bad| {
         let number = match bad {
             BadRules::Twice { number, .. } | BadRules::Unreachable { number, .. } => number,
             _ => 1,
         };
         let at = allow_at.get(number - 1).copied().unwrap_or(0);
         complain(at, &bad).hint("see docs/SECURITY.md")
-    })
+    })?;
+    Ok((rules, warnings))
 }
 
 fn rule(section: Section, types: &TypeList) -> Result<Rule, BadSection> {
-    let what = section.what.into_iter().map(Action::from);
-    let mut rule = Rule::new(section.who, what)?;
+    let what = section.what.iter().map(|it| Action::from(*it.get_ref()));
+    let mut rule = Rule::new(section.who.iter().map(Spanned::get_ref), what)?;
     if let Some(names) = section.names {
-        rule = rule.names(names)?;
+        rule = rule.names(names.iter().map(Spanned::get_ref))?;
     }
     if let Some(names) = section.types {
         let id = |name: String| types.id_of(&name).ok_or(BadSection::Type { name });
@@ -172,7 +257,18 @@ mod tests {
     use super::*;
 
     fn rules(text: &str) -> Result<Rules, String> {
-        parse(Path::new("rules.toml"), text, &TypeList::default()).map_err(|failure| {
+        let context = RuleContext {
+            has_unix_socket: true,
+            has_client_ca: true,
+            object_servers: None,
+        };
+        let parsed = parse(
+            Path::new("rules.toml"),
+            text,
+            &TypeList::default(),
+            &context,
+        );
+        parsed.map(|(rules, _)| rules).map_err(|failure| {
             assert_eq!(failure.exit, Exit::CONFIG);
             assert!(failure.hint.is_some(), "{}", failure.error);
             failure.error

@@ -3,6 +3,7 @@
 use std::io;
 use std::task::{Context, Poll};
 
+use nix::sys::signal::SigSet;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -22,13 +23,24 @@ impl Signals {
     /// signal that is listened for would be back at its default in a child.
     pub(crate) fn listen(wanted: &[Signal]) -> io::Result<Self> {
         let ignored = ignored_mask();
+        let is_heard = |signal: &Signal| ignored >> (signal.as_raw() - 1) & 1 == 0;
+        let heard: Vec<_> = wanted.iter().copied().filter(is_heard).collect();
+        Self::listen_even_if_ignored(&heard)
+    }
+
+    /// Listens for `wanted` however the program was started.
+    ///
+    /// The signals are unblocked in the calling thread, because a process inherits the signal mask
+    /// of the thread that started it. One thread that accepts a signal is enough to receive it.
+    pub(crate) fn listen_even_if_ignored(wanted: &[Signal]) -> io::Result<Self> {
         let mut streams = Vec::with_capacity(wanted.len());
+        let mut mask = SigSet::empty();
         for &wanted in wanted {
-            let number = wanted.as_raw();
-            if ignored >> (number - 1) & 1 == 0 {
-                streams.push((wanted, signal(SignalKind::from_raw(number))?));
-            }
+            streams.push((wanted, signal(SignalKind::from_raw(wanted.as_raw()))?));
+            mask.add(wanted.as_raw().try_into()?);
         }
+        // After the handlers are installed, because a pending signal is delivered immediately.
+        mask.thread_unblock()?;
         Ok(Self { streams })
     }
 

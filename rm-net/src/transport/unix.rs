@@ -103,7 +103,7 @@ pub(crate) fn identity(stream: &UnixStream) -> io::Result<Identity> {
 }
 
 /// Refuses a directory in which everybody may put another file in the place of the socket.
-fn check_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn check_directory(path: &Path) -> io::Result<()> {
     let parent = path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty());

@@ -21,7 +21,9 @@ pub(crate) use self::look::{
     WatchArgs, WhyArgs,
 };
 pub(crate) use self::op::{OpArgs, OpCommand, RunArgs};
-pub(crate) use self::parse::{in_one_line, name_of, parse, refuse, type_in_words, without_empty};
+pub(crate) use self::parse::{
+    in_one_line, name_of, parse, refuse, type_in_words, variable_name, without_empty,
+};
 use self::parse::{parse_address, parse_reason, parse_span, parse_type};
 pub(crate) use self::rmd::{LogFormat, Rmd};
 pub(crate) use self::tls::TlsArgs;

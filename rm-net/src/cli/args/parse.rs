@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
+use clap::error::ContextKind;
 use clap::{Arg, Command, Parser};
 use rm_core::command::REASON_BYTES_MAX;
 use rm_core::id::{BadName, ResourceKey, TypeId};
@@ -52,14 +53,32 @@ pub(crate) fn refuse(error: &clap::Error) -> Exit {
         drop(error.print());
         return Exit::OK;
     }
+    let source = variable_of(error).map(|name| format!("the value comes from the variable {name}"));
     let mut before_command = std::env::args_os().take_while(|arg| arg != "--");
     if before_command.any(|arg| arg == "--json") {
-        let line = serde_json::json!({ "error": in_one_line(error), "hint": "see --help" });
+        let hint = source.as_deref().unwrap_or("see --help");
+        let line = serde_json::json!({ "error": in_one_line(error), "hint": hint });
         output::complain(&line.to_string());
     } else {
         drop(error.print());
+        if let Some(source) = source {
+            output::complain(&format!("note: {source}"));
+        }
     }
     Exit::USAGE
+}
+
+/// Returns the environment variable that holds the value which `error` rejects, if there is one.
+fn variable_of(error: &clap::Error) -> Option<String> {
+    let argument = error.get(ContextKind::InvalidArg)?.to_string();
+    let value = error.get(ContextKind::InvalidValue)?.to_string();
+    let name = variable_name(argument.strip_prefix("--")?.split(' ').next()?);
+    std::env::var(&name).ok()?.contains(&value).then_some(name)
+}
+
+/// Returns the conventional variable for a long flag: `RM_DATA_DIR` for `data-dir`.
+pub(crate) fn variable_name(flag: &str) -> String {
+    format!("RM_{}", flag.to_ascii_uppercase().replace('-', "_"))
 }
 
 /// The fault, without the usage that follows it.
@@ -108,7 +127,7 @@ pub(crate) fn type_in_words(id: TypeId) -> String {
 #[cfg(feature = "objects")]
 pub(super) fn parse_home(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=');
-    let parts = parts.filter(|(name, _)| !name.is_empty() && !name.contains(':'));
+    let parts = parts.filter(|(name, _)| !name.trim().is_empty() && !name.contains(':'));
     let (name, address) = parts.ok_or("say NAME=HOST:PORT, such as n2=10.0.0.2:7600")?;
     let address = address.trim();
     address
@@ -132,7 +151,8 @@ pub(super) fn parse_reason(text: &str) -> Result<String, String> {
 
 /// The mode of a file, in octal: permissions alone.
 pub(super) fn parse_mode(text: &str) -> Result<u32, &'static str> {
-    let mode = u32::from_str_radix(text, 8).ok();
+    let text = text.trim();
+    let mode = u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8).ok();
     mode.filter(|mode| *mode <= 0o777)
         .ok_or("write permissions in octal, such as 600, 660 or 666")
 }
@@ -140,6 +160,7 @@ pub(super) fn parse_mode(text: &str) -> Result<u32, &'static str> {
 /// A span: a number, with `ms`, `s`, `m` or `h` behind it; seconds without.
 pub(super) fn parse_span(text: &str) -> Result<Duration, &'static str> {
     const WRONG: &str = "not a span of time: write such as 10, 0.5, 250ms, 15s or 2m, up to a year";
+    let text = text.trim();
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = match &text[digits.len()..] {
         "" | "s" => 1.0,
@@ -148,7 +169,7 @@ pub(super) fn parse_span(text: &str) -> Result<Duration, &'static str> {
         "h" => 3_600.0,
         _ => return Err(WRONG),
     };
-    let number: f64 = digits.parse().map_err(|_| WRONG)?;
+    let number: f64 = digits.trim_end().parse().map_err(|_| WRONG)?;
     let seconds = number * unit;
     // Also refuses what is no number.
     if !(0.0..=SPAN_SECS_MAX).contains(&seconds) {

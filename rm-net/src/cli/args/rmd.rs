@@ -25,7 +25,7 @@ pub(crate) struct Rmd {
     /// Read settings from this file; flags and the environment win over it
     #[arg(long, env = "RM_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Print each setting and where it comes from, say whether they make sense together, and end
+    /// Print each setting and its source, check that the server could start, and exit
     #[arg(long)]
     pub(crate) check_config: bool,
     /// The name by which people know the server [default: the name of the host]
@@ -105,7 +105,7 @@ pub(crate) struct Rmd {
     #[cfg(feature = "http")]
     #[arg(long, env = "RM_HTTP", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) http: Option<String>,
-    /// What to log to standard error, such as info or rm_net=debug
+    /// Log level (off, error, warn, info, debug or trace), or a filter such as info,rm_net=debug
     #[arg(long, env = "RUST_LOG", value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
     /// How to write the log
@@ -113,12 +113,43 @@ pub(crate) struct Rmd {
         long,
         env = "RM_LOG_FORMAT",
         value_name = "FORMAT",
-        default_value = "text"
+        default_value = "text",
+        ignore_case = true
     )]
     pub(crate) log_format: LogFormat,
     /// Print JSON, one object a line; errors too, on standard error
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+impl Rmd {
+    /// Returns the name of the server, which defaults to the host name.
+    pub(crate) fn server_name(&self) -> String {
+        let name = self.name.clone();
+        name.unwrap_or_else(crate::process_identity::host_name)
+    }
+
+    /// Returns `true` if the server joins a cluster.
+    pub(crate) fn is_member(&self) -> bool {
+        #[cfg(feature = "etcd")]
+        return self.cluster.coordinator != "standalone";
+        #[cfg(not(feature = "etcd"))]
+        false
+    }
+
+    /// Returns `true` if the server listens on a Unix socket.
+    pub(crate) fn listens_on_unix_socket(&self) -> bool {
+        self.listen.iter().any(|it| it.starts_with("unix:"))
+    }
+
+    /// Returns the address to advertise, if one is set and the server has peers to tell.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn advertised(&self) -> Option<&str> {
+        let has_peers = self.is_member();
+        #[cfg(feature = "objects")]
+        let has_peers = has_peers || self.objects;
+        self.cluster.advertise.as_deref().filter(|_| has_peers)
+    }
 }
 
 /// The format of the log.
@@ -140,6 +171,7 @@ pub(crate) struct ClusterArgs {
         env = "RM_COORDINATOR",
         value_name = "WHICH",
         default_value = "standalone",
+        value_parser = parse_address,
         conflicts_with = "creditor"
     )]
     pub(crate) coordinator: String,

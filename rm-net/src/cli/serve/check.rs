@@ -1,10 +1,12 @@
-//! `rmd --check-config`: each setting and where it comes from. Nothing is opened but the files with settings.
+//! `rmd --check-config`: prints each setting with its source, and checks that the server could
+//! start. Warnings go to standard error and do not change the exit code.
 //!
 //! JSON shape, stable: a [`SettingLine`] for each setting.
 
 use serde::Serialize;
 
 use super::plan::ServePlan;
+use super::preflight;
 use super::settings::{DaemonSettings, Setting, SettingSource};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, tame};
@@ -33,10 +35,7 @@ pub(super) fn run(
     types: &TypeList,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let plan = ServePlan::of(&settings.args, types).and_then(|plan| {
-        let node = super::builder(&settings.args, &plan, types.clone());
-        node.check().map(|_| plan).map_err(Failure::from)
-    });
+    let plan = super::checked_plan(settings, types);
     let lines = settings.told().iter().map(|told| SettingLine {
         value: told
             .value
@@ -57,7 +56,12 @@ pub(super) fn run(
         let rows: Vec<_> = std::iter::once(header).chain(rows).collect();
         output::line(&output::table(&rows))?;
     }
-    plan.map(|_| Exit::OK)
+    let plan = plan?;
+    let warn = |text: &String| output.notice("rmd", &format!("warning: {text}"));
+    plan.setting_warnings.iter().for_each(warn);
+    plan.rule_warnings.iter().for_each(warn);
+    preflight::check(settings, &plan)?.iter().for_each(warn);
+    Ok(Exit::OK)
 }
 
 /// The value that a setting comes to of which nothing was said.

@@ -17,14 +17,10 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, Registry, reload};
 
+use super::log_filter::LogFilter;
 use crate::cli::args::LogFormat;
 use crate::cli::exit::{Exit, Failure};
 use crate::executor::available;
-
-/// Commands of operators are always logged.
-const AUDIT: &str = "rm::audit=warn";
-/// A longer filter is no filter.
-const FILTER_BYTES_MAX: usize = 1_024;
 
 /// Lines that wait to be written: some megabytes.
 const LINES_MAX: usize = 16_384;
@@ -46,7 +42,7 @@ impl Logs {
     /// # Errors
     /// Where the filter is none, there is no thread for it, or this process logs already.
     pub(crate) fn start(filter: &str, format: LogFormat) -> Result<Self, Failure> {
-        let (layer, handle) = reload::Layer::new(parse(filter)?);
+        let (layer, handle) = reload::Layer::new(LogFilter::parse(filter)?.filter);
         let colours = stderr().is_terminal() && env::var_os("NO_COLOR").is_none();
         available(1)
             .map_err(|error| Failure::system("cannot start a thread for the log", &error))?;
@@ -91,10 +87,11 @@ impl Logs {
     /// # Errors
     /// Where it is no filter: then nothing changes.
     pub(crate) fn change(&self, filter: &str) -> Result<(), Failure> {
-        let parsed = parse(filter)?;
+        let parsed = LogFilter::parse(filter)?;
+        parsed.check_words(filter)?;
         let mut present = self.filter.lock().unwrap_or_else(PoisonError::into_inner);
         self.handle
-            .reload(parsed)
+            .reload(parsed.filter)
             .map_err(|error| Failure::new(Exit::SYSTEM, format_args!("cannot log: {error}")))?;
         *present = filter.into();
         Ok(())
@@ -104,49 +101,5 @@ impl Logs {
 impl fmt::Debug for Logs {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Logs").field(&self.filter()).finish()
-    }
-}
-
-/// Reads a filter, and adds that commands are logged.
-pub(super) fn parse(filter: &str) -> Result<EnvFilter, Failure> {
-    let unusable = |why: &dyn fmt::Display| {
-        let error = format_args!("the log filter '{filter}' cannot be used: {why}");
-        Failure::new(Exit::CONFIG, error)
-            .hint("give --log or RUST_LOG such as info, rm_net=debug, or off")
-    };
-    if filter.len() > FILTER_BYTES_MAX {
-        let error = format_args!(
-            "the log filter has {} bytes: at most {FILTER_BYTES_MAX}",
-            filter.len()
-        );
-        return Err(Failure::new(Exit::CONFIG, error).hint("name fewer targets"));
-    }
-    // Without regular expressions: values are compared as they are.
-    let parsed = EnvFilter::builder().with_regex(false).parse(filter);
-    let audit = AUDIT.parse().expect("it is a filter");
-    parsed
-        .map(|parsed| parsed.add_directive(audit))
-        .map_err(|why| unusable(&why))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_of_operators_are_logged_whatever_the_filter_says() {
-        for filter in ["off", "error", "rm_net=debug"] {
-            let filter = parse(filter).unwrap().to_string();
-            assert!(filter.contains(AUDIT), "{filter}");
-        }
-    }
-
-    #[test]
-    fn what_is_no_filter_is_refused_with_what_to_do() {
-        for bad in ["rm_net=loud", &"x".repeat(FILTER_BYTES_MAX + 1)] {
-            let failure = parse(bad).unwrap_err();
-            assert_eq!(failure.exit, Exit::CONFIG);
-            assert!(failure.hint.is_some());
-        }
     }
 }

@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! settings  flags, environment, file: what was said, and by whom
+//! values    validation of each setting; warnings: settings without effect
 //! plan      whether it makes sense together
-//! check     --check-config: prints both
-//! logs      the log, and what is in it
+//! check     --check-config: prints both; preflight: whether this host allows a start
+//! logs      the log; log_filter: which events it contains
 //! event     what is printed
 //! notify    what the service manager is told
 //! pulse     whether the server is alive
@@ -34,6 +35,7 @@ use super::dlm;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 use super::signals::Signals;
+use crate::error::StartError;
 #[cfg(feature = "http")]
 use crate::http;
 use crate::node::{Node, NodeBuilder};
@@ -41,13 +43,17 @@ use crate::types::TypeList;
 
 mod check;
 pub(super) mod event;
+mod log_filter;
 pub(crate) mod logs;
 mod notify;
 mod plan;
+mod preflight;
 pub(crate) mod pulse;
 mod reload;
 mod settings;
 mod stop;
+mod values;
+mod warnings;
 
 /// Beyond the wait for holders, a stop takes no longer.
 const STOP_BEYOND: Duration = Duration::from_secs(5);
@@ -89,19 +95,17 @@ pub(crate) async fn run(
     if settings.args.check_config {
         return check::run(&settings, &types, output);
     }
-    let plan = ServePlan::of(&settings.args, &types)?;
+    // Before the rules are read, so that a change after that is not missed.
+    let deaf = |error| Failure::system("cannot listen for signals", &error);
+    let mut hangups = Signals::listen_even_if_ignored(&[Signal::HUP]).map_err(deaf)?;
+    let plan = checked_plan(&settings, &types)?;
     let logs = Arc::new(logs::Logs::start(
         &settings.args.log,
         settings.args.log_format,
     )?);
     plan.remark();
     // From here on: a signal that comes during the start is not lost.
-    let listen = |wanted| {
-        let signals = Signals::listen(wanted);
-        signals.map_err(|error| Failure::system("cannot listen for signals", &error))
-    };
-    let mut signals = listen(&[Signal::INT, Signal::TERM])?;
-    let mut hangups = listen(&[Signal::HUP])?;
+    let mut signals = Signals::listen(&[Signal::INT, Signal::TERM]).map_err(deaf)?;
     #[cfg(feature = "http")]
     let page = match &settings.args.http {
         Some(address) => Some(http::HttpListener::bind(address).await?),
@@ -198,6 +202,21 @@ async fn serve_programs(
     })
 }
 
+/// Returns the plan for the settings, if a node accepts it too.
+fn checked_plan(settings: &DaemonSettings, types: &TypeList) -> Result<ServePlan, Failure> {
+    let plan = ServePlan::of(settings, types)?;
+    let Err(error) = builder(&settings.args, &plan, types.clone()).check() else {
+        return Ok(plan);
+    };
+    let key = match error {
+        StartError::BadName(_) => "name",
+        StartError::BadLease { .. } => "lease",
+        StartError::TooManyListeners { .. } => "listen",
+        _ => return Err(error.into()),
+    };
+    settings.locate(key, Err(error.into()))
+}
+
 /// A node as the settings want it.
 fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     let mut builder = Node::builder()
@@ -230,17 +249,16 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
             builder.other_home(name, address)
         });
     }
+    #[cfg(feature = "etcd")]
+    if let Some(address) = args.advertised() {
+        builder = builder.advertise(address);
+    }
     match &plan.coordinator {
         Coordinator::Standalone => builder,
         #[cfg(feature = "etcd")]
         Coordinator::Etcd(config) => {
-            let cluster = &args.cluster;
-            builder = builder.etcd((**config).clone()).weight(cluster.weight);
-            builder = builder.only_lends();
-            match &cluster.advertise {
-                Some(address) => builder.advertise(address),
-                None => builder,
-            }
+            let member = builder.etcd((**config).clone());
+            member.weight(args.cluster.weight).only_lends()
         }
     }
 }
@@ -255,10 +273,7 @@ fn tell(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<Str
         #[cfg(feature = "etcd")]
         (Coordinator::Etcd(_), _) => ServeEvent::Joining {
             address,
-            name: args
-                .name
-                .clone()
-                .unwrap_or_else(crate::process_identity::host_name),
+            name: args.server_name(),
             coordinator: args.cluster.coordinator.clone(),
             cluster: args.cluster.cluster.clone(),
         },

@@ -10,11 +10,12 @@ use std::path::PathBuf;
 
 use rm_core::access::Rules;
 
-use super::logs;
+use super::settings::DaemonSettings;
+use super::{values, warnings};
 use crate::cli::agent;
 use crate::cli::args::Rmd;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::rules;
+use crate::cli::rules::{self, RuleContext};
 #[cfg(feature = "etcd")]
 use crate::coordinator::{CoordinatorError, EtcdConfig, EtcdTls};
 use crate::error::StartError;
@@ -34,6 +35,10 @@ pub(super) struct ServePlan {
     pub(super) transport: Transport,
     /// Who may do what.
     pub(super) rules: Rules,
+    /// Settings that have no effect, or probably not the intended one.
+    pub(super) setting_warnings: Vec<String>,
+    /// Entries of the rules that can match nothing.
+    pub(super) rule_warnings: Vec<String>,
     /// The files for TLS with etcd, as they were when they were looked at.
     #[cfg(all(feature = "etcd", feature = "tls"))]
     etcd_files: Option<TlsConfig>,
@@ -44,28 +49,30 @@ impl ServePlan {
     ///
     /// # Errors
     /// Where they make no sense together, or the file with a password or that with the rules cannot be used.
-    pub(super) fn of(args: &Rmd, types: &TypeList) -> Result<Self, Failure> {
-        logs::parse(&args.log)?;
-        let transport = transport(args)?;
+    pub(super) fn of(settings: &DaemonSettings, types: &TypeList) -> Result<Self, Failure> {
+        let args = &settings.args;
+        values::check(settings)?;
+        let transport = transport(settings)?;
         if !transport.is_open_to_strangers() {
-            refuse_strangers(&args.listen)?;
+            settings.locate("listen", refuse_strangers(&args.listen))?;
         }
+        settings.locate("listen", refuse_clash(&args.listen, None))?;
         #[cfg(feature = "http")]
-        if let Some(http) = &args.http
-            && !args.tls.insecure
-        {
-            refuse_readers(http)?;
+        if let Some(http) = &args.http {
+            if !args.tls.insecure {
+                settings.locate("http", refuse_readers(http))?;
+            }
+            settings.locate("http", refuse_clash(&args.listen, Some(http)))?;
         }
-        #[cfg(feature = "http")]
-        refuse_clash(&args.listen, args.http.as_deref())?;
-        #[cfg(not(feature = "http"))]
-        refuse_clash(&args.listen, None)?;
-        if args.agent {
-            agent::refuse_ring(&args.listen, &args.creditor)?;
-        }
-        let rules = args.rules.as_ref();
-        let rules = rules.map(|path| rules::read(path, types)).transpose()?;
-        let coordinator = Coordinator::of(args)?;
+        settings.locate("creditor", agent::refuse_ring(&args.listen, &args.creditor))?;
+        let (rules, rule_warnings) = match &args.rules {
+            Some(path) => {
+                let text = settings.locate("rules", rules::read(path))?;
+                rules::parse(path, &text, types, &rule_context(args, &transport))?
+            }
+            None => Default::default(),
+        };
+        let coordinator = Coordinator::of(settings)?;
         let variable = |name: &str| env::var_os(name);
         let data_dir = match (&coordinator, &*args.creditor) {
             (Coordinator::Standalone, []) => Some(data_dir(args.data_dir.clone(), variable)?),
@@ -85,9 +92,12 @@ impl ServePlan {
             data_dir,
             coordinator,
             transport,
-            rules: rules.unwrap_or_default(),
+            rules,
+            setting_warnings: warnings::find(settings),
+            rule_warnings,
             #[cfg(all(feature = "etcd", feature = "tls"))]
-            etcd_files: etcd_files(args)?,
+            etcd_files: settings
+                .locate_among(&["etcd-ca", "etcd-cert", "etcd-key"], etcd_files(args))?,
         })
     }
 
@@ -109,10 +119,28 @@ impl ServePlan {
 
     /// Logs what is no error and has to change all the same, and what the node does not log by itself.
     pub(super) fn remark(&self) {
+        for warning in &self.setting_warnings {
+            tracing::warn!("{warning}");
+        }
+        for warning in &self.rule_warnings {
+            // A rule that protects nothing is reported regardless of the log filter.
+            tracing::warn!(target: "rm::audit", "{warning}");
+        }
         #[cfg(all(feature = "etcd", feature = "tls"))]
         if let Some(files) = &self.etcd_files {
             files.remark();
         }
+    }
+}
+
+fn rule_context(args: &Rmd, transport: &Transport) -> RuleContext {
+    let servers = std::iter::once(args.server_name());
+    #[cfg(feature = "objects")]
+    let servers = servers.chain(args.homes.iter().map(|(name, _)| name.clone()));
+    RuleContext {
+        has_unix_socket: args.listens_on_unix_socket(),
+        has_client_ca: transport.knows_callers(),
+        object_servers: (!args.is_member()).then(|| servers.collect()),
     }
 }
 
@@ -145,21 +173,22 @@ pub(super) enum Coordinator {
 
 impl Coordinator {
     #[cfg(not(feature = "etcd"))]
-    fn of(_: &Rmd) -> Result<Self, Failure> {
+    fn of(_: &DaemonSettings) -> Result<Self, Failure> {
         Ok(Self::Standalone)
     }
 
     #[cfg(feature = "etcd")]
-    fn of(args: &Rmd) -> Result<Self, Failure> {
-        let cluster = &args.cluster;
+    fn of(settings: &DaemonSettings) -> Result<Self, Failure> {
+        let (args, cluster) = (&settings.args, &settings.args.cluster);
+        if !args.is_member() {
+            return Ok(Self::Standalone);
+        }
         let Some(endpoints) = cluster.coordinator.strip_prefix("etcd=") else {
-            if cluster.coordinator == "standalone" {
-                return Ok(Self::Standalone);
-            }
             let error = format_args!("'{}' is no coordinator", cluster.coordinator);
-            return Err(Failure::new(Exit::CONFIG, error).hint(
+            let failure = Failure::new(Exit::CONFIG, error).hint(
                 "give --coordinator standalone, or etcd=HOST:PORT with commas between several",
-            ));
+            );
+            return settings.locate("coordinator", Err(failure));
         };
         // Those that are no host and port are not where others look first.
         let listens = args
@@ -169,46 +198,81 @@ impl Coordinator {
         let is_anywhere = listens.is_some_and(|mut all| all.any(|one| one.ip().is_unspecified()));
         if is_anywhere && cluster.advertise.is_none() {
             let error = format_args!("others cannot reach a member at {}", args.listen.join(","));
-            return Err(Failure::new(Exit::CONFIG, error).hint(
-                "say where they can with --advertise or RM_ADVERTISE, such as 10.0.0.1:7600",
-            ));
+            let failure = Failure::new(Exit::CONFIG, error)
+                .hint("say where they can with --advertise or RM_ADVERTISE, such as 10.0.0.1:7600");
+            return settings.locate("listen", Err(failure));
         }
-        let unusable = |error: CoordinatorError| Failure::new(Exit::CONFIG, error);
-        let mut config = EtcdConfig::new(&cluster.cluster, endpoints).map_err(unusable)?;
-        if let Some(prefix) = &cluster.etcd_prefix {
-            config = config.with_prefix(prefix).map_err(unusable)?;
-        }
-        if let Some(ca) = cluster.etcd_ca.clone() {
-            let identity = cluster.etcd_cert.clone().zip(cluster.etcd_key.clone());
-            let tls = EtcdTls {
-                ca,
-                identity,
-                server_name: None,
+        let mut config = etcd_config(args, endpoints).or_else(|error| {
+            let key = match error {
+                CoordinatorError::BadCluster { .. } => "cluster",
+                CoordinatorError::BadPrefix { .. } => "etcd-prefix",
+                CoordinatorError::LeaseGrain(_) => "lease",
+                _ => "coordinator",
             };
-            config = config.with_tls(tls).map_err(unusable)?;
-        }
+            settings.locate(key, Err(Failure::new(Exit::CONFIG, error)))
+        })?;
         if let (Some(user), Some(file)) = (&cluster.etcd_user, &cluster.etcd_password_file) {
-            let text = std::fs::read_to_string(file).map_err(|error| {
-                let error = format_args!(
-                    "cannot read the password of {user} in {}: {error}",
-                    file.display()
-                );
-                Failure::new(Exit::CONFIG, error)
-            })?;
-            config = config.with_user(user, text.lines().next().unwrap_or_default());
+            let password = settings.locate("etcd-password-file", read_password(file))?;
+            config = config.with_user(user, &password);
         }
         Ok(Self::Etcd(Box::new(config)))
     }
 }
 
+#[cfg(feature = "etcd")]
+fn etcd_config(args: &Rmd, endpoints: &str) -> Result<EtcdConfig, CoordinatorError> {
+    let cluster = &args.cluster;
+    if !args.lease.subsec_nanos().is_multiple_of(1_000_000) {
+        return Err(CoordinatorError::LeaseGrain(args.lease));
+    }
+    let mut config = EtcdConfig::new(&cluster.cluster, endpoints)?;
+    if let Some(prefix) = &cluster.etcd_prefix {
+        config = config.with_prefix(prefix)?;
+    }
+    if let Some(ca) = cluster.etcd_ca.clone() {
+        return config.with_tls(EtcdTls {
+            ca,
+            identity: cluster.etcd_cert.clone().zip(cluster.etcd_key.clone()),
+            server_name: None,
+        });
+    }
+    let mut endpoints = config.endpoints().iter();
+    match endpoints.find(|it| it.starts_with("https://")).cloned() {
+        Some(endpoint) => Err(CoordinatorError::NoAuthority { endpoint }),
+        None => Ok(config),
+    }
+}
+
+/// Returns the first line of the file, without a byte order mark.
+#[cfg(feature = "etcd")]
+fn read_password(path: &std::path::Path) -> Result<String, Failure> {
+    let hint = "name a file that has the password on its first line";
+    let text = crate::cli::text_file::read(path, "password", hint)?;
+    match text.trim_start_matches('\u{feff}').lines().next() {
+        Some(password) if !password.is_empty() => Ok(password.into()),
+        _ => {
+            let error = format_args!("the first line of {} is empty", path.display());
+            Err(Failure::new(Exit::CONFIG, error).hint(hint))
+        }
+    }
+}
+
 #[cfg(feature = "tls")]
-fn transport(args: &Rmd) -> Result<Transport, Failure> {
-    args.tls.transport(args.tls_client_ca.as_ref())
+fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
+    let args = &settings.args;
+    let keys = [
+        "tls-cert",
+        "tls-key",
+        "tls-ca",
+        "tls-client-ca",
+        "tls-server-name",
+    ];
+    settings.locate_among(&keys, args.tls.transport(args.tls_client_ca.as_ref()))
 }
 
 #[cfg(not(feature = "tls"))]
-fn transport(args: &Rmd) -> Result<Transport, Failure> {
-    args.tls.transport()
+fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
+    settings.args.tls.transport()
 }
 
 /// Refuses strangers: where callers need not prove who they are, a server serves its own machine only. It would refuse to start otherwise:

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::logs::Logs;
 use super::notify;
-use super::plan::ServePlan;
 use super::settings::{DaemonSettings, SettingsError};
 use crate::Node;
 use crate::cli::args::in_one_line;
@@ -60,13 +59,14 @@ impl Reload<'_> {
             SettingsError::Usage(error) => Failure::new(Exit::USAGE, in_one_line(&error)),
         })?;
         // Also what takes a restart is to make sense, or the restart would fail.
-        let plan = ServePlan::of(&newer.args, &self.types)?;
+        let plan = super::checked_plan(&newer, &self.types)?;
         // Files that settings name may say something else now, though the settings do not.
         #[cfg(feature = "tls")]
         if let Some(tls) = self.transport.tls_config() {
             tls.reload()
                 .map_err(|error| Failure::new(Exit::CONFIG, error))?;
         }
+        plan.remark();
         if plan.rules.is_open() && self.node.has_rules() {
             // A line that got lost must not open everything to everybody.
             tracing::warn!(

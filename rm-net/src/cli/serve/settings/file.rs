@@ -106,6 +106,12 @@ impl File {
             }
             one => FileValue::Words(vec![word(one).ok_or_else(|| self.unusable(&key, line))?]),
         };
+        // TOML allows both `tls-ca` at the top level and `ca` in `[tls]`.
+        if let Some(other) = self.entries.iter().find(|entry| entry.key == key) {
+            let error = format_args!("{key} is already set on line {}", other.line.min(line));
+            let failure = self.complain(other.line.max(line), error);
+            return Err(failure.hint("remove one of the two lines"));
+        }
         self.entries.push(FileEntry { key, value, line });
         Ok(())
     }

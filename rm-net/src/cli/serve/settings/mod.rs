@@ -16,7 +16,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 
 use self::file::{File, FileEntry, FileValue};
-use crate::cli::args::{Rmd, in_one_line, without_empty};
+use crate::cli::args::{Rmd, in_one_line, variable_name, without_empty};
 use crate::cli::exit::{Exit, Failure};
 
 mod file;
@@ -41,6 +41,8 @@ pub(crate) struct Setting {
     /// As text; several with commas between them. `None`: nothing was said, and nothing is built in.
     pub(crate) value: Option<String>,
     pub(crate) source: SettingSource,
+    /// The value was set, and differs from the default.
+    is_customized: bool,
 }
 
 /// The source of a setting.
@@ -88,16 +90,14 @@ impl DaemonSettings {
         };
         let path = given.get_one::<PathBuf>("config");
         let file = path.map(|path| File::read(path)).transpose()?;
-        let (argv, lines) = match &file {
-            Some(file) => with_file(argv, &given, file)?,
-            None => (argv.to_vec(), HashMap::new()),
-        };
-        let matches = command()
-            .try_get_matches_from(argv)
-            .map_err(|error| match &file {
-                Some(_) => SettingsError::Config(not_together(&error)),
-                None => SettingsError::Usage(error),
-            })?;
+        let from_file = file.as_ref().map(|file| file_flags(&given, file));
+        let from_file = from_file.transpose()?.unwrap_or_default();
+        let matches = parse_all(argv, from_file.iter()).map_err(|error| match &file {
+            Some(file) => SettingsError::Config(not_together(&error, argv, &from_file, file)),
+            None => SettingsError::Usage(error),
+        })?;
+        let lines = from_file.iter().map(|(entry, _)| (&*entry.key, entry.line));
+        let lines = lines.collect();
         let told = keys(&command())
             .map(|arg| told(arg, &matches, path.map(PathBuf::as_path), &lines))
             .collect();
@@ -108,6 +108,68 @@ impl DaemonSettings {
     /// Each setting, in the order of the help.
     pub(crate) fn told(&self) -> &[Setting] {
         &self.told
+    }
+
+    fn get(&self, key: &str) -> Option<&Setting> {
+        self.told.iter().find(|setting| setting.key == key)
+    }
+
+    /// Returns `true` if `key` is set to something other than its default.
+    pub(crate) fn is_customized(&self, key: &str) -> bool {
+        self.get(key).is_some_and(|setting| setting.is_customized)
+    }
+
+    /// Returns `true` if the value of `key` comes from an environment variable.
+    pub(crate) fn is_from_environment(&self, key: &str) -> bool {
+        let source = self.get(key).map(|setting| &setting.source);
+        matches!(source, Some(SettingSource::Environment(_)))
+    }
+
+    /// Prefixes `text` with the file and line, the variable or the flag that sets `key`.
+    pub(crate) fn with_place(&self, key: &str, text: &str) -> String {
+        match self.get(key).map(|setting| &setting.source) {
+            None | Some(SettingSource::Default) => text.into(),
+            Some(SettingSource::Flag) => format!("--{key}: {text}"),
+            Some(source) => format!("{source}: {text}"),
+        }
+    }
+
+    /// Attributes a failure to the place that sets `key`.
+    pub(crate) fn locate<T>(&self, key: &str, result: Result<T, Failure>) -> Result<T, Failure> {
+        result.map_err(|failure| Failure {
+            error: self.with_place(key, &failure.error),
+            ..failure
+        })
+    }
+
+    /// Attributes a failure to the one of `keys` whose value it quotes first, or else to the first
+    /// that is set.
+    #[cfg(feature = "tls")]
+    pub(crate) fn locate_among<T>(
+        &self,
+        keys: &[&str],
+        result: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let Err(failure) = &result else {
+            return result;
+        };
+        let set = keys.iter().filter_map(|key| {
+            let value = self.get(key)?.value.as_deref()?;
+            let position = failure.error.find(value).unwrap_or(usize::MAX);
+            Some((*key, (position, usize::MAX - value.len())))
+        });
+        let key = set.min_by_key(|(_, rank)| *rank).map(|(key, _)| key);
+        self.locate(key.unwrap_or_default(), result)
+    }
+
+    /// Returns the conventional variable names that are not read, each with its setting.
+    pub(crate) fn unread_variables() -> Vec<(String, String)> {
+        let unread = |arg: &Arg| {
+            let key = arg.get_long()?;
+            let name = variable_name(key);
+            (arg.get_env() != Some(name.as_ref())).then(|| (name, key.to_owned()))
+        };
+        keys(&Rmd::command()).filter_map(unread).collect()
     }
 
     /// The settings that `newer` has otherwise.
@@ -167,16 +229,13 @@ fn is_about_several(error: &clap::Error) -> bool {
     )
 }
 
-/// The arguments, with what the file says and nobody stronger does in front of them; and the lines where that stands.
-fn with_file(
-    argv: &[OsString],
-    given: &ArgMatches,
-    file: &File,
-) -> Result<(Vec<OsString>, HashMap<String, usize>), Failure> {
+/// An entry of the file, and the flags that it stands for.
+type FileFlags<'a> = (&'a FileEntry, Vec<OsString>);
+
+/// Checks all entries of the file, and returns those that no flag or variable overrides.
+fn file_flags<'a>(given: &ArgMatches, file: &'a File) -> Result<Vec<FileFlags<'a>>, Failure> {
     let command = command();
-    let mut lines = HashMap::new();
-    let mut argv = argv.to_vec();
-    let program = argv.len().min(1);
+    let mut in_effect = Vec::new();
     for entry in file.entries() {
         let arg = keys(&command).find(|arg| arg.get_long() == Some(&*entry.key));
         let Some(arg) = arg else {
@@ -186,11 +245,20 @@ fn with_file(
         check(&command, &flags, entry, file)?;
         let source = given.value_source(arg.get_id().as_str());
         if matches!(source, None | Some(ValueSource::DefaultValue)) {
-            argv.splice(program..program, flags);
-            lines.insert(entry.key.clone(), entry.line);
+            in_effect.push((entry, flags));
         }
     }
-    Ok((argv, lines))
+    Ok(in_effect)
+}
+
+/// Parses the command line together with entries of the file.
+fn parse_all<'a>(
+    argv: &'a [OsString],
+    from_file: impl Iterator<Item = &'a FileFlags<'a>>,
+) -> Result<ArgMatches, clap::Error> {
+    let (program, arguments) = argv.split_at(argv.len().min(1));
+    let from_file = from_file.flat_map(|(_, flags)| flags);
+    command().try_get_matches_from(program.iter().chain(from_file).chain(arguments))
 }
 
 fn unknown(command: &Command, file: &File, entry: &FileEntry) -> Failure {
@@ -206,8 +274,16 @@ fn unknown(command: &Command, file: &File, entry: &FileEntry) -> Failure {
         .map(in_section)
         .collect();
     let error = format_args!("there is no setting {}", in_section(&entry.key));
-    file.complain(entry.line, error)
-        .hint(format!("the settings are: {}", known.join(", ")))
+    let is_key = |key: &str| keys(command).any(|arg| arg.get_long() == Some(key));
+    let respelled = entry.key.to_ascii_lowercase().replace('_', "-");
+    let hint = match entry.key.split_once('-') {
+        _ if is_key(&respelled) => format!("write {}", in_section(&respelled)),
+        Some((section, key)) if file::SECTIONS.contains(&section) && is_key(key) => {
+            format!("move {key} above the first section: all keys below [{section}] belong to it")
+        }
+        _ => format!("the settings are: {}", known.join(", ")),
+    };
+    file.complain(entry.line, error).hint(hint)
 }
 
 /// Turns an entry of the file into flags.
@@ -261,20 +337,38 @@ fn check(
     }
 }
 
-fn not_together(error: &clap::Error) -> Failure {
-    Failure::new(Exit::CONFIG, in_one_line(error))
-        .hint("'rmd --check-config' with the same arguments tells where each setting comes from")
+/// Reports conflicting or missing settings at the entry that causes the error, if an entry does.
+fn not_together(
+    error: &clap::Error,
+    argv: &[OsString],
+    from_file: &[FileFlags<'_>],
+    file: &File,
+) -> Failure {
+    let text = in_one_line(error);
+    // The cause is an entry whose removal resolves the error, or at least changes it.
+    let suspects = from_file.iter().filter_map(|(entry, _)| {
+        let others = from_file.iter().filter(|(it, _)| it.key != entry.key);
+        match parse_all(argv, others) {
+            Ok(_) => Some((0, entry.line, &entry.key)),
+            Err(other) => (in_one_line(&other) != text).then_some((1, entry.line, &entry.key)),
+        }
+    });
+    let failure = match suspects.min() {
+        Some((_, line, key)) => file.complain(line, format_args!("{key}: {text}")),
+        None => Failure::new(Exit::CONFIG, text),
+    };
+    failure.hint("each flag is also a key of the settings file: see 'rmd --help'")
 }
 
 fn told(
     arg: &Arg,
     matches: &ArgMatches,
     path: Option<&Path>,
-    lines: &HashMap<String, usize>,
+    lines: &HashMap<&str, usize>,
 ) -> Setting {
     let key = arg.get_long().unwrap_or_default().to_owned();
     let id = arg.get_id().as_str();
-    let source = match (matches.value_source(id), lines.get(&key), path) {
+    let source = match (matches.value_source(id), lines.get(&*key), path) {
         (Some(ValueSource::CommandLine), Some(&line), Some(path)) => SettingSource::File {
             path: path.to_owned(),
             line,
@@ -291,7 +385,15 @@ fn told(
         let words: Vec<_> = words.map(OsStr::to_string_lossy).collect();
         words.join(",")
     });
-    Setting { key, value, source }
+    let defaults = arg.get_default_values().iter().map(AsRef::<OsStr>::as_ref);
+    let is_customized = source != SettingSource::Default
+        && matches.get_raw(id).is_some_and(|words| words.ne(defaults));
+    Setting {
+        key,
+        value,
+        source,
+        is_customized,
+    }
 }
 
 #[cfg(test)]
