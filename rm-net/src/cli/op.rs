@@ -7,10 +7,11 @@ use rustix::process::Signal;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::args::{OnLost, OpArgs, OpCommand, RunArgs};
+use super::args::{OpArgs, OpCommand, RunArgs};
 use super::connect::connect_as;
 use super::exit::{Exit, Failure};
 use super::lock::take::{Taken, Working};
+use super::lock::watch::LeaseWatch;
 use super::lock::{PASSED_ON, child, until_ending};
 use super::output::{self, Output, span, table, tame};
 use super::servers::past_agent;
@@ -95,9 +96,6 @@ async fn work(endpoints: &[String], args: &RunArgs, output: Output) -> Result<Ex
     for entity in &args.beside {
         request = request.beside(entity.as_bytes());
     }
-    if let Some(limit) = args.limit {
-        request = request.limit(limit);
-    }
     if let Some(wait) = args.wait {
         request = request.wait(wait);
     }
@@ -117,14 +115,14 @@ async fn work(endpoints: &[String], args: &RunArgs, output: Output) -> Result<Ex
         journal: args.journal.clone(),
     });
     let lease = client.lease().unwrap_or_default();
-    let lease = args.limit.map_or(lease, |limit| lease.min(limit));
-    let done = child::run(
+    let watch = LeaseWatch::for_operation(lease, args.limit);
+    let done = child::supervise(
         &taken,
-        lease,
+        watch,
         &args.command,
-        OnLost::Kill,
         &mut signals,
         output,
+        &mut false,
     )
     .await;
     if done == Ok(Exit::OK)

@@ -2,18 +2,19 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::pin::pin;
 use std::process::ExitStatus;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::exec;
+use super::exec::{self, StartReport};
 use super::take::Taken;
 use super::terminal::Terminal;
-use super::watch::LeaseWatch;
+use super::watch::{LeaseWatch, WatchAction};
 use super::watchdog::Watchdog;
 use crate::cli::args::OnLost;
 use crate::cli::exit::{Exit, Failure};
@@ -29,23 +30,45 @@ pub(in crate::cli) async fn run(
     signals: &mut Signals,
     output: Output,
 ) -> Result<Exit, Failure> {
+    let watch = LeaseWatch::new(on_lost, lease);
+    supervise(taken, watch, command, signals, output, &mut false).await
+}
+
+/// Runs the command to its end under `watch`. Sets `has_started` unless it is certain that the
+/// command never ran.
+pub(in crate::cli) async fn supervise(
+    taken: &Taken,
+    watch: LeaseWatch,
+    command: &[OsString],
+    signals: &mut Signals,
+    output: Output,
+    has_started: &mut bool,
+) -> Result<Exit, Failure> {
     let changes = signal(SignalKind::child());
     let mut changes =
         changes.map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let refused = |error| Failure::system("cannot start a process beside the command", &error);
     let mut watchdog = Watchdog::start().map_err(refused)?;
-    let mut child = start(taken, command, output)?;
+    let report = StartReport::open().map_err(refused)?;
+    let mut child = start(taken, command, &report, output)?;
+    *has_started = true;
+    let mut report = pin!(report.has_started());
+    let mut is_reported = false;
     let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
     let group = group.expect("a child that was not waited for has an id");
     watchdog.watch(group).map_err(refused)?;
     let mut terminal = Terminal::new(group);
-    let watch = LeaseWatch::new(on_lost, lease).of_operation(taken.operation().is_some());
     let mut guard = ChildGuard::new(taken, watch, group, output);
     let status = loop {
         guard.check();
+        guard.check_limit();
         let mut goes_on = false;
         tokio::select! {
             status = child.wait() => break status,
+            started = &mut report, if !is_reported => {
+                (*has_started, is_reported) = (started, true);
+                guard.started = Instant::now();
+            }
             // The next look finds them lost.
             _ = taken.lost(), if !guard.watch.is_over() => {}
             signal = signals.next() => match signal {
@@ -63,8 +86,11 @@ pub(in crate::cli) async fn run(
     };
     watchdog.dismiss();
     drop(terminal);
+    if !is_reported && status.is_ok() {
+        *has_started = report.await;
+    }
     guard.check();
-    if guard.watch.is_lost() && on_lost == OnLost::Kill {
+    if guard.watch.must_kill() {
         // The command ended; what it started may not have.
         send(group, Signal::KILL);
     }
@@ -81,24 +107,36 @@ struct ChildGuard<'a> {
     watch: LeaseWatch,
     group: Pid,
     output: Output,
+    /// When the command started.
+    started: Instant,
     notices: Vec<JoinHandle<()>>,
 }
 
 impl<'a> ChildGuard<'a> {
-    const fn new(taken: &'a Taken, watch: LeaseWatch, group: Pid, output: Output) -> Self {
+    fn new(taken: &'a Taken, watch: LeaseWatch, group: Pid, output: Output) -> Self {
         Self {
             taken,
             watch,
             group,
             output,
+            started: Instant::now(),
             notices: Vec::new(),
         }
     }
 
     fn check(&mut self) {
-        let Some(action) = self.watch.look(self.taken.valid_for()) else {
-            return;
-        };
+        if let Some(action) = self.watch.look(self.taken.valid_for()) {
+            self.act(action);
+        }
+    }
+
+    fn check_limit(&mut self) {
+        if let Some(action) = self.watch.check_limit(self.started.elapsed()) {
+            self.act(action);
+        }
+    }
+
+    fn act(&mut self, action: WatchAction) {
         if let Some(signal) = action.signal {
             send(self.group, signal);
         }
@@ -112,7 +150,8 @@ impl<'a> ChildGuard<'a> {
     }
 
     fn pause(&self) -> Duration {
-        self.watch.pause(self.taken.valid_for())
+        let pause = self.watch.pause(self.taken.valid_for());
+        pause.min(self.watch.limit_pause(self.started.elapsed()))
     }
 
     /// The command has ended: now there is time to be heard. Tells whether the locks were lost.
@@ -126,9 +165,14 @@ impl<'a> ChildGuard<'a> {
 }
 
 /// Starts the command in a process group of its own. Only the main thread may call it: see [`exec`].
-fn start(taken: &Taken, command: &[OsString], output: Output) -> Result<Child, Failure> {
+fn start(
+    taken: &Taken,
+    command: &[OsString],
+    report: &StartReport,
+    output: Output,
+) -> Result<Child, Failure> {
     let program = &command[0];
-    let mut command = exec::tied(command, output);
+    let mut command = exec::tied(command, report, output);
     command.process_group(0);
     for (name, value) in environment(taken) {
         command.env(name, value);

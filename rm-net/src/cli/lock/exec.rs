@@ -9,24 +9,37 @@
 //! The wish does not outlive a change of user (`runuser`, `setpriv`, a set-user-ID command), and does not reach what the
 //! command starts. Both are left to the [watchdog](super::watchdog), which is told of the command once it runs.
 //!
+//! The intermediate process also tells `rmctl`, over a pipe that closes on `exec`, whether it became
+//! the command. The exit code cannot tell, because a command may exit with 126 or 127 itself.
+//!
 //! On Linux the wish is tied to the *thread* that started the process. `rmctl` starts it from its main thread,
 //! which lives as long as `rmctl` itself.
 
 use std::env;
 use std::ffi::OsString;
-use std::io::{self, ErrorKind};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write as _};
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::getpid;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe;
 
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, readable};
 
 /// The first argument of a process that is to become a command. Behind it: `text` or `json`, the number of the process that
-/// must be its parent, and the command.
+/// must be its parent, the descriptor of the report pipe, and the command.
 pub(super) const EXEC: &str = "__exec";
+
+/// Written to the report pipe just before `exec`.
+const ATTEMPT: &[u8] = b"+";
+/// Written after [`ATTEMPT`] if `exec` failed.
+const FAILED: &[u8] = b"-";
 
 /// Whether the system tells a process of its parent's death.
 const IS_TIED: bool = cfg!(any(
@@ -35,8 +48,35 @@ const IS_TIED: bool = cfg!(any(
     target_os = "linux"
 ));
 
+/// The pipe over which the intermediate process reports whether the command started.
+#[derive(Debug)]
+pub(super) struct StartReport {
+    reader: pipe::Receiver,
+    writer: OwnedFd,
+}
+
+impl StartReport {
+    /// Opens the pipe. The next process that is spawned inherits its writing end.
+    pub(super) fn open() -> io::Result<Self> {
+        let (writer, reader) = pipe::pipe()?;
+        let writer = writer.into_blocking_fd()?;
+        if IS_TIED {
+            fcntl_setfd(&writer, FdFlags::empty())?;
+        }
+        Ok(Self { reader, writer })
+    }
+
+    /// Waits until the spawned process has become the command (`true`) or has ended without doing
+    /// so (`false`). If that cannot be determined, the command counts as started.
+    pub(super) async fn has_started(mut self) -> bool {
+        drop(self.writer);
+        let mut report = Vec::new();
+        !IS_TIED || self.reader.read_to_end(&mut report).await.is_err() || report == ATTEMPT
+    }
+}
+
 /// The command line that ends up as `command`: to be started from the main thread.
-pub(super) fn tied(command: &[OsString], output: Output) -> Command {
+pub(super) fn tied(command: &[OsString], report: &StartReport, output: Output) -> Command {
     if !IS_TIED {
         let mut direct = Command::new(&command[0]);
         direct.args(&command[1..]);
@@ -45,7 +85,8 @@ pub(super) fn tied(command: &[OsString], output: Output) -> Command {
     let form = if output.is_json() { "json" } else { "text" };
     let parent = getpid().as_raw_pid().to_string();
     let mut tied = own_program();
-    tied.args([EXEC, form, &parent]).args(command);
+    let report = report.writer.as_raw_fd().to_string();
+    tied.args([EXEC, form, &parent, &report]).args(command);
     tied
 }
 
@@ -66,15 +107,41 @@ pub(super) fn own_program() -> Command {
 }
 
 /// Becomes the command; returns only where it cannot.
-pub(super) fn run(parent: i32, command: &[OsString]) -> Failure {
+pub(super) fn run(parent: i32, report: RawFd, command: &[OsString]) -> Failure {
     if let Err(failure) = tie(parent) {
         return failure;
     }
     let [program, args @ ..] = command else {
         return Failure::new(Exit::USAGE, "no command");
     };
+    let announced = inherited_pipe(report).and_then(|mut report| {
+        report.write_all(ATTEMPT)?;
+        Ok(report)
+    });
+    let mut report = match announced {
+        Ok(report) => report,
+        Err(error) => return Failure::system("cannot report the start of the command", &error),
+    };
     let error = Command::new(program).args(args).exec();
+    // If this write fails, `rmctl` has ended.
+    let _ = report.write_all(FAILED);
     cannot_run(program, &error)
+}
+
+/// Takes over the report pipe, and keeps the command from inheriting it.
+#[expect(
+    unsafe_code,
+    reason = "an inherited descriptor is known only by its number"
+)]
+fn inherited_pipe(number: RawFd) -> io::Result<File> {
+    if number <= 2 {
+        return Err(ErrorKind::InvalidInput.into());
+    }
+    // SAFETY: `tied` passes the number of a pipe that it has left open for this process. The
+    // process has opened no file yet, so nothing else in it owns that descriptor.
+    let pipe = unsafe { File::from_raw_fd(number) };
+    fcntl_setfd(&pipe, FdFlags::CLOEXEC)?;
+    Ok(pipe)
 }
 
 /// The failure of a command that was not run, with the exit codes of shells.

@@ -54,9 +54,10 @@ pub(crate) fn started_anew() -> Option<ExitCode> {
     let (is_json, done) = match args.first().and_then(|first| first.to_str())? {
         exec::EXEC => {
             let is_json = args.get(1).is_some_and(|form| form == "json");
-            let parent = args.get(2).and_then(|parent| parent.to_str()?.parse().ok());
-            let command = args.get(3..).unwrap_or_default();
-            (is_json, Err(exec::run(parent.unwrap_or_default(), command)))
+            let number = |index: usize| args.get(index)?.to_str()?.parse().ok();
+            let [parent, report] = [2, 3].map(|index| number(index).unwrap_or_default());
+            let command = args.get(4..).unwrap_or_default();
+            (is_json, Err(exec::run(parent, report, command)))
         }
         watchdog::WATCHDOG => (false, watchdog::run()),
         _ => return None,

@@ -3,6 +3,9 @@
 //! **Invariants.** The command is told to end an eighth of a lease before the locks are lost, and killed when they
 //! are: nobody else can have them before. Time comes in as an argument. It is asked for at least every
 //! 250 ms, whatever the runtime's timers say: those stand still while the machine sleeps.
+//!
+//! An operation's command can also have a time limit. It gets SIGTERM at the limit, never earlier,
+//! and SIGKILL after a grace period, during which the locks are still held.
 
 use std::time::Duration;
 
@@ -24,6 +27,8 @@ pub(in crate::cli) struct LeaseWatch {
     longest_validity: Duration,
     stage: LeaseHealth,
     is_operation: bool,
+    /// How long the command may run.
+    limit: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,15 +56,22 @@ impl LeaseWatch {
             longest_validity: Duration::ZERO,
             stage: LeaseHealth::Good,
             is_operation: false,
+            limit: None,
         }
     }
 
-    /// For an operation, whose time may be limited.
-    pub(in crate::cli) fn of_operation(self, is_operation: bool) -> Self {
+    /// Creates the watch for an operation's command, which may run for `limit`.
+    pub(in crate::cli) fn for_operation(lease: Duration, limit: Option<Duration>) -> Self {
         Self {
-            is_operation,
-            ..self
+            is_operation: true,
+            limit,
+            ..Self::new(OnLost::Kill, lease)
         }
+    }
+
+    /// Returns `true` if processes that outlive the command must be killed.
+    pub(in crate::cli) fn must_kill(&self) -> bool {
+        self.is_lost() && self.on_lost == OnLost::Kill
     }
 
     /// Returns whether the locks were lost, or were about to be and the command was told to end.
@@ -113,7 +125,7 @@ impl LeaseWatch {
         let notice = match (self.on_lost, is_lost) {
             _ if self.is_operation && is_lost => "the operation is over: killing the command",
             _ if self.is_operation => {
-                "the operation is about to end, by its time or with a lock: telling the command to end"
+                "the operation is about to lose a lock: telling the command to end"
             }
             (OnLost::Kill, true) => "the lock is lost: killing the command",
             (OnLost::Term, true) => "the lock is lost: the command was told to end",
@@ -137,6 +149,40 @@ impl LeaseWatch {
             LeaseHealth::Lost => LOOK_MAX,
         };
         to_next.clamp(LOOK_MIN, LOOK_MAX)
+    }
+
+    /// Returns the running times at which the command gets SIGTERM and SIGKILL.
+    fn limits(&self) -> Option<(Duration, Duration)> {
+        let limit = self.limit?;
+        Some((limit, limit.saturating_add(limit.min(self.lease) / 8)))
+    }
+
+    /// Decides what to do now that the command has run for `elapsed`.
+    pub(in crate::cli) fn check_limit(&mut self, elapsed: Duration) -> Option<WatchAction> {
+        let (term, kill) = self.limits()?;
+        let (signal, notice) = if elapsed >= term && self.stage == LeaseHealth::Good {
+            self.stage = LeaseHealth::AboutToBeLost;
+            let notice = "the time limit is reached: telling the command to end";
+            (Signal::TERM, notice)
+        } else if elapsed >= kill && self.stage == LeaseHealth::AboutToBeLost {
+            self.stage = LeaseHealth::Lost;
+            let notice = "the time limit is exceeded: killing the command";
+            (Signal::KILL, notice)
+        } else {
+            return None;
+        };
+        let signal = Some(signal);
+        Some(WatchAction { signal, notice })
+    }
+
+    /// Returns how long to wait before the next call of [`check_limit`](Self::check_limit).
+    pub(in crate::cli) fn limit_pause(&self, elapsed: Duration) -> Duration {
+        let due = match (self.limits(), self.stage) {
+            (Some((term, _)), LeaseHealth::Good) => term,
+            (Some((_, kill)), LeaseHealth::AboutToBeLost) => kill,
+            (None, _) | (_, LeaseHealth::Lost) => return LOOK_MAX,
+        };
+        due.saturating_sub(elapsed).clamp(LOOK_MIN, LOOK_MAX)
     }
 }
 
@@ -206,6 +252,20 @@ mod tests {
         assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
         assert_eq!(watch.look(secs(8.0)), None);
         assert!(watch.is_lost());
+    }
+
+    #[test]
+    fn a_limited_command_gets_term_at_its_limit_and_kill_after_the_grace_period() {
+        let mut watch = LeaseWatch::for_operation(LEASE, secs(16.0));
+        let mut at = |millis| {
+            let action = watch.check_limit(Duration::from_millis(millis));
+            action.and_then(|action| action.signal)
+        };
+        assert_eq!(at(15_999), None);
+        assert_eq!(at(16_000), Some(Signal::TERM));
+        assert_eq!(at(16_999), None);
+        assert_eq!(at(17_000), Some(Signal::KILL));
+        assert_eq!(at(17_001), None);
     }
 
     #[test]
