@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use net::Net;
+use rm_core::circle::{EXAMINED_MAX, Look};
 use rm_core::runtime::{AcquireError, BlockerKind, Transaction};
 use rm_rwlock::{OwnedReadGuard, OwnedWriteGuard, OwnedWriteRequest};
 
@@ -339,4 +340,66 @@ fn a_waiter_that_gives_up_behind_the_looks_back_was_in_no_circle() {
         while net.look_once() {}
         assert!(!is_victim(&mut ring[1].1), "after {looks} looks");
     }
+}
+
+/// Returns a genuine probe of `node`, whose request then keeps waiting for a lock that `holder` has.
+fn probe_of(net: &mut Net, node: usize, holder: usize) -> (Look, impl Sized + use<>) {
+    let name = format!("wanted-by-{node}");
+    let [older, younger] = [holder, node].map(|node| net.domain(node).transaction());
+    let held = write(net, holder, &name, &older);
+    let request = ask(net, node, &name, &younger);
+    net.advance(SECOND);
+    let probes = std::iter::from_fn(|| net.take_look());
+    let mut probes: Vec<_> = probes.map(|(_, _, probe)| probe).collect();
+    probes.retain(|probe| probe.at().key == net::key(&name));
+    let probe = probes.pop().expect("the request has waited for a second");
+    (probe, (held, request))
+}
+
+/// Closes a cycle between nodes 1 and 2, lets the `flooders` send more probes than any budget
+/// admits, and checks that the first probe of the cycle still finds it.
+///
+/// `creditors` is the tree. Each flooder waits for a lock of node 1, so that its probes are
+/// forwarded to a member of the cycle.
+fn assert_cycle_is_found_during_flood(creditors: &[usize], flooders: std::ops::Range<usize>) {
+    let mut net = Net::new(creditors, 0, |_, _| {});
+    let probes: Vec<_> = flooders
+        .map(|node| (node, probe_of(&mut net, node, 1)))
+        .collect();
+    let mut ring = ring(&mut net, 2);
+    net.advance(SECOND);
+    let genuine: Vec<_> = std::iter::from_fn(|| net.take_look()).collect();
+    for (node, (probe, _)) in &probes {
+        let (creditor, from) = (creditors[node - 1], net.peer_of_debtor(*node));
+        for number in 0..u64::from(EXAMINED_MAX) + 1 {
+            let number = number + 1_000;
+            let probe = Look {
+                number,
+                ..probe.clone()
+            };
+            net.domain(creditor).on_look(from, probe);
+        }
+    }
+    net.look_around();
+    for (to, from, probe) in genuine {
+        net.domain(to).on_look(from, probe);
+    }
+    net.look_around();
+    assert!(is_victim(&mut ring[1].1));
+}
+
+#[test]
+fn a_flood_of_probes_from_one_session_hides_no_deadlock() {
+    assert_cycle_is_found_during_flood(&[0, 0, 0], 3..4);
+}
+
+#[test]
+fn a_flood_of_probes_from_many_sessions_hides_no_deadlock() {
+    assert_cycle_is_found_during_flood(&[0; 22], 3..23);
+}
+
+#[test]
+fn a_flood_of_probes_hides_no_deadlock_of_a_client_behind_the_same_relay() {
+    // Node 3 is the relay of node 2 and of the flooder.
+    assert_cycle_is_found_during_flood(&[0, 3, 0, 3], 4..5);
 }

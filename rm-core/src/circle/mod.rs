@@ -18,9 +18,14 @@
 //!
 //! **Looks may be lost.** A circle stays, and its youngest looks again. No node has a part in it that could die.
 //!
-//! **Bounds.** A path of [`PATH_MAX`] waits, [`DEBTORS_MAX`] debtors that one look goes to from a node, [`LOOKS_MAX`] looks a
-//! second at a node.
+//! **Bounds.** A path of [`PATH_MAX`] waits, [`DEBTORS_MAX`] debtors that one look goes to from a node.
+//!
+//! **Rate limits.** A node examines [`EXAMINED_MAX`] probes per second from its debtors and its own
+//! requests, and sends [`LOOKS_MAX`] per second to its creditors. Both budgets guarantee each
+//! session a fair share. The second is the smaller one, so that a relay divides the probes among
+//! its clients before its creditor, which cannot tell them apart, has to drop any.
 
+mod budget;
 pub mod follow;
 pub mod patrol;
 #[cfg(test)]
@@ -38,8 +43,13 @@ pub const PATH_MAX: usize = 16;
 /// The most debtors of a resource to which one look goes from one node. The next look takes others.
 pub const DEBTORS_MAX: usize = 64;
 
-/// The most looks that a node passes on in a second.
+/// Number of probes per second that a node sends to its creditors, before fair shares apply.
 pub const LOOKS_MAX: u32 = 1_000;
+
+/// Number of probes per second that a node examines for its debtors and its own requests, before
+/// fair shares apply. A relay can send twice [`LOOKS_MAX`] in one of its seconds, and two of those
+/// can overlap one second here.
+pub const EXAMINED_MAX: u32 = 5_000;
 
 /// One wait in the path of a look: a request, and the transaction that waits for it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
-use super::{LOOKS_MAX, Link, Look};
+use super::budget::ProbeBudget;
+use super::{EXAMINED_MAX, LOOKS_MAX, Link, Look};
 use crate::id::{Order, PeerId};
 use crate::time::Time;
 
@@ -39,9 +40,10 @@ pub fn pause(looks: u32) -> Duration {
 pub struct Patrol {
     /// The last look that began here.
     number: u64,
-    /// The present second, and how many looks were passed on in it.
-    second: u64,
-    passed: u32,
+    /// The budget for probes of debtors and of this node's own requests.
+    examined: ProbeBudget<EXAMINED_MAX>,
+    /// The budget for probes that go to a creditor.
+    upstream: ProbeBudget<LOOKS_MAX>,
     /// The places where first looks have been, by who looks and the number of the look.
     seen: BTreeMap<(Order, u64), LookTrail>,
     /// The same looks, oldest first.
@@ -66,16 +68,20 @@ impl Patrol {
         self.number
     }
 
-    /// Returns whether one more look may go on at this time.
+    /// Takes one probe from the common pool of [`LOOKS_MAX`] per second, without regard to fair
+    /// shares. Returns `false` if the pool is empty.
     pub const fn has_room(&mut self, now: Time) -> bool {
-        let second = now.as_nanos() / 1_000_000_000;
-        if self.second != second {
-            self.second = second;
-            self.passed = 0;
-        }
-        let has_room = self.passed < LOOKS_MAX;
-        self.passed += has_room as u32;
-        has_room
+        self.upstream.take_from_pool(now)
+    }
+
+    /// Returns `true` if the node may examine another probe of a debtor, or of its own (`None`).
+    pub(crate) fn may_examine(&mut self, now: Time, from: Option<PeerId>) -> bool {
+        self.examined.admit(now, from)
+    }
+
+    /// Returns `true` if the node may send a creditor another probe on behalf of `from`.
+    pub(crate) fn may_send_upstream(&mut self, now: Time, from: Option<PeerId>) -> bool {
+        self.upstream.admit(now, from)
     }
 
     /// Returns whether a first look goes on with that request: once.

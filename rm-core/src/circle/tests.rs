@@ -2,10 +2,11 @@
 
 use core::time::Duration;
 
+use super::budget::{ProbeBudget, SHARE_MIN};
 use super::patrol::{Patrol, pause};
 use super::{LOOKS_MAX, Link, Look};
 use crate::credit::Opaque;
-use crate::id::{Class, Order, Party, ResourceKey, Stamp, TypeId};
+use crate::id::{Class, Order, Party, PeerId, ResourceKey, Stamp, TypeId};
 use crate::time::Time;
 
 fn order(seq: u64) -> Order {
@@ -50,6 +51,44 @@ fn a_node_passes_on_so_many_looks_in_a_second_and_no_more() {
     let passed = (0..2 * LOOKS_MAX).filter(|_| patrol.has_room(now)).count();
     assert_eq!(passed as u32, LOOKS_MAX);
     assert!(patrol.has_room(now.after(Duration::from_secs(1))));
+}
+
+/// Offers `count` probes of one session in the given second, and returns how many are admitted.
+fn offer(budget: &mut ProbeBudget<1_000>, second: u64, session: u32, count: u32) -> u32 {
+    let now = Time::from_nanos(second * 1_000_000_000);
+    let sender = Some(PeerId(session.into()));
+    (0..count)
+        .map(|_| u32::from(budget.admit(now, sender)))
+        .sum()
+}
+
+#[test]
+fn a_session_gets_its_share_after_another_has_emptied_the_pool() {
+    let mut budget = ProbeBudget::default();
+    assert_eq!(offer(&mut budget, 1, 1, 5_000), 1_000);
+    assert_eq!(offer(&mut budget, 1, 2, 5_000), 500);
+}
+
+#[test]
+fn many_sessions_raise_the_total_to_at_most_twice_the_pool() {
+    let mut budget = ProbeBudget::default();
+    let mut flood = |second| -> u32 {
+        let sessions = 0..100;
+        sessions
+            .map(|session| offer(&mut budget, second, session, 2_000))
+            .sum()
+    };
+    flood(1);
+    assert!(flood(2) <= 2_000);
+}
+
+#[test]
+fn no_number_of_sessions_takes_away_the_minimum_share() {
+    let mut budget = ProbeBudget::default();
+    for session in 1..5_000 {
+        offer(&mut budget, 1, session, 10);
+    }
+    assert_eq!(offer(&mut budget, 1, 0, 100), SHARE_MIN);
 }
 
 #[test]

@@ -55,11 +55,19 @@ impl Domain {
 
     fn take_look(&self, from: Option<PeerId>, look: Look) {
         let context = self.context();
-        if !context.patrol.lock().has_room(context.host.now()) {
+        let now = context.host.now();
+        let creditors = context.routes().peers();
+        // A creditor has already charged its probes to their senders. Dropping some here would hit
+        // all of those senders alike.
+        let is_charged = from.is_some_and(|peer| creditors.contains(&peer));
+        if !is_charged && !context.patrol.lock().may_examine(now, from) {
             return;
         }
         let mut out = Vec::new();
         let path = follow::follow(&Here(self), from, look, &mut out);
+        out.retain(|(to, _)| {
+            !creditors.contains(to) || context.patrol.lock().may_send_upstream(now, from)
+        });
         context.tally.count_looks(out.len() as u64);
         for (to, look) in out {
             context.host.look(to, look);

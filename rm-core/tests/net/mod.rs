@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::circle::Look;
 use rm_core::credit::Credit as _;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
@@ -217,6 +218,13 @@ impl Net {
             self.domain(to).on_look(from, look);
         }
         true
+    }
+
+    /// Takes the oldest probe off the network, with its receiver and the session that it came by.
+    pub fn take_look(&mut self) -> Option<(usize, PeerId, Look)> {
+        let (peer, look) = self.network.next_look()?;
+        let (to, from) = self.network.address(peer)?;
+        Some((to, from, look))
     }
 
     /// Drops all looks that are under way.
