@@ -8,6 +8,7 @@ use crate::locks::{Locks, ObjectMode, Wanted};
 use crate::message::{Effect, Message, Say};
 use crate::refusals::Refusals;
 use crate::storage::{Checked, CommitRecord, PartState as StoredState, Records, Storage};
+use crate::sums;
 use crate::transaction::{Operation, Part, Refusal, Request, Seen};
 
 use self::coordinator::Running;
@@ -56,6 +57,8 @@ pub struct Limits {
     pub pending_max: usize,
     /// The refusals that it remembers.
     pub refusals_max: usize,
+    /// Maximum total size of the values that one read or transaction returns.
+    pub read_bytes_max: usize,
 }
 
 impl Default for Limits {
@@ -63,7 +66,19 @@ impl Default for Limits {
         Self {
             pending_max: 65_536,
             refusals_max: 262_144,
+            read_bytes_max: 32 << 20,
         }
+    }
+}
+
+impl Limits {
+    fn check_read(&self, bytes: usize) -> Result<(), Refusal> {
+        let max = self.read_bytes_max;
+        if bytes <= max {
+            return Ok(());
+        }
+        let why = format!("the objects are too large together: {max} bytes can be read at once");
+        Err(rejected(why.into()))
     }
 }
 
@@ -79,6 +94,12 @@ pub enum Input {
     /// The time of a transaction is over, or its client gives it up. It is refused, unless it is decided; also where its request
     /// has yet to come.
     Withdraw(TransactionId),
+    /// The client confirms an attempt after [`Effect::AskClient`]. This has no effect on any other
+    /// attempt, because the objects may have been unlocked in between.
+    Confirm(TransactionId, Attempt),
+    /// The client did not confirm an attempt in time. The objects are unlocked, and the client may
+    /// submit the transaction again.
+    Unconfirmed(TransactionId, Attempt),
     /// A client reads objects, all at one moment. The answer is [`Effect::Values`].
     Read {
         /// A number by which the answer is known.
@@ -246,6 +267,8 @@ impl Home {
         match input {
             Input::Run(request) => turn.run(request),
             Input::Withdraw(transaction) => turn.withdraw(transaction),
+            Input::Confirm(transaction, attempt) => turn.confirm((transaction, attempt)),
+            Input::Unconfirmed(transaction, attempt) => turn.unconfirmed((transaction, attempt)),
             Input::Read { token, keys } => turn.read(token, &keys),
             Input::Unread(token) => turn.release(Locker::Read(token)),
             Input::Message { from, message } => turn.on_message(from, message),
@@ -329,8 +352,11 @@ impl<S: Storage> HomeTransition<'_, S> {
                 Locker::Read(token) => {
                     let wanted = self.home.locks.wanted_by(owner).cloned();
                     let keys = wanted.iter().flat_map(|wanted| wanted.iter());
-                    let seen = keys.map(|(key, _)| self.look_at(key)).collect();
-                    self.effects.push(Effect::Values { token, seen });
+                    self.effects.push(Effect::Values {
+                        token,
+                        seen: self.load(keys.map(|(key, _)| key)),
+                        last_deletion: self.storage.last_deletion(),
+                    });
                     self.release(owner);
                 }
                 Locker::Part(id) if id.coordinator == self.home.id => self.on_own_locks(id),
@@ -348,27 +374,44 @@ impl<S: Storage> HomeTransition<'_, S> {
         self.ask(Locker::Read(token), wanted);
     }
 
-    fn look_at(&self, key: &Key) -> Seen {
-        Seen {
-            home: self.home.id,
-            key: key.clone(),
-            version: self.storage.version(key),
-            value: self.storage.value(key),
-        }
+    /// Loads objects, and stops as soon as their values exceed the limit.
+    fn load<'k>(&self, keys: impl Iterator<Item = &'k Key>) -> Result<Vec<Seen>, Refusal> {
+        let mut bytes = 0;
+        keys.map(|key| {
+            let seen = Seen {
+                home: self.home.id,
+                key: key.clone(),
+                version: self.storage.version(key),
+                value: self.storage.value(key),
+            };
+            bytes += seen.bytes();
+            self.home.limits.check_read(bytes).map(|()| seen)
+        })
+        .collect()
     }
 
-    /// The values that a part reads.
-    fn values_for(&self, part: &Part) -> Vec<Seen> {
+    /// Evaluates a part under its locks. Returns the part to store, and the values to report.
+    fn evaluate(&self, part: &Arc<Part>) -> Result<(Arc<Part>, Vec<Seen>), Refusal> {
         let reads = part.steps.iter();
         let reads = reads.filter(|step| step.operation == Operation::Read);
-        reads.map(|step| self.look_at(&step.key)).collect()
+        let keys: BTreeSet<_> = reads.map(|step| &step.key).collect();
+        let mut seen = self.load(keys.into_iter())?;
+        let resolved = sums::resolve(part, |key| self.storage.value(key))?;
+        let sums = sums::results(part, &resolved).into_iter();
+        seen.extend(sums.map(|(key, sum)| Seen {
+            home: self.home.id,
+            key: key.clone(),
+            version: 0,
+            value: Some(Arc::clone(sum)),
+        }));
+        Ok((resolved, seen))
     }
 
     /// Compares what a part expects, under its locks; `None`: the answer comes later.
     fn check(
         &mut self,
         (id, attempt): (PartId, Attempt),
-        part: &Part,
+        part: &Arc<Part>,
     ) -> Option<Result<(), Refusal>> {
         let locks = self.home.locks.wanted_by(Locker::Part(id));
         let locks = locks.expect("whoever is checked has its locks");
@@ -376,7 +419,11 @@ impl<S: Storage> HomeTransition<'_, S> {
         if let Err(refusal) = part.check(home, locks, |key| self.storage.version(key)) {
             return Some(Err(refusal));
         }
-        match self.storage.check(id, attempt, part) {
+        let resolved = match sums::resolve(part, |key| self.storage.value(key)) {
+            Ok(resolved) => resolved,
+            Err(refusal) => return Some(Err(refusal)),
+        };
+        match self.storage.check(id, attempt, &resolved) {
             Checked::Fine => Some(Ok(())),
             Checked::Rejected(why) => Some(Err(rejected(why))),
             Checked::Later => None,

@@ -15,6 +15,11 @@
 //! one *in order*: it asks one home after the other, by their numbers, and waits in each queue. So whoever waits does so for
 //! somebody who waits at a later home, or further ahead in the same queues: there is no circle. And a transaction is refused
 //! once at most for being in the way.
+//!
+//! # Confirmation
+//! A fenced transaction asks its client to confirm it after every server has locked its objects.
+//! The client then checks that it still holds its distributed locks. A later holder of those locks
+//! therefore finds the objects locked or already changed, and never sees them change afterwards.
 
 mod doubt;
 mod home;
@@ -22,7 +27,9 @@ mod id;
 mod locks;
 mod message;
 mod refusals;
+mod snapshot;
 mod storage;
+mod sums;
 mod transaction;
 
 pub use self::doubt::InDoubt;
@@ -31,6 +38,7 @@ pub use self::id::{
     Attempt, BadId, BadKey, HomeId, KEY_BYTES_MAX, Key, PartId, TransactionId, Version,
 };
 pub use self::message::{Effect, Message, Say};
+pub use self::snapshot::ReadRound;
 pub use self::storage::{
     Applied, Checked, CommitRecord, Known, PartRecord, PartState, Records, Storage,
 };

@@ -35,7 +35,7 @@ pub enum Say {
     Locked {
         /// No object of the part has a higher version.
         version: Version,
-        /// The objects that were to be read.
+        /// The objects that were to be read, and the sums of `Add` steps.
         seen: Vec<Seen>,
     },
     /// Participant: it waits in a queue.
@@ -88,8 +88,17 @@ pub enum Effect {
     Values {
         /// The token of the question.
         token: u64,
-        /// The objects that were asked for.
-        seen: Vec<Seen>,
+        /// The objects that were asked for, unless they are too large.
+        seen: Result<Vec<Seen>, Refusal>,
+        /// The server's [last deletion](crate::Storage::last_deletion) at the time of the read.
+        last_deletion: Version,
+    },
+    /// Ask the client to confirm an attempt that has locked all of its objects.
+    AskClient {
+        /// The transaction.
+        transaction: TransactionId,
+        /// The attempt.
+        attempt: Attempt,
     },
     /// Call [`Home::remind`](crate::Home::remind) after a while, and again as long as it says so.
     Remind(Reminder),

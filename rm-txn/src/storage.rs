@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::id::{Attempt, HomeId, Key, PartId, TransactionId, Version};
-use crate::transaction::{Part, Value};
+use crate::transaction::{Part, Seen, Value};
 
 /// The disk of a home, and its objects. What one input of the home writes is one write.
 ///
 /// No method reports an error. Where the disk fails, the driver notices, drops the [`Home`](crate::Home) with the whole write, and makes it
 /// anew from the [`Records`], as after a crash.
 pub trait Storage {
-    /// Returns what is known of a transaction that this home coordinated.
+    /// Returns what is known of a transaction that this server coordinated or applied.
     fn outcome(&self, transaction: TransactionId) -> Known;
 
     /// The version of an object; 0: there is none.
@@ -19,6 +19,9 @@ pub trait Storage {
 
     /// The value of an object.
     fn value(&self, key: &Key) -> Option<Value>;
+
+    /// Returns an upper bound for the versions of all deletions. The bound never decreases.
+    fn last_deletion(&self) -> Version;
 
     /// Asks whoever keeps the objects whether the changes can be made. The objects are locked.
     fn check(&mut self, id: PartId, attempt: Attempt, part: &Part) -> Checked;
@@ -33,7 +36,8 @@ pub trait Storage {
     fn apply(&mut self, id: PartId, version: Version) -> Applied;
 
     /// Notes that a transaction of this home is committed, and makes the changes of its own part.
-    fn commit(&mut self, record: &CommitRecord, own: &Part) -> Applied;
+    /// `sums` belongs to the outcome.
+    fn commit(&mut self, record: &CommitRecord, own: &Part, sums: &[Seen]) -> Applied;
 
     /// Notes that the changes of a part are made for which [`Applied::Later`] was said.
     fn settle(&mut self, id: PartId);
@@ -46,11 +50,11 @@ pub trait Storage {
 }
 
 /// The answer to [`Storage::outcome`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "there is nothing else to know")]
 pub enum Known {
-    /// It was committed, with that version.
-    Committed(Version),
+    /// It was committed, with that version and those sums.
+    Committed(Version, Vec<Seen>),
     /// It may have been, so long ago that this was forgotten.
     Forgotten,
     /// It was refused, and whoever asked was told that for good.

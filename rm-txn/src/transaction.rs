@@ -29,6 +29,9 @@ pub enum Operation {
     /// It is the mark of a lock, and no later holder may have been here. An odd token is that of a writer, and becomes the mark;
     /// an even one is that of a reader, and is only compared.
     Fence(u64),
+    /// Adds to the value, which is a decimal `i64`. An absent object counts as 0. Once the object
+    /// is locked, the step becomes a [`Put`](Self::Put) of the sum, so storage never sees it.
+    Add(i64),
 }
 
 /// Returns whether a fencing token is that of a writer.
@@ -43,7 +46,7 @@ impl Operation {
     pub const fn is_write(&self) -> bool {
         match self {
             Self::Read | Self::Expect(_) => false,
-            Self::Put(_) | Self::Delete => true,
+            Self::Put(_) | Self::Delete | Self::Add(_) => true,
             Self::Fence(token) => is_writer(*token),
         }
     }
@@ -52,7 +55,7 @@ impl Operation {
     const fn changes(&self, version: Version) -> bool {
         match self {
             Self::Read | Self::Expect(_) => false,
-            Self::Put(_) | Self::Delete => true,
+            Self::Put(_) | Self::Delete | Self::Add(_) => true,
             // A mark that stands there already is only looked at, so that who shares a lock need not wait for each other.
             Self::Fence(token) => version < *token && is_writer(*token),
         }
@@ -155,6 +158,8 @@ pub struct Request {
     pub parts: BTreeMap<HomeId, Arc<Part>>,
     /// Whether it is refused as soon as somebody is in its way.
     pub is_impatient: bool,
+    /// Whether it commits only after [`Input::Confirm`](crate::Input::Confirm).
+    pub needs_confirmation: bool,
 }
 
 /// An object as a read found it.
@@ -171,12 +176,20 @@ pub struct Seen {
     pub value: Option<Value>,
 }
 
+impl Seen {
+    /// Returns the size of the value.
+    pub(crate) fn bytes(&self) -> usize {
+        self.value.as_deref().map_or(0, <[u8]>::len)
+    }
+}
+
 /// The end of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
 pub enum Outcome {
-    /// All that it changes has this version, at every home.
-    Committed(Version),
+    /// Every object that the transaction changed has this version. The list contains the new
+    /// value of each object with an [`Operation::Add`].
+    Committed(Version, Vec<Seen>),
     /// It changes nothing: this is what it read, all at one moment.
     Read(Vec<Seen>),
     /// Nothing was done.

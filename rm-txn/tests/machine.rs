@@ -26,7 +26,7 @@ struct Homes {
     held: VecDeque<(HomeId, Input)>,
     told: BTreeMap<TransactionId, Outcome>,
     /// The answers to reads, by their tokens.
-    values: BTreeMap<u64, Vec<Seen>>,
+    values: BTreeMap<u64, Result<Vec<Seen>, Refusal>>,
 }
 
 impl Homes {
@@ -80,8 +80,8 @@ impl Homes {
                         transaction,
                         outcome,
                     } => _ = self.told.insert(transaction, outcome),
-                    Effect::Values { token, seen } => _ = self.values.insert(token, seen),
-                    Effect::Remind(_) => {}
+                    Effect::Values { token, seen, .. } => _ = self.values.insert(token, seen),
+                    Effect::AskClient { .. } | Effect::Remind(_) => {}
                 }
             }
         }
@@ -112,7 +112,7 @@ impl Homes {
 
     fn commit_at(&mut self, coordinator: HomeId, request: Request) -> Version {
         match self.run_at(coordinator, request) {
-            Some(Outcome::Committed(version)) => version,
+            Some(Outcome::Committed(version, _)) => version,
             other => panic!("it is committed, and not {other:?}"),
         }
     }
@@ -130,7 +130,7 @@ impl Homes {
     }
 
     fn answer(&mut self) -> Option<Vec<(String, Version, bool)>> {
-        let seen = self.values.remove(&0)?;
+        let seen = self.values.remove(&0)?.expect("the objects are small");
         let line = |seen: Seen| (seen.key.to_string(), seen.version, seen.value.is_some());
         Some(seen.into_iter().map(line).collect())
     }
@@ -164,6 +164,7 @@ fn transaction<const N: usize>(number: u64, does: [(HomeId, &str, Operation); N]
         id: id(number),
         parts: parts.collect(),
         is_impatient: false,
+        needs_confirmation: false,
     }
 }
 
@@ -276,7 +277,7 @@ fn a_higher_token_waits_for_those_with_the_lower_one() {
     let higher = transaction(3, [(B, "lock", Operation::Fence(7))]);
     assert_eq!(homes.run(higher), None);
     homes.come_back();
-    assert!(matches!(homes.told[&id(3)], Outcome::Committed(_)));
+    assert!(matches!(homes.told[&id(3)], Outcome::Committed(..)));
 }
 
 #[test]
@@ -445,12 +446,13 @@ fn with_one_that_waits(limits: Limits) -> Homes {
 #[test]
 fn one_transaction_that_waits_does_not_fill_another_home_with_those_that_are_done() {
     let mut homes = with_one_that_waits(Limits {
+        read_bytes_max: usize::MAX,
         pending_max: 8,
         refusals_max: 8,
     });
     for number in 3..30 {
         let end = homes.run(transaction(number, [(A, "y", put()), (B, "y", put())]));
-        let committed = matches!(end, Some(Outcome::Committed(_)));
+        let committed = matches!(end, Some(Outcome::Committed(..)));
         assert!(committed, "transaction {number}: {end:?}");
     }
 }
@@ -458,6 +460,7 @@ fn one_transaction_that_waits_does_not_fill_another_home_with_those_that_are_don
 #[test]
 fn one_client_whose_clock_is_ahead_does_not_end_the_transactions_of_all_others() {
     let mut homes = Homes::with(Limits {
+        read_bytes_max: usize::MAX,
         pending_max: 8,
         refusals_max: 8,
     });
@@ -474,4 +477,84 @@ fn one_client_whose_clock_is_ahead_does_not_end_the_transactions_of_all_others()
         ));
     }
     homes.commit(transaction(100, [(A, "x", put())]));
+}
+
+/// Returns the sums of a committed transaction as text.
+fn sums(outcome: Option<Outcome>) -> Vec<String> {
+    let Some(Outcome::Committed(_, sums)) = outcome else {
+        panic!("expected a commit, and got {outcome:?}");
+    };
+    let text = |sum: Seen| String::from_utf8_lossy(&sum.value.expect("a sum")).into_owned();
+    sums.into_iter().map(text).collect()
+}
+
+#[test]
+fn an_addition_sees_the_earlier_steps_of_its_transaction() {
+    let steps = [
+        (B, "x", Operation::Put(b"40\n"[..].into())),
+        (B, "x", Operation::Add(3)),
+        (B, "x", Operation::Add(-1)),
+    ];
+    assert_eq!(sums(Homes::new().run(transaction(1, steps))), ["42"]);
+}
+
+#[test]
+fn a_repeated_addition_reports_its_original_sum() {
+    let mut homes = Homes::new();
+    let add = |number| transaction(number, [(A, "x", Operation::Add(5))]);
+    homes.commit(add(1));
+    homes.commit(add(2));
+    homes.told.clear();
+    assert_eq!(sums(homes.run(add(1))), ["5"]);
+}
+
+#[test]
+fn an_addition_that_overflows_or_finds_no_number_changes_nothing() {
+    let mut homes = Homes::new();
+    homes.commit(transaction(
+        1,
+        [(B, "max", Operation::Add(i64::MAX)), (B, "bytes", put())],
+    ));
+    for (number, name) in [(2, "max"), (3, "bytes")] {
+        let steps = [(A, "other", put()), (B, name, Operation::Add(1))];
+        let end = homes.run(transaction(number, steps));
+        assert!(
+            matches!(end, Some(Outcome::Refused(Refusal::Rejected { .. }))),
+            "{end:?}"
+        );
+    }
+    assert_eq!(
+        homes.read(A, &["other"]),
+        Some(vec![("other".into(), 0, false)])
+    );
+}
+
+/// Returns servers that each store a one-byte object and return at most one byte at once.
+fn with_one_byte_reads() -> Homes {
+    let mut homes = Homes::with(Limits {
+        read_bytes_max: 1,
+        ..Limits::default()
+    });
+    homes.commit(transaction(1, [(A, "x", put()), (B, "x", put())]));
+    homes
+}
+
+#[test]
+fn an_object_that_is_named_twice_is_loaded_once() {
+    let steps = [(B, "x", Operation::Read), (B, "x", Operation::Read)];
+    let end = with_one_byte_reads().run(transaction(2, steps));
+    assert!(
+        matches!(&end, Some(Outcome::Read(seen)) if seen.len() == 1),
+        "{end:?}"
+    );
+}
+
+#[test]
+fn the_read_limit_applies_to_all_servers_of_a_transaction_together() {
+    let steps = [(A, "x", Operation::Read), (B, "x", Operation::Read)];
+    let end = with_one_byte_reads().run(transaction(2, steps));
+    assert!(
+        matches!(end, Some(Outcome::Refused(Refusal::Rejected { .. }))),
+        "{end:?}"
+    );
 }

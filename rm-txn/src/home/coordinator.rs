@@ -9,7 +9,7 @@ use super::{Home, HomeTransition, Locker, Reminder};
 use crate::id::{Attempt, HomeId, PartId, TransactionId, Version};
 use crate::message::{Effect, Say};
 use crate::storage::{Applied, CommitRecord, Known, Storage};
-use crate::transaction::{Outcome, Refusal, Request, Seen};
+use crate::transaction::{Outcome, Part, Refusal, Request, Seen};
 
 /// A transaction that is not decided.
 #[derive(Clone, Debug, Hash)]
@@ -21,11 +21,17 @@ pub(super) struct Running {
     asked: BTreeSet<HomeId>,
     /// The homes at which it has all that it needs, with what they said.
     pub(super) locked: BTreeMap<HomeId, (Version, Vec<Seen>)>,
+    /// The coordinator's own part with its sums, once its objects are locked.
+    own: Option<Arc<Part>>,
     /// Whoever was in its way last.
     pub(super) behind: Option<TransactionId>,
 }
 
 impl Running {
+    fn has_all_locks(&self) -> bool {
+        self.locked.len() == self.request.parts.len()
+    }
+
     /// The homes that were asked and have not answered.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = HomeId> {
         let asked = self.asked.iter().copied();
@@ -85,13 +91,20 @@ impl Home {
         self.running.contains_key(&transaction)
     }
 
+    /// Returns the attempt of `transaction` that waits for [`Input::Confirm`](crate::Input::Confirm).
+    #[must_use]
+    pub fn awaits_confirmation(&self, transaction: TransactionId) -> Option<Attempt> {
+        let running = self.running.get(&transaction)?;
+        running.has_all_locks().then_some(running.attempt)
+    }
+
     /// Returns what this home knows of a transaction that it coordinates.
     pub fn standing(&self, transaction: TransactionId, storage: &impl Storage) -> Standing {
         if self.is_running(transaction) {
             return Standing::Running;
         }
         let ended = match storage.outcome(transaction) {
-            Known::Committed(version) => Some(Outcome::Committed(version)),
+            Known::Committed(version, sums) => Some(Outcome::Committed(version, sums)),
             Known::Forgotten => Some(Outcome::Forgotten),
             Known::Refused => Some(Outcome::Refused(Refusal::Withdrawn { by: None })),
             Known::Nothing => self.refusals.outcome(transaction),
@@ -134,6 +147,10 @@ impl<S: Storage> HomeTransition<'_, S> {
     pub(super) fn run(&mut self, request: Request) {
         let transaction = request.id;
         match self.home.standing(transaction, self.storage) {
+            // The client has reconnected, and may have missed the question.
+            Standing::Running if self.home.running[&transaction].has_all_locks() => {
+                self.advance(transaction);
+            }
             Standing::Running => {}
             Standing::Ended(outcome) => self.tell(transaction, outcome),
             Standing::Unknown if self.home.running.len() >= self.home.limits.pending_max => {
@@ -168,6 +185,7 @@ impl<S: Storage> HomeTransition<'_, S> {
             is_in_order,
             asked: BTreeSet::new(),
             locked: BTreeMap::new(),
+            own: None,
             behind: None,
         };
         self.home.running.insert(transaction, running);
@@ -180,7 +198,14 @@ impl<S: Storage> HomeTransition<'_, S> {
         let Some(running) = self.home.running.get_mut(&transaction) else {
             return;
         };
-        if running.locked.len() == running.request.parts.len() {
+        if running.has_all_locks() && running.request.needs_confirmation {
+            let attempt = running.attempt;
+            return self.effects.push(Effect::AskClient {
+                transaction,
+                attempt,
+            });
+        }
+        if running.has_all_locks() {
             return self.decide(transaction);
         }
         let due = running.due(own);
@@ -230,17 +255,31 @@ impl<S: Storage> HomeTransition<'_, S> {
         let Some(running) = self.present((transaction, attempt)) else {
             return;
         };
-        if let Err(refusal) = verdict {
-            return self.refuse(transaction, refusal);
-        }
         let request = Arc::clone(&running.request);
         let (own, version) = (self.home.id, self.home.version);
-        let seen = self.values_for(&request.parts[&own]);
-        if let Some(running) = self.home.running.get_mut(&transaction) {
-            running.behind = None;
-            running.locked.insert(own, (version, seen));
+        match verdict.and_then(|()| self.evaluate(&request.parts[&own])) {
+            Ok((part, seen)) => {
+                if let Some(running) = self.present((transaction, attempt)) {
+                    running.own = Some(part);
+                }
+                self.on_locked(own, (transaction, attempt), (version, seen));
+            }
+            Err(refusal) => self.refuse(transaction, refusal),
         }
-        self.advance(transaction);
+    }
+
+    /// Commits an attempt that was waiting for its client.
+    pub(super) fn confirm(&mut self, of: (TransactionId, Attempt)) {
+        if self.home.awaits_confirmation(of.0) == Some(of.1) {
+            self.decide(of.0);
+        }
+    }
+
+    /// Ends an attempt that was waiting for its client, without refusing the transaction.
+    pub(super) fn unconfirmed(&mut self, of: (TransactionId, Attempt)) {
+        if self.home.awaits_confirmation(of.0) == Some(of.1) {
+            self.give_up(of.0);
+        }
     }
 
     /// Everything is locked everywhere: the transaction is committed, here and now.
@@ -251,6 +290,7 @@ impl<S: Storage> HomeTransition<'_, S> {
             request,
             attempt,
             locked,
+            own: own_part,
             ..
         } = running;
         let own = self.home.id;
@@ -266,14 +306,18 @@ impl<S: Storage> HomeTransition<'_, S> {
             owed: writers.iter().map(|(home, _)| **home).collect(),
         };
         let mut applied = Applied::Now;
+        let mut seen: Vec<_> = locked.into_values().flat_map(|(_, seen)| seen).collect();
         if is_read {
-            let seen = locked.into_values().flat_map(|(_, seen)| seen).collect();
             self.tell(transaction, Outcome::Read(seen));
         } else {
             self.home.version = version;
-            let part = request.parts.get(&own).cloned().unwrap_or_default();
-            applied = self.storage.commit(&record, &part);
-            self.tell(transaction, Outcome::Committed(version));
+            // A sum has no version yet. Values that a writing transaction reads are not reported.
+            seen.retain(|seen| seen.version == 0 && seen.value.is_some());
+            seen.iter_mut().for_each(|sum| sum.version = version);
+            applied = self
+                .storage
+                .commit(&record, &own_part.unwrap_or_default(), &seen);
+            self.tell(transaction, Outcome::Committed(version, seen));
         }
         for home in request
             .parts
@@ -351,8 +395,15 @@ impl<S: Storage> HomeTransition<'_, S> {
     ) {
         if let Some(running) = self.present(of) {
             running.behind = None;
-            running.locked.insert(from, said);
-            self.advance(of.0);
+            if running.locked.insert(from, said).is_some() {
+                return;
+            }
+            let seen = running.locked.values().flat_map(|(_, seen)| seen);
+            let bytes = seen.map(Seen::bytes).sum();
+            match self.home.limits.check_read(bytes) {
+                Ok(()) => self.advance(of.0),
+                Err(refusal) => self.refuse(of.0, refusal),
+            }
         } else if !self.home.is_committed(of) {
             self.send(from, of.0, of.1, Say::Unlock);
         }

@@ -8,7 +8,7 @@ use crate::id::{Attempt, HomeId, PartId, TransactionId, Version};
 use crate::locks::Wanted;
 use crate::message::{Effect, Say};
 use crate::storage::{Applied, Storage};
-use crate::transaction::{Part, Refusal};
+use crate::transaction::{Part, Refusal, Seen};
 
 /// The lowest identity of a transaction.
 const FIRST: TransactionId = TransactionId {
@@ -136,21 +136,24 @@ impl<S: Storage> HomeTransition<'_, S> {
     }
 
     /// The same question came again.
-    fn answer_again(&mut self, id: PartId, part: &Part) {
+    fn answer_again(&mut self, id: PartId, part: &Arc<Part>) {
         let guest = &self.home.guests[&id];
         let attempt = guest.attempt;
         let say = match guest.state {
             GuestState::Waiting(_) => return,
-            GuestState::Prepared => self.locked(part),
+            GuestState::Prepared => match self.evaluate(part) {
+                Ok((_, seen)) => self.locked(seen),
+                Err(refusal) => Say::Refused(refusal),
+            },
             GuestState::Applying | GuestState::Done => Say::Done,
         };
         self.send(id.coordinator, id.transaction, attempt, say);
     }
 
-    fn locked(&self, part: &Part) -> Say {
+    const fn locked(&self, seen: Vec<Seen>) -> Say {
         Say::Locked {
             version: self.home.version,
-            seen: self.values_for(part),
+            seen,
         }
     }
 
@@ -175,19 +178,19 @@ impl<S: Storage> HomeTransition<'_, S> {
         verdict: Result<(), Refusal>,
     ) {
         // What was said for an earlier attempt says nothing of this one, which may still wait for its locks.
-        let guest = self.home.guests.get_mut(&id);
+        let guest = self.home.guests.get(&id);
         let Some(guest) = guest.filter(|guest| guest.attempt == attempt) else {
             return;
         };
         let GuestState::Waiting(part) = &guest.state else {
             return;
         };
-        let part = Arc::clone(part);
-        let say = match verdict {
-            Ok(()) => {
-                guest.state = GuestState::Prepared;
+        let say = match verdict.and_then(|()| self.evaluate(part)) {
+            Ok((part, seen)) => {
+                let state = GuestState::Prepared;
+                self.home.guests.insert(id, Guest { attempt, state });
                 self.storage.prepare(id, attempt, &part);
-                self.locked(&part)
+                self.locked(seen)
             }
             Err(refusal) => {
                 self.forget(id);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rm_txn::{
     Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Operation, Part, PartId,
-    PartRecord, PartState, Records, Storage, TransactionId, Value, Version,
+    PartRecord, PartState, Records, Seen, Storage, TransactionId, Value, Version,
 };
 
 #[derive(Clone, Debug, Default, Hash)]
@@ -16,9 +16,10 @@ pub(crate) struct Disk {
     objects: BTreeMap<Key, (Version, Option<Value>)>,
     parts: BTreeMap<PartId, (Attempt, PartState)>,
     commits: BTreeMap<Attempt, CommitRecord>,
-    pub(crate) outcomes: BTreeMap<TransactionId, Version>,
+    pub(crate) outcomes: BTreeMap<TransactionId, (Version, Vec<Seen>)>,
     over: BTreeMap<HomeId, Attempt>,
     version: Version,
+    last_deletion: Version,
     /// Changes are made in a step of their own.
     pub(crate) is_slow: bool,
     /// Changes are looked at in a step of their own.
@@ -64,7 +65,11 @@ impl Disk {
                 operation if !operation.is_write() => continue,
                 Operation::Read | Operation::Expect(_) => continue,
                 Operation::Put(value) => (version, Some(Arc::clone(value))),
-                Operation::Delete => (0, None),
+                Operation::Delete => {
+                    self.last_deletion = self.last_deletion.max(version);
+                    (0, None)
+                }
+                Operation::Add(_) => panic!("storage only sees sums"),
                 Operation::Fence(token) => (*token, None),
             };
             self.objects.insert(step.key.clone(), (version, value));
@@ -91,8 +96,14 @@ impl Disk {
 
 impl Storage for Disk {
     fn outcome(&self, transaction: TransactionId) -> Known {
-        let version = self.outcomes.get(&transaction);
-        version.map_or(Known::Nothing, |version| Known::Committed(*version))
+        let found = self.outcomes.get(&transaction).cloned();
+        found.map_or(Known::Nothing, |(version, sums)| {
+            Known::Committed(version, sums)
+        })
+    }
+
+    fn last_deletion(&self) -> Version {
+        self.last_deletion
     }
 
     fn version(&self, key: &Key) -> Version {
@@ -128,8 +139,9 @@ impl Storage for Disk {
         }
     }
 
-    fn commit(&mut self, record: &CommitRecord, own: &Part) -> Applied {
-        self.outcomes.insert(record.transaction, record.version);
+    fn commit(&mut self, record: &CommitRecord, own: &Part, sums: &[Seen]) -> Applied {
+        self.outcomes
+            .insert(record.transaction, (record.version, sums.to_vec()));
         if !record.owed.is_empty() {
             self.commits.insert(record.attempt, record.clone());
         }

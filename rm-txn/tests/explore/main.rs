@@ -307,3 +307,40 @@ fn each_of_two_expects_that_the_other_does_nothing() {
         ..scenario("skew", 2, vec![first, second])
     });
 }
+
+/// A record moves from one server to the other and back, so both reads can find nothing.
+#[test]
+fn a_snapshot_is_consistent_while_objects_are_created_and_deleted() {
+    let moves = |from, to| (0, vec![(from, Does::Delete), (to, Does::Write)]);
+    explore(&Scenario {
+        reads: Some((0, 1)),
+        is_patient: true,
+        ..scenario("deletions", 2, vec![moves(1, 0), moves(0, 1), moves(1, 0)])
+    });
+}
+
+#[test]
+fn a_successor_never_sees_a_late_write_take_effect() {
+    let budget = Budget {
+        crashes: 1,
+        losses: u8::from(is_long()),
+        copies: u8::from(is_long()),
+        withdrawals: 1,
+        ..CALM
+    };
+    explore(&Scenario {
+        budget,
+        is_fenced: true,
+        ..scenario("fenced", 2, vec![writes(&[0, 1])])
+    });
+}
+
+#[test]
+fn concurrent_additions_report_distinct_sums_across_a_crash() {
+    let adds = |first, second| (first, vec![(first, Does::Add), (second, Does::Add)]);
+    explore(&Scenario {
+        budget: Budget { crashes: 1, ..CALM },
+        is_patient: true,
+        ..scenario("additions", 2, vec![adds(0, 1), adds(1, 0)])
+    });
+}

@@ -6,15 +6,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rm_txn::{
-    Effect, Home, HomeId, Input, Key, Limits, Message, Operation, Outcome, Part, Reminder, Request,
-    Say, Step, TransactionId,
+    Effect, Home, HomeId, Input, Key, Limits, Message, Operation, Outcome, Part, ReadRound,
+    Reminder, Request, Say, Step, TransactionId,
 };
 use xxhash_rust::xxh3::Xxh3;
 
 use self::failed_writes::FailedWrite;
+use self::fencing::Handover;
 use crate::disk::Disk;
 
+mod checks;
 mod failed_writes;
+mod fencing;
+mod reader;
 
 /// No transaction needs more attempts than that: else it goes on for ever.
 const ATTEMPTS_MAX: u64 = 12;
@@ -34,6 +38,9 @@ pub(crate) struct Budget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Does {
     Write,
+    Delete,
+    /// Adds 1.
+    Add,
     /// It expects that nobody has changed the object.
     Expect,
 }
@@ -53,6 +60,8 @@ pub(crate) struct Scenario {
     pub(crate) is_slow: bool,
     /// Homes ask only where nothing about the attempt is under way: fewer orders, for larger worlds.
     pub(crate) is_patient: bool,
+    /// The first transaction runs under a lock that passes to a successor.
+    pub(crate) is_fenced: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -87,8 +96,9 @@ pub(crate) struct World {
     net: Vec<(u128, Rc<Envelope>)>,
     told: Vec<Told>,
     left: Budget,
-    /// The lengths of the logs that the reader saw.
-    seen: Vec<usize>,
+    /// The reads of the reader, each with the length of the server's log at that time.
+    seen: Vec<(usize, ReadRound)>,
+    handover: Handover,
     attempts: u64,
 }
 
@@ -137,6 +147,7 @@ impl World {
             told: vec![Told::Nothing; scenario.transactions.len()],
             left: scenario.budget,
             seen: Vec::new(),
+            handover: Handover::default(),
             attempts: 0,
         }
     }
@@ -145,7 +156,14 @@ impl World {
     pub(crate) fn print(&self) -> u128 {
         let nodes: Vec<_> = self.nodes.iter().map(|(print, _)| print).collect();
         let net: Vec<_> = self.net.iter().map(|(print, _)| print).collect();
-        print_of(&(nodes, net, &self.told, self.left, &self.seen))
+        print_of(&(
+            nodes,
+            net,
+            &self.told,
+            self.left,
+            &self.seen,
+            &self.handover,
+        ))
     }
 
     /// All that can happen next. What it is called is only made up where that is asked for.
@@ -194,6 +212,9 @@ impl World {
         }
         if let Some((first, second)) = scenario.reads {
             self.reader_step([first, second], &name, push);
+        }
+        if scenario.is_fenced {
+            self.handover_steps(scenario, &name, push);
         }
         steps
     }
@@ -380,37 +401,6 @@ impl World {
         }
     }
 
-    /// Reads two objects, then looks whether they are still the same.
-    fn reader_step(
-        &self,
-        of: [usize; 2],
-        name: &dyn Fn(&dyn Fn() -> String) -> String,
-        push: &mut Push<'_>,
-    ) {
-        if self.seen.len() >= 4 {
-            return;
-        }
-        let home = of[self.seen.len() % 2];
-        let mut next = self.clone();
-        let keys = vec![object()];
-        let effects = next.effects(home, Input::Read { token: 0, keys });
-        let [Effect::Values { .. }] = &effects[..] else {
-            // It waits for its turn, which is not looked at here.
-            return;
-        };
-        let length = self.nodes[home].1.disk.log.len();
-        let mut next = self.clone();
-        if self.seen.len() >= 2 && self.seen[self.seen.len() % 2] != length {
-            next.seen.clear();
-        } else {
-            next.seen.push(length);
-        }
-        push(
-            name(&|| format!("the reader looks at {home}: {length}")),
-            next,
-        );
-    }
-
     fn run(&mut self, scenario: &Scenario, transaction: usize) {
         let (coordinator, does) = &scenario.transactions[transaction];
         let part = |does: &Does| Part {
@@ -418,6 +408,8 @@ impl World {
                 key: object(),
                 operation: match does {
                     Does::Write => Operation::Put(Arc::new([transaction as u8])),
+                    Does::Delete => Operation::Delete,
+                    Does::Add => Operation::Add(1),
                     Does::Expect => Operation::Expect(0),
                 },
             }],
@@ -430,6 +422,7 @@ impl World {
             id: id_of(transaction),
             parts: parts.collect(),
             is_impatient: false,
+            needs_confirmation: scenario.is_fenced && transaction == 0,
         };
         self.input(*coordinator, Input::Run(request));
     }
@@ -490,7 +483,7 @@ impl World {
                 let run = self.nodes[home].1.run;
                 let told = &mut self.told[transaction.stamp as usize - 1];
                 let news = match outcome {
-                    Outcome::Committed(_) => Told::Committed,
+                    Outcome::Committed(..) => Told::Committed,
                     Outcome::Refused(_) => Told::Refused(run),
                     other => panic!("it is not told {other:?}"),
                 };
@@ -500,6 +493,7 @@ impl World {
                 );
                 *told = news;
             }
+            Effect::AskClient { attempt, .. } => self.handover.asked = Some(attempt),
             Effect::Values { .. } | Effect::Remind(_) => {}
         }
     }
@@ -565,98 +559,5 @@ impl World {
             });
             node.reminders = reminders.collect();
         });
-    }
-
-    /// Returns what is wrong in this state.
-    pub(crate) fn wrong(&self) -> Option<String> {
-        if self.attempts > ATTEMPTS_MAX {
-            return Some("livelock: one attempt follows the other".into());
-        }
-        for (home, (_, node)) in self.nodes.iter().enumerate() {
-            let log = &node.disk.log;
-            for (index, transaction) in log.iter().enumerate() {
-                let number = transaction.stamp - 1;
-                if log[..index].contains(transaction) {
-                    return Some(format!("T{number} is applied twice at {home}"));
-                }
-                if matches!(self.told[number as usize], Told::Refused(_)) {
-                    return Some(format!(
-                        "T{number} is applied at {home}, and its client heard that it is refused"
-                    ));
-                }
-            }
-        }
-        None
-    }
-
-    /// Returns what is wrong if nothing more happens.
-    pub(crate) fn wrong_at_end(&self, scenario: &Scenario) -> Option<String> {
-        for (transaction, (_, does)) in scenario.transactions.iter().enumerate() {
-            let told = self.told[transaction];
-            if told == Told::Nothing {
-                return Some(format!("deadlock: T{transaction} never ends"));
-            }
-            for (home, does) in does {
-                let is_applied = self.nodes[*home].1.disk.log.contains(&id_of(transaction));
-                if *does == Does::Write && is_applied != (told == Told::Committed) {
-                    return Some(format!("T{transaction} is {told:?}, and {home} differs"));
-                }
-            }
-        }
-        for (home, (_, node)) in self.nodes.iter().enumerate() {
-            if node.home.pending_count() > 0 {
-                let left: Vec<_> = node.home.pending().collect();
-                return Some(format!("something is left at {home}: {left:?}"));
-            }
-        }
-        if scenario.reads.is_some() && self.seen.len() < 2 {
-            return Some("the reader never ends".into());
-        }
-        self.circle(scenario)
-    }
-
-    /// Returns whether homes disagree about the order. The reader is one more transaction, which changes nothing; and who expects that
-    /// nobody has changed an object comes before all who have.
-    fn circle(&self, scenario: &Scenario) -> Option<String> {
-        let reader = scenario.transactions.len();
-        let mut before = vec![vec![false; reader + 1]; reader + 1];
-        let number = |transaction: &TransactionId| transaction.stamp as usize - 1;
-        for (home, (_, node)) in self.nodes.iter().enumerate() {
-            let log = &node.disk.log;
-            for (index, first) in log.iter().enumerate() {
-                for second in &log[index + 1..] {
-                    before[number(first)][number(second)] = true;
-                }
-            }
-            for (transaction, (_, does)) in scenario.transactions.iter().enumerate() {
-                if does.contains(&(home, Does::Expect)) && self.told[transaction] == Told::Committed
-                {
-                    log.iter()
-                        .for_each(|other| before[transaction][number(other)] = true);
-                }
-            }
-        }
-        if let Some((first, second)) = scenario.reads {
-            for (look, home) in [first, second].into_iter().enumerate() {
-                for (index, transaction) in self.nodes[home].1.disk.log.iter().enumerate() {
-                    let (first, last) = if index < self.seen[look] {
-                        (number(transaction), reader)
-                    } else {
-                        (reader, number(transaction))
-                    };
-                    before[first][last] = true;
-                }
-            }
-        }
-        for middle in 0..=reader {
-            for first in 0..=reader {
-                for last in 0..=reader {
-                    before[first][last] |= before[first][middle] && before[middle][last];
-                }
-            }
-        }
-        (0..=reader)
-            .any(|number| before[number][number])
-            .then(|| "there is no one order of all".into())
     }
 }

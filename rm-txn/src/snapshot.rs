@@ -1,0 +1,26 @@
+//! The rule that decides whether two rounds of reads show the state of a single moment.
+
+use crate::id::Version;
+
+/// The result of reading objects at one server, without their values.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+pub struct ReadRound {
+    /// The version of each object. An absent object has version 0.
+    pub versions: Vec<Version>,
+    /// The server's [last deletion](crate::Storage::last_deletion), if the server reports it.
+    pub last_deletion: Option<Version>,
+}
+
+impl ReadRound {
+    /// Returns `true` if no object changed between `earlier` and this round.
+    ///
+    /// Equal versions are not enough for an absent object, which may have been created and deleted
+    /// between the rounds.
+    #[must_use]
+    pub fn repeats(&self, earlier: &Self) -> bool {
+        let has_no_deletion =
+            self.last_deletion.is_some() && self.last_deletion == earlier.last_deletion;
+        self.versions == earlier.versions && (has_no_deletion || !self.versions.contains(&0))
+    }
+}

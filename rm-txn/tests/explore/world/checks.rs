@@ -1,0 +1,117 @@
+//! The properties that the explorer checks in each state and at each end.
+
+use rm_txn::TransactionId;
+
+use super::{ATTEMPTS_MAX, Does, Scenario, Told, World, home_id, id_of};
+
+impl World {
+    /// Returns what is wrong in this state.
+    pub(crate) fn wrong(&self) -> Option<String> {
+        if self.attempts > ATTEMPTS_MAX {
+            return Some("livelock: one attempt follows the other".into());
+        }
+        for (home, (_, node)) in self.nodes.iter().enumerate() {
+            let log = &node.disk.log;
+            for (index, transaction) in log.iter().enumerate() {
+                let number = transaction.stamp - 1;
+                if log[..index].contains(transaction) {
+                    return Some(format!("T{number} is applied twice at {home}"));
+                }
+                if matches!(self.told[number as usize], Told::Refused(_)) {
+                    return Some(format!(
+                        "T{number} is applied at {home}, and its client heard that it is refused"
+                    ));
+                }
+            }
+        }
+        self.late_write()
+    }
+
+    /// Checks that each committed addition reported its place in the order of additions.
+    fn wrong_sum(&self, scenario: &Scenario) -> Option<String> {
+        for (home, (_, node)) in self.nodes.iter().enumerate() {
+            for (before, id) in node.disk.log.iter().enumerate() {
+                let (coordinator, does) = &scenario.transactions[id.stamp as usize - 1];
+                let (_, sums) = &self.nodes[*coordinator].1.disk.outcomes[id];
+                let sum = sums.iter().find(|sum| sum.home == home_id(home));
+                let sum = sum.and_then(|sum| sum.value.as_deref());
+                let expected = (before + 1).to_string();
+                if does.contains(&(home, Does::Add)) && sum != Some(expected.as_bytes()) {
+                    return Some(format!("addition {expected} at {home} reported {sum:?}"));
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns what is wrong if nothing more happens.
+    pub(crate) fn wrong_at_end(&self, scenario: &Scenario) -> Option<String> {
+        for (transaction, (_, does)) in scenario.transactions.iter().enumerate() {
+            let told = self.told[transaction];
+            if told == Told::Nothing {
+                return Some(format!("deadlock: T{transaction} never ends"));
+            }
+            for (home, does) in does {
+                let is_applied = self.nodes[*home].1.disk.log.contains(&id_of(transaction));
+                if *does != Does::Expect && is_applied != (told == Told::Committed) {
+                    return Some(format!("T{transaction} is {told:?}, and {home} differs"));
+                }
+            }
+        }
+        for (home, (_, node)) in self.nodes.iter().enumerate() {
+            if node.home.pending_count() > 0 {
+                let left: Vec<_> = node.home.pending().collect();
+                return Some(format!("something is left at {home}: {left:?}"));
+            }
+        }
+        if scenario.reads.is_some() && self.seen.len() < 2 {
+            return Some("the reader never ends".into());
+        }
+        self.wrong_sum(scenario).or_else(|| self.circle(scenario))
+    }
+
+    /// Returns whether homes disagree about the order. The reader is one more transaction, which changes nothing; and who expects that
+    /// nobody has changed an object comes before all who have.
+    fn circle(&self, scenario: &Scenario) -> Option<String> {
+        let reader = scenario.transactions.len();
+        let mut before = vec![vec![false; reader + 1]; reader + 1];
+        let number = |transaction: &TransactionId| transaction.stamp as usize - 1;
+        for (home, (_, node)) in self.nodes.iter().enumerate() {
+            let log = &node.disk.log;
+            for (index, first) in log.iter().enumerate() {
+                for second in &log[index + 1..] {
+                    before[number(first)][number(second)] = true;
+                }
+            }
+            for (transaction, (_, does)) in scenario.transactions.iter().enumerate() {
+                if does.contains(&(home, Does::Expect)) && self.told[transaction] == Told::Committed
+                {
+                    log.iter()
+                        .for_each(|other| before[transaction][number(other)] = true);
+                }
+            }
+        }
+        if let Some((first, second)) = scenario.reads {
+            for (look, home) in [first, second].into_iter().enumerate() {
+                for (index, transaction) in self.nodes[home].1.disk.log.iter().enumerate() {
+                    let (first, last) = if index < self.seen[look].0 {
+                        (number(transaction), reader)
+                    } else {
+                        (reader, number(transaction))
+                    };
+                    before[first][last] = true;
+                }
+            }
+        }
+        for middle in 0..=reader {
+            for first in 0..=reader {
+                for last in 0..=reader {
+                    before[first][last] |= before[first][middle] && before[middle][last];
+                }
+            }
+        }
+        (0..=reader)
+            .any(|number| before[number][number])
+            .then(|| "there is no one order of all".into())
+    }
+}
