@@ -5,6 +5,9 @@
 //! these, and it expects no version of them: so a transfer that is carried out twice, or late, shows in the marks; one that is
 //! lost, in the ledger.
 //!
+//! Each transfer adds its amount to a counter of its mover. Meanwhile one record moves between two
+//! servers by deletion and creation, and every snapshot must find it exactly once.
+//!
 //! A failure prints `RM_SEED=n`, which draws the same moves and kills again. `RM_LONG=n` goes on for `n` minutes a test instead of
 //! a quarter.
 #![cfg(feature = "objects")]
@@ -171,6 +174,10 @@ impl Mover {
         object(node, &format!("marks/{}", self.name))
     }
 
+    fn turnover(&self) -> Object {
+        object(self.name % self.nodes, &format!("turnover/{}", self.name))
+    }
+
     async fn work(mut self, is_over: Arc<AtomicBool>) -> Self {
         let mut transfer = 0;
         // Relaxed: nothing else is read that it would order.
@@ -210,6 +217,7 @@ impl Mover {
             change = change.put(mark, transfer.to_string());
         }
         let change = change.put(&self.entry(places[0], transfer), amount.to_string());
+        let change = change.add(&self.turnover(), amount);
         match self.carry_out(change).await {
             Ok(()) => {
                 self.book.marks.extend(places.map(|node| (node, transfer)));
@@ -248,6 +256,13 @@ impl Mover {
     /// Compares the ledger with what it heard.
     async fn check(&self) {
         let Book { done, refused, .. } = &self.book;
+        let turnover = self
+            .client
+            .snapshot([&self.turnover()])
+            .await
+            .expect("read");
+        let amounts = done.values().map(|(_, _, amount)| amount);
+        assert_eq!(number(&turnover[0]), amounts.sum::<i64>());
         let transfers: Vec<_> = done.keys().chain(refused.keys()).copied().collect();
         for transfers in transfers.chunks(READ_AT_ONCE / self.nodes) {
             let entries = transfers.iter().flat_map(|transfer| {
@@ -300,6 +315,24 @@ async fn audit(client: Client, nodes: usize, is_over: Arc<AtomicBool>) -> usize 
     looks
 }
 
+/// Moves the one `owner` record to the other server, and checks that a snapshot finds it once.
+async fn move_record(client: Client, is_over: Arc<AtomicBool>) {
+    let places = [object(0, "owner"), object(1, "owner")];
+    while !is_over.load(Ordering::Relaxed) {
+        let Ok(seen) = client.snapshot(&places).await else {
+            sleep(AGAIN).await;
+            continue;
+        };
+        let (present, absent): (Vec<_>, Vec<_>) = seen.iter().partition(|seen| seen.version > 0);
+        let ([from], [to]) = (&present[..], &absent[..]) else {
+            panic!("the record must exist exactly once: {seen:?}");
+        };
+        let change = client.transaction().expect(&from.object, from.version);
+        // Any outcome keeps exactly one record.
+        drop(change.delete(&from.object).put(&to.object, b"1").await);
+    }
+}
+
 async fn money_survives(nodes: usize) {
     let seed = seed();
     eprintln!("RM_SEED={seed}");
@@ -311,7 +344,9 @@ async fn money_survives(nodes: usize) {
     let open = open.fold(client.transaction(), |open, account| {
         open.put(&account, MONEY.to_string())
     });
-    open.await.expect("committed");
+    open.put(&object(0, "owner"), b"1")
+        .await
+        .expect("committed");
 
     let is_over = Arc::new(AtomicBool::new(false));
     let mut movers = JoinSet::new();
@@ -326,12 +361,15 @@ async fn money_survives(nodes: usize) {
         };
         movers.spawn(mover.work(Arc::clone(&is_over)));
     }
+    let couriers = (0..3).map(|_| move_record(client.clone(), Arc::clone(&is_over)));
+    let couriers: JoinSet<_> = couriers.collect();
     let auditor = tokio::spawn(audit(client.clone(), nodes, Arc::clone(&is_over)));
     let (bank, kills) = bank.trouble(random, Instant::now() + duration()).await;
     is_over.store(true, Ordering::Relaxed);
     let movers = timeout(2 * PATIENCE, movers.join_all()).await;
     let movers = movers.expect("each transfer has an end");
     let looks = auditor.await.expect("the sum was always the same");
+    couriers.join_all().await;
     bank.until_nothing_is_pending().await;
 
     let mut balances: BTreeMap<_, _> = accounts(nodes).into_iter().map(|a| (a, MONEY)).collect();

@@ -135,7 +135,37 @@ impl Client {
     /// Changes objects at one or several nodes: all or none. See [`Transaction`].
     #[cfg(feature = "txn")]
     pub fn transaction(&self) -> Transaction {
-        Transaction::new(Arc::clone(&self.objects))
+        Transaction::new(self.object_client()).confirmed_by(self)
+    }
+
+    #[cfg(feature = "txn")]
+    pub(crate) fn object_client(&self) -> Arc<ObjectClient> {
+        Arc::clone(&self.objects)
+    }
+
+    /// Asks the lock service about the hold with `token`. Returns `None` if an old server refuses.
+    #[cfg(feature = "txn")]
+    pub(crate) async fn check_hold(
+        &self,
+        type_id: rm_core::id::TypeId,
+        key: &rm_core::id::ResourceKey,
+        token: u64,
+    ) -> Option<rm_core::runtime::HoldState> {
+        if self.is_inherited() {
+            return Some(rm_core::runtime::HoldState::NotHeld);
+        }
+        let query = rm_core::runtime::HoldQuery {
+            type_id,
+            key: key.clone(),
+            token,
+        };
+        crate::hold_checks::ask_root(
+            &self.context,
+            &self.domain,
+            query,
+            crate::hold_checks::CLIENT_WAIT,
+        )
+        .await
     }
 
     /// A named piece of work on entities that nobody else may work on meanwhile. See [`OperationRequest`].

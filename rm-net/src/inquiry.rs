@@ -33,6 +33,18 @@ impl Inquiries {
         query: Query,
         patience: Duration,
     ) -> Result<Answer, InspectError> {
+        let question = |id| Body::Inspect { id, query };
+        self.send(executor, peer, question, patience).await
+    }
+
+    /// Sends the packet that `question` builds from a new ID, and waits for the answer.
+    pub(crate) async fn send(
+        &self,
+        executor: &Executor,
+        peer: &Peer,
+        question: impl FnOnce(u64) -> Body,
+        patience: Duration,
+    ) -> Result<Answer, InspectError> {
         // Relaxed: only uniqueness counts.
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
@@ -42,7 +54,7 @@ impl Inquiries {
             inquiries: self,
             asked,
         };
-        if !peer.say(Body::Inspect { id, query }) {
+        if !peer.say(question(id)) {
             return Err(InspectError::Unavailable);
         }
         match executor.within(patience, receiver).await {

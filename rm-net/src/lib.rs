@@ -61,6 +61,7 @@ mod context;
 mod domain;
 mod durable;
 mod executor;
+mod hold_checks;
 #[cfg(all(feature = "http", unix))]
 mod http;
 mod inquiry;

@@ -115,6 +115,8 @@ pub(crate) struct Peer {
     pub(crate) commands: Arc<Semaphore>,
     /// One permit for each of its questions that may be answered at once.
     pub(crate) questions: Arc<Semaphore>,
+    /// One permit for each hold check that may be sent to the peer, which drops excess questions.
+    pub(crate) hold_checks: Semaphore,
 }
 
 impl Peer {
@@ -150,6 +152,7 @@ impl Peer {
             wants: Mutex::default(),
             commands: Arc::new(Semaphore::new(1)),
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
+            hold_checks: Semaphore::new(QUESTIONS_MAX * 3 / 4),
         })
     }
 
@@ -471,6 +474,7 @@ const fn is_aside(body: &Body) -> bool {
         body,
         Body::Command { .. }
             | Body::Inspect { .. }
+            | Body::CheckHold { .. }
             | Body::Inspected { .. }
             | Body::Look(_)
             | Body::Report(_)

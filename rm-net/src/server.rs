@@ -35,6 +35,7 @@ mod answers;
 pub(crate) mod commands;
 mod events;
 pub(crate) mod files;
+mod hold_checks;
 mod lending;
 mod maintenance;
 mod operators;

@@ -177,7 +177,7 @@ pub(crate) fn set_transactions(pending: usize) {
 pub(crate) fn count_transaction(outcome: &rm_txn::Outcome) {
     use rm_txn::{Outcome, Refusal};
     let outcome = match outcome {
-        Outcome::Committed(_) => "committed",
+        Outcome::Committed(..) => "committed",
         Outcome::Read(_) => "read",
         Outcome::Forgotten => "forgotten",
         Outcome::Refused(refusal) => match refusal {

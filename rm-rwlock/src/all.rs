@@ -334,6 +334,12 @@ macro_rules! with_guard {
     };
 }
 
+impl rm_core::runtime::Fenced for AnyGuard {
+    fn fencing(&self) -> (rm_core::id::TypeId, &rm_core::id::ResourceKey, u64) {
+        with_guard!(self, guard => guard.fencing())
+    }
+}
+
 impl AnyGuard {
     /// The mode in which the lock is held.
     #[must_use]

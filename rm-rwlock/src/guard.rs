@@ -219,6 +219,12 @@ impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
     }
 }
 
+impl<M: Mode, R: ResourceRef<RwLockType>> rm_core::runtime::Fenced for Guard<M, R> {
+    fn fencing(&self) -> (rm_core::id::TypeId, &rm_core::id::ResourceKey, u64) {
+        self.held.fencing()
+    }
+}
+
 impl<M: Mode, R: ResourceRef<RwLockType>> fmt::Debug for Guard<M, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Guard")

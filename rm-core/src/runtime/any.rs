@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use super::drain_report::{Draining, WindUpReport};
+use super::hold_check::HoldState;
 use super::lent::Lent;
 use super::node_event::NodeEvent;
 use super::routes::Connect;
@@ -79,6 +80,8 @@ pub(super) trait AnyInspect {
     fn show(&self, key: &ResourceKey, names: &PeerNames<'_>)
     -> Option<(ResourceView, Vec<PeerId>)>;
     fn debtors(&self, key: &ResourceKey) -> Vec<PeerId>;
+    /// Returns the state of the hold with `token` at this node, and the resource's debtors.
+    fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>);
     /// Adds the requests that wait here for resources whose name starts with `prefix`.
     fn waits(
         &self,

@@ -22,7 +22,7 @@ use super::domain::Domain;
 use super::lease_deadline::LeaseDeadline;
 use super::node_event::NodeEvent;
 use super::routes::CreditorLink;
-use crate::id::PeerId;
+use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::time::Time;
 use crate::view::{RootId, View};
 
@@ -80,6 +80,14 @@ impl Domain {
         self.context().host.rearm();
         self.tell(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
+    }
+
+    /// Returns the session over which a resource is borrowed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn creditor_of(&self, type_id: TypeId, key: &ResourceKey) -> Option<PeerId> {
+        let routes = self.context().routes();
+        routes.find(type_id, key).map(|link| link.peer)
     }
 
     /// Notifies the resources if a lease has ended by `now`.

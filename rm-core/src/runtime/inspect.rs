@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::any::{AnyInspect, AnyTable, Longest, PeerNames, Visible};
 use super::context::DomainContext;
 use super::domain::Domain;
+use super::hold_check::HoldState;
 use super::resource::Resource;
 use super::shard::ShardEntry;
 use super::table::Table;
@@ -198,6 +199,22 @@ impl<T: ResourceType> AnyInspect for Table<T> {
     fn debtors(&self, key: &ResourceKey) -> Vec<PeerId> {
         self.find(key).map_or_else(Vec::new, |resource| {
             resource.with_owner(|owner| owner.loans().map(|(peer, _)| peer).collect())
+        })
+    }
+
+    fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>) {
+        let Some(resource) = self.find(key) else {
+            // The clock of an evicted resource survives in its shard. A token of another epoch
+            // may come from another lock service, so it is not compared.
+            let clock = self.shard(key).lock().numbers.fence;
+            let clock = if clock >> 32 == token >> 32 { clock } else { 0 };
+            return (HoldState::of(token, clock, []), Vec::new());
+        };
+        resource.expire_holds();
+        resource.with_owner(|owner| {
+            let held = owner.holds().map(|(_, hold)| hold.fence);
+            let state = HoldState::of(token, owner.fence().now(), held);
+            (state, owner.loans().map(|(peer, _)| peer).collect())
         })
     }
 

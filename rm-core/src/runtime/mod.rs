@@ -62,6 +62,7 @@ mod failure;
 mod foreign;
 mod gate;
 mod guard_methods;
+mod hold_check;
 mod host;
 mod hot_keys;
 mod inspect;
@@ -107,6 +108,7 @@ pub use self::failure::{AcquireError, Holder};
 pub use self::gate::FastPath;
 #[doc(hidden)]
 pub use self::gate::FastPath as Door;
+pub use self::hold_check::{Fenced, HoldQuery, HoldState};
 pub use self::host::Host;
 pub use self::lease_deadline::LeaseDeadline;
 #[doc(hidden)]

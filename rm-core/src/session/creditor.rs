@@ -159,6 +159,7 @@ impl CreditorSession {
             Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
+            | Body::CheckHold { .. }
             | Body::Inspected { .. }
             | Body::Look(_)
             | Body::Report(_)

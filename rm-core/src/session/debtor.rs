@@ -177,6 +177,7 @@ impl DebtorSession {
             Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
+            | Body::CheckHold { .. }
             | Body::Inspected { .. }
             | Body::Look(_)
             | Body::Report(_)

@@ -92,7 +92,16 @@ pub enum Body {
         /// The question.
         query: Query,
     },
-    /// The answer to `Inspect`.
+    /// Either side: is this hold still live? Answered by `Inspected`.
+    ///
+    /// It is encoded as a `Show` query with a token, which earlier versions answer as a `Show`.
+    CheckHold {
+        /// The ID that the answer repeats.
+        id: u64,
+        /// The hold.
+        query: crate::runtime::HoldQuery,
+    },
+    /// The answer to `Inspect` or `CheckHold`.
     Inspected {
         /// The id of the question.
         id: u64,

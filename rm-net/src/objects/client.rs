@@ -55,6 +55,8 @@ pub(super) struct HomeLink {
     pub(super) node: String,
     /// The identity of the home.
     pub(super) home: HomeId,
+    /// Whether the server asks for the confirmation of a fenced transaction.
+    pub(super) confirms: bool,
     outlet: Outlet,
     next: AtomicU64,
     waiting: Arc<Waiting>,
@@ -206,6 +208,12 @@ impl ObjectClient {
         !known.addresses.is_empty() && !known.addresses.contains_key(node)
     }
 
+    /// Returns `true` if this client has ever had a connection to `node`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn has_connected(&self, node: &str) -> bool {
+        lock(&self.known).links.contains_key(node)
+    }
+
     /// The names of the homes that are known.
     pub(super) fn nodes(&self) -> Vec<String> {
         lock(&self.known).addresses.keys().cloned().collect()
@@ -273,6 +281,7 @@ impl ObjectClient {
         let link = Arc::new(HomeLink {
             node: introduction.node,
             home,
+            confirms: introduction.confirms,
             outlet,
             next: AtomicU64::new(1),
             waiting,

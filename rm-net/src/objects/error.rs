@@ -4,7 +4,7 @@ use rm_txn::TransactionId;
 use thiserror::Error;
 
 use super::wire::pb;
-use super::{MARK, Object};
+use super::{Object, marks};
 use crate::error::INHERITED;
 use crate::executor::Executor;
 
@@ -20,10 +20,10 @@ pub enum CommitError {
         /// The version that it has.
         version: u64,
     },
-    /// The lock that the transaction was made under has been given to somebody else since.
+    /// A lock that fences the transaction is no longer held.
     #[error("{text}")]
     Fenced {
-        /// The highest token that was seen.
+        /// A later token or clock value of the lock, or 0 if none is known.
         mark: u64,
         /// In words.
         text: String,
@@ -94,6 +94,11 @@ impl CommitError {
         }
     }
 
+    pub(crate) fn unexpected_answer() -> Self {
+        let text = "an object server sent an answer that does not match the request".into();
+        Self::Invalid { text }
+    }
+
     /// Returns what a home says of a transaction of which it did nothing.
     pub(crate) fn of(failure: pb::Failure) -> Self {
         use pb::failure::Code;
@@ -109,10 +114,12 @@ impl CommitError {
             },
             Code::Fenced => {
                 let mark = failure.number;
-                let name = failure.key.strip_prefix(MARK).unwrap_or(&failure.key);
+                let name = marks::lock_of(&failure.key).map_or(&*failure.key, |(_, name)| name);
                 let name = String::from_utf8_lossy(name);
-                let text =
-                    format!("somebody else has had the lock '{name}' since, with token {mark}");
+                let text = format!(
+                    "the lock '{name}' has had another holder since: '{}' has seen token {mark} (see 'rmctl txn mark ls')",
+                    failure.node
+                );
                 Self::Fenced { mark, text }
             }
             Code::Busy => Self::Busy { by, text },

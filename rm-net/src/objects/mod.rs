@@ -18,8 +18,10 @@ pub use rm_txn::{TransactionId, Version};
 mod client;
 mod connection;
 mod error;
+mod fencing;
 #[cfg(feature = "objects")]
 pub(crate) mod home;
+mod marks;
 pub(crate) mod operate;
 pub mod operation;
 mod outlet;
@@ -35,8 +37,10 @@ pub(crate) use self::client::ObjectClient;
 #[cfg(feature = "objects")]
 pub(crate) use self::connection::is_for_objects;
 pub use self::error::CommitError;
+pub use self::fencing::Hold;
 #[cfg(feature = "objects")]
 pub use self::home::{Change, Participant, Rejected};
+pub use self::marks::Mark;
 pub use self::operate::Fate;
 pub use self::snapshot::Snapshot;
 pub use self::transaction::{Committed, Transaction};

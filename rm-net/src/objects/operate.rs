@@ -90,14 +90,23 @@ impl ObjectClient {
         coordinator: Option<&str>,
     ) -> Result<Fate, CommitError> {
         let question = Question::Outcome(wire::id_out(id));
-        let answers = match coordinator {
-            Some(node) => {
-                let answer = self.ask_one(node, question).await;
-                BTreeMap::from([(node.to_owned(), answer)])
-            }
-            None => self.ask_all(question).await?,
+        let Some(node) = coordinator else {
+            return Ok(fate_of(&self.ask_all(question).await?));
         };
-        Ok(fate_of(&answers))
+        let answer = self.ask_one(node, question.clone()).await;
+        let fate = fate_of(&BTreeMap::from([(node.to_owned(), answer)]));
+        if fate != Fate::NotDone {
+            return Ok(fate);
+        }
+        // A server that has no record may simply not be the coordinator.
+        let others = self
+            .ask_all(question)
+            .await
+            .map(|answers| fate_of(&answers));
+        Ok(match others {
+            Ok(other @ (Fate::Committed(_) | Fate::Running)) => other,
+            _ => fate,
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use rm_txn::{HomeId, ReadRound};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -18,6 +19,9 @@ use super::{Object, Seen};
 
 /// After so many changes in between, the objects are locked to be read.
 const LOOKS_MAX: usize = 3;
+
+/// One round of reads, by the identity of each server.
+type Rounds = BTreeMap<HomeId, ReadRound>;
 
 /// A read of several objects, as they were at one moment.
 ///
@@ -49,17 +53,16 @@ impl Snapshot {
             let keys = by_node.entry(Arc::clone(&object.node)).or_default();
             keys.push(wire::key_out(&object.key));
         }
-        let mut former = None;
+        let mut former = Rounds::new();
         for _ in 0..=LOOKS_MAX {
-            let seen = self.look_once(&by_node).await?;
-            let versions: BTreeMap<_, _> = seen
-                .iter()
-                .map(|(object, seen)| (object.clone(), seen.version))
-                .collect();
-            if by_node.len() <= 1 || former.as_ref() == Some(&versions) {
+            let (seen, rounds) = self.look_once(&by_node).await?;
+            let repeats = |(home, round): (&HomeId, &ReadRound)| {
+                former.get(home).is_some_and(|former| round.repeats(former))
+            };
+            if by_node.len() <= 1 || rounds.iter().all(repeats) {
                 return self.in_order(seen);
             }
-            former = Some(versions);
+            former = rounds;
         }
         // They change all the time: each is locked, then read.
         let new = Transaction::new(Arc::clone(&self.client)).label("snapshot");
@@ -69,7 +72,7 @@ impl Snapshot {
                 let seen = seen.into_iter().map(|seen| (seen.object.clone(), seen));
                 self.in_order(seen.collect())
             }
-            TransactionEnd::Committed(_) => Err(nonsense()),
+            TransactionEnd::Committed(..) => Err(CommitError::unexpected_answer()),
         }
     }
 
@@ -77,7 +80,7 @@ impl Snapshot {
     async fn look_once(
         &self,
         by_node: &BTreeMap<Arc<str>, Vec<bytes::Bytes>>,
-    ) -> Result<BTreeMap<Object, Seen>, CommitError> {
+    ) -> Result<(BTreeMap<Object, Seen>, Rounds), CommitError> {
         let mut asked = JoinSet::new();
         for (node, keys) in by_node {
             let (client, node) = (Arc::clone(&self.client), Arc::clone(node));
@@ -87,48 +90,60 @@ impl Snapshot {
                 for _ in 0..2 {
                     let link = client.link(&node).await?;
                     if let Some(answer) = link.ask(Question::Read(keys.clone())).await {
-                        return Ok(answer);
+                        return Ok((link.home, answer));
                     }
                 }
                 let text = format!("the connection to '{node}' breaks");
                 Err(CommitError::Unavailable { text })
             });
         }
-        let mut all = BTreeMap::new();
+        let (mut all, mut rounds) = (BTreeMap::new(), Rounds::new());
         while let Some(answer) = asked.join_next().await {
-            match answer.map_err(|_| nonsense())?? {
-                Answer::Values(values) => {
+            let (home, answer) = answer.map_err(|_| CommitError::unexpected_answer())??;
+            match answer {
+                Answer::Values(pb::Values {
+                    values,
+                    last_deletion,
+                }) => {
+                    let versions = values.iter().map(|seen| seen.version).collect();
+                    rounds.insert(
+                        home,
+                        ReadRound {
+                            versions,
+                            last_deletion,
+                        },
+                    );
                     let seen = seen_in(values)?.into_iter();
                     all.extend(seen.map(|seen| (seen.object.clone(), seen)));
                 }
                 Answer::Failure(failure) => return Err(CommitError::of(failure)),
-                _ => return Err(nonsense()),
+                _ => return Err(CommitError::unexpected_answer()),
             }
         }
-        Ok(all)
+        Ok((all, rounds))
     }
 
     /// In the order in which they were asked for.
     fn in_order(&self, seen: BTreeMap<Object, Seen>) -> Result<Vec<Seen>, CommitError> {
-        let one = |object: &Object| seen.get(object).cloned().ok_or_else(nonsense);
+        let one = |object: &Object| {
+            seen.get(object)
+                .cloned()
+                .ok_or_else(CommitError::unexpected_answer)
+        };
         self.objects.iter().map(one).collect()
     }
 }
 
-fn nonsense() -> CommitError {
-    let text = "a home answered something else than it was asked".into();
-    CommitError::Invalid { text }
-}
-
-pub(super) fn seen_in(values: pb::Values) -> Result<Vec<Seen>, CommitError> {
+pub(super) fn seen_in(values: Vec<pb::Seen>) -> Result<Vec<Seen>, CommitError> {
     let one = |seen: pb::Seen| {
         Ok(Seen {
-            object: Object::new(&seen.node, &seen.key).map_err(|_| nonsense())?,
+            object: Object::new(&seen.node, &seen.key)
+                .map_err(|_| CommitError::unexpected_answer())?,
             version: seen.version,
             value: seen.value.map(|value| value.to_vec()),
         })
     };
-    values.values.into_iter().map(one).collect()
+    values.into_iter().map(one).collect()
 }
 
 impl IntoFuture for Snapshot {

@@ -6,25 +6,25 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::resource::ResourceType as _;
+use rm_core::runtime::Fenced;
+use rm_rwlock::RwLockType;
 use rm_txn::{Key, Operation, Part, Step, TransactionId, Value, Version, is_writer};
-use tokio::time::{Instant, sleep, timeout_at};
 
-use super::client::{HomeLink, ObjectClient};
+use super::client::ObjectClient;
 use super::error::CommitError;
+use super::fencing::Hold;
 use super::operation::Operation as NamedOperation;
-use super::wire::pb::request::Question;
-use super::wire::pb::response::Answer;
 use super::wire::{self, HOMES_MAX, PART_BYTES_MAX, STEPS_MAX, VALUE_BYTES_MAX, pb};
-use super::{MARK, Object, Seen};
+use super::{Object, Seen, marks};
+use crate::Client;
+
+mod commit;
 
 /// The time that a transaction has to lock its objects, unless it says otherwise.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest time.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
-/// The coordinator answers at the end of that time; it is waited for so much longer.
-const GRACE: Duration = Duration::from_secs(2);
-/// A coordinator that cannot be reached is tried again after so long.
-const AGAIN: Duration = Duration::from_millis(100);
 
 /// Changes to objects at one or several homes: all of them happen, or none.
 ///
@@ -53,9 +53,12 @@ pub struct Transaction {
     /// The home of the first object that is written, or that was chosen.
     coordinator: Option<Arc<str>>,
     is_impatient: bool,
-    /// The marks of the locks that it is made under, with their tokens.
-    locks: Vec<(Key, u64)>,
-    is_lock_too_long: bool,
+    /// The holds that fence the transaction, each with the key of its mark.
+    locks: Vec<(Key, Hold)>,
+    /// The client whose lock service confirms the holds. A snapshot has none.
+    lock_client: Option<Client>,
+    /// The reason why the name of a lock cannot have a mark.
+    bad_lock: Option<CommitError>,
     /// The operation that it belongs to was over.
     is_too_late: bool,
     timeout: Duration,
@@ -74,7 +77,8 @@ pub struct Committed {
 
 /// The result of a transaction.
 pub(super) enum TransactionEnd {
-    Committed(Committed),
+    /// The transaction committed, with the results of its `add` steps.
+    Committed(Committed, Vec<Seen>),
     Read(Vec<Seen>),
 }
 
@@ -87,11 +91,18 @@ impl Transaction {
             coordinator: None,
             is_impatient: false,
             locks: Vec::new(),
-            is_lock_too_long: false,
+            lock_client: None,
+            bad_lock: None,
             is_too_late: false,
             timeout: TIMEOUT,
             label: Arc::default(),
         }
+    }
+
+    /// Sets the client whose lock service confirms the holds.
+    pub(crate) fn confirmed_by(mut self, client: &Client) -> Self {
+        self.lock_client = Some(client.clone());
+        self
     }
 
     fn step(mut self, object: &Object, operation: Operation) -> Self {
@@ -119,27 +130,100 @@ impl Transaction {
         self.step(object, Operation::Delete)
     }
 
+    /// Adds `amount` to the object atomically. This is a durable counter.
+    ///
+    /// The value is a decimal `i64`, and an absent object counts as 0. Concurrent additions wait
+    /// for each other, so they need no retry loop. The transaction fails with
+    /// [`CommitError::Rejected`] if the value is not a number or the sum overflows. Use
+    /// [`commit_with_sums`](Self::commit_with_sums) to get the result.
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "the method adds a step to a builder"
+    )]
+    pub fn add(self, object: &Object, amount: i64) -> Self {
+        self.step(object, Operation::Add(amount))
+    }
+
+    /// Commits the transaction, and returns the new value of each object given to [`add`](Self::add).
+    ///
+    /// ```no_run
+    /// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let orders = client.object("n1:orders/last")?;
+    /// let (_, sums) = client.transaction().add(&orders, 1).commit_with_sums().await?;
+    /// println!("order number {}", sums[&orders]);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like an awaited transaction.
+    pub async fn commit_with_sums(self) -> Result<(Committed, BTreeMap<Object, i64>), CommitError> {
+        let id = self.id;
+        match self.run().await? {
+            TransactionEnd::Committed(committed, sums) => {
+                let sum = |seen: Seen| {
+                    let sum = str::from_utf8(&seen.value?).ok()?.parse().ok()?;
+                    Some((seen.object, sum))
+                };
+                Ok((committed, sums.into_iter().filter_map(sum).collect()))
+            }
+            // The transaction had only conditions, and they held.
+            TransactionEnd::Read(_) => Ok((Committed { id, version: 0 }, BTreeMap::new())),
+        }
+    }
+
+    /// Includes `node` in the transaction, so that its marks rise although no object changes there.
+    pub(super) fn fence_at(mut self, node: &str) -> Self {
+        self.steps.entry(node.into()).or_default();
+        self
+    }
+
+    /// Deletes the mark with this key at `node`.
+    pub(super) fn delete_mark(self, node: &str, key: Key) -> Self {
+        let node = node.into();
+        self.delete(&Object { node, key })
+    }
+
     pub(super) fn read(self, object: &Object) -> Self {
         self.step(object, Operation::Read)
     }
 
-    /// Only while nobody else has had the lock `name` since it gave `token`: that is
-    /// [`Guard::fence`](rm_rwlock::Guard::fence). Each home that is written compares the token with the highest one that it has
-    /// seen of that lock, and keeps it if it is a writer's. A reader's token is good beside a writer's only: see FENCING.
-    pub fn under(mut self, name: impl AsRef<[u8]>, token: u64) -> Self {
-        match Key::new(&[MARK, name.as_ref()].concat()) {
-            Ok(key) => self.locks.push((key, token)),
-            Err(_) => self.is_lock_too_long = true,
+    /// Commits only if `guard` still holds its lock after all objects are locked.
+    ///
+    /// A later holder of the lock therefore never sees this transaction take effect. Keep the guard
+    /// until the transaction has completed. The guard may be of any lock type, and must come from
+    /// the lock service that this client uses; otherwise see [`Hold::issued_by`].
+    pub fn under_guard(self, guard: &impl Fenced) -> Self {
+        self.under_hold(Hold::of(guard))
+    }
+
+    /// Like [`under_guard`](Self::under_guard), for a lock that another process may hold.
+    pub fn under_hold(mut self, hold: Hold) -> Self {
+        match marks::key_of(hold.type_id(), hold.name()) {
+            Ok(key) => self.locks.push((key, hold)),
+            Err(error) => self.bad_lock = Some(error),
         }
         self
     }
 
-    /// Only while the operation has its entities: as [`under`](Self::under) for each of them.
+    /// Commits only if the RW lock `name` has had no other holder since it issued `token`.
+    ///
+    /// `token` is the value of [`Guard::fence`](rm_rwlock::Guard::fence). The transaction fails if
+    /// the client's lock service knows of a later holder, or if an object server has seen a higher
+    /// token. A token that the lock service does not know is accepted, because it may come from
+    /// another service. Prefer [`under_guard`](Self::under_guard), which has no such exception.
+    pub fn under(self, name: impl AsRef<[u8]>, token: u64) -> Self {
+        self.under_hold(Hold::new(RwLockType::ID, name, token).of_unknown_origin())
+    }
+
+    /// Commits only while `operation` holds its entities, like [`under_guard`](Self::under_guard).
     pub fn under_operation(self, operation: &NamedOperation) -> Self {
         let tokens = operation.tokens();
         let is_over = tokens.is_empty();
         let all = tokens.into_iter();
-        let under = all.fold(self, |under, (name, token)| under.under(name, token));
+        let under = all.fold(self, |under, (name, token)| {
+            under.under_hold(Hold::new(RwLockType::ID, name, token))
+        });
         Self {
             is_too_late: under.is_too_late || is_over,
             ..under
@@ -196,11 +280,10 @@ impl Transaction {
             let text = "the operation is over: its time has run out, or a lock was lost".into();
             return Err(CommitError::Fenced { mark: 0, text });
         }
-        if self.is_lock_too_long {
-            let text = "the name of a lock that a transaction is made under has 249 bytes at most";
-            return invalid(text.into());
+        if let Some(error) = &self.bad_lock {
+            return Err(error.clone());
         }
-        if !self.locks.is_empty() && !self.locks.iter().any(|(_, token)| is_writer(*token)) {
+        if !self.locks.is_empty() && !self.locks.iter().any(|(_, hold)| is_writer(hold.token())) {
             let text = "a shared lock protects no change: take one exclusively";
             return invalid(text.into());
         }
@@ -241,10 +324,10 @@ impl Transaction {
         Ok(())
     }
 
-    fn to_wire(&self, home: Option<rm_txn::HomeId>) -> pb::Transaction {
-        let marks = self.locks.iter().map(|(key, token)| Step {
+    fn to_wire(&self, home: Option<rm_txn::HomeId>, within: Duration) -> pb::Transaction {
+        let marks = self.locks.iter().map(|(key, hold)| Step {
             key: key.clone(),
-            operation: Operation::Fence(*token),
+            operation: Operation::Fence(hold.token()),
         });
         let part = |(node, steps): (&Arc<str>, &Vec<Step>)| {
             let part = Part {
@@ -261,11 +344,9 @@ impl Transaction {
             home: home.map(wire::home_out).unwrap_or_default(),
             parts: self.steps.iter().map(part).collect(),
             is_impatient: self.is_impatient,
-            within_nanos: u64::try_from(self.timeout.as_nanos())
-                .unwrap_or(u64::MAX)
-                .max(1),
+            within_nanos: u64::try_from(within.as_nanos()).unwrap_or(u64::MAX).max(1),
             label: self.label.to_string(),
-            needs_confirmation: false,
+            needs_confirmation: self.locks.iter().any(|(_, hold)| hold.needs_check()),
         }
     }
 
@@ -277,16 +358,11 @@ impl Transaction {
         }
         self.check()?;
         let (id, node) = (self.id, self.coordinator_node());
-        let ended = client.executor.run(self.bring());
-        ended.await.unwrap_or_else(|error| {
-            Err(match CommitError::not_run(&client.executor, &error) {
-                // The process forked after the transaction had started, so the parent may commit it.
-                CommitError::Inherited => CommitError::Unknown {
-                    id,
-                    node: node.to_string(),
-                },
-                error => error,
-            })
+        let ended = client.executor.run(commit::commit(self)).await;
+        // The task may have sent the request before its runtime ended or the process forked.
+        ended.unwrap_or_else(|_| {
+            let node = node.to_string();
+            Err(CommitError::Unknown { id, node })
         })
     }
 
@@ -295,79 +371,6 @@ impl Transaction {
         let first = self.steps.keys().next().expect("it does something");
         Arc::clone(self.coordinator.as_ref().unwrap_or(first))
     }
-
-    async fn bring(self) -> Result<TransactionEnd, CommitError> {
-        let node = self.coordinator_node();
-        let until = Instant::now() + self.timeout;
-        // The home that may have carried it out.
-        let mut asked = None;
-        loop {
-            let failed = match timeout_at(until + GRACE, self.client.link(&node)).await {
-                Ok(Ok(link)) => {
-                    let question = Question::Run(self.to_wire(asked));
-                    let is_first = asked.is_none();
-                    asked.get_or_insert(link.home);
-                    let mut withdrawal = Withdrawal(Some((&link, self.id)));
-                    let answer = timeout_at(until + GRACE, link.ask(question)).await;
-                    withdrawal.0 = None;
-                    match answer {
-                        Ok(Some(Answer::Failure(failure)))
-                            if is_first && failure.code() == pb::failure::Code::Forgotten =>
-                        {
-                            return Err(self.client.behind(&node, failure.number));
-                        }
-                        Ok(Some(answer)) => return self.ended(answer, &node),
-                        Ok(None) | Err(_) => None,
-                    }
-                }
-                // It does not help to wait for a name that nobody knows.
-                Ok(Err(error)) if self.client.is_stranger(&node) => return Err(error),
-                Ok(Err(error)) => Some(error),
-                Err(_) => None,
-            };
-            if Instant::now() + AGAIN >= until {
-                let (id, node) = (self.id, node.to_string());
-                let unknown = CommitError::Unknown { id, node };
-                if asked.is_some() {
-                    return Err(unknown);
-                }
-                // Nobody has heard of it.
-                return Err(failed.unwrap_or_else(|| {
-                    let text = "no home answered in time".into();
-                    CommitError::Unavailable { text }
-                }));
-            }
-            sleep(AGAIN).await;
-        }
-    }
-
-    fn ended(&self, answer: Answer, node: &str) -> Result<TransactionEnd, CommitError> {
-        let id = self.id;
-        match answer {
-            Answer::Committed(version) => Ok(TransactionEnd::Committed(Committed { id, version })),
-            Answer::Values(values) => Ok(TransactionEnd::Read(super::snapshot::seen_in(values)?)),
-            Answer::Failure(failure) if failure.code() == pb::failure::Code::Forgotten => {
-                let node = node.into();
-                Err(CommitError::Unknown { id, node })
-            }
-            Answer::Failure(failure) => Err(CommitError::of(failure)),
-            _ => {
-                let text = "the home answered something else".into();
-                Err(CommitError::Invalid { text })
-            }
-        }
-    }
-}
-
-/// A guard that withdraws a transaction when nobody waits for it any more.
-struct Withdrawal<'a>(Option<(&'a HomeLink, TransactionId)>);
-
-impl Drop for Withdrawal<'_> {
-    fn drop(&mut self) {
-        if let Some((link, id)) = self.0 {
-            link.withdraw(id);
-        }
-    }
 }
 
 impl IntoFuture for Transaction {
@@ -375,13 +378,6 @@ impl IntoFuture for Transaction {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            let (id, version) = (self.id, 0);
-            Ok(match self.run().await? {
-                TransactionEnd::Committed(committed) => committed,
-                // It only expected something, and that was so.
-                TransactionEnd::Read(_) => Committed { id, version },
-            })
-        })
+        Box::pin(async move { Ok(self.commit_with_sums().await?.0) })
     }
 }

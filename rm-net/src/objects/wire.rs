@@ -83,14 +83,14 @@ pub(crate) fn home_in(bytes: &[u8]) -> Result<HomeId, BadFrame> {
     Ok(HomeId(u128::from_be_bytes(bytes)))
 }
 
-fn attempt_out(attempt: Attempt) -> pb::Attempt {
+pub(crate) fn attempt_out(attempt: Attempt) -> pb::Attempt {
     pb::Attempt {
         run: attempt.run,
         number: attempt.number,
     }
 }
 
-fn attempt_in(attempt: Option<pb::Attempt>) -> Attempt {
+pub(crate) fn attempt_in(attempt: Option<pb::Attempt>) -> Attempt {
     let attempt = attempt.unwrap_or_default();
     Attempt {
         run: attempt.run,
@@ -116,6 +116,7 @@ pub(crate) fn part_out(part: &Part) -> pb::Part {
             Operation::Put(value) => Out::Put(Bytes::copy_from_slice(value)),
             Operation::Delete => Out::Delete(true),
             Operation::Fence(token) => Out::Fence(*token),
+            Operation::Add(amount) => Out::Add(*amount),
         }),
     };
     pb::Part {
@@ -141,7 +142,8 @@ pub(crate) fn part_in(part: pb::Part) -> Result<Part, BadFrame> {
                 Some(In::Put(value)) => Operation::Put(value[..].into()),
                 Some(In::Delete(_)) => Operation::Delete,
                 Some(In::Fence(token)) => Operation::Fence(token),
-                Some(In::Add(_)) | None => {
+                Some(In::Add(amount)) => Operation::Add(amount),
+                None => {
                     return Err(BadFrame::Invalid("an operation is not known here"));
                 }
             },
@@ -173,25 +175,13 @@ fn seen_out(seen: &Seen) -> pb::Seen {
     }
 }
 
-fn seen_in(seen: pb::Seen) -> Result<Seen, BadFrame> {
+pub(crate) fn seen_in(seen: pb::Seen) -> Result<Seen, BadFrame> {
     Ok(Seen {
         home: home_in(&seen.home)?,
         key: key_in(&seen.key)?,
         version: seen.version,
         value: seen.value.map(|value| Value::from(&value[..])),
     })
-}
-
-/// Says where values have more bytes than fit into a frame.
-pub(crate) fn check_size(seen: &[Seen]) -> Result<(), String> {
-    let values = seen.iter().filter_map(|seen| seen.value.as_deref());
-    let bytes: usize = values.map(<[u8]>::len).sum();
-    if bytes <= READ_BYTES_MAX {
-        return Ok(());
-    }
-    Err(format!(
-        "the objects have {bytes} bytes together: {READ_BYTES_MAX} can be read at once"
-    ))
 }
 
 /// Values as clients are told them, with the names of their homes.

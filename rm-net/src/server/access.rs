@@ -95,6 +95,17 @@ impl Server {
         }
     }
 
+    /// Returns `true` if `peer` may take or inspect the resource.
+    pub(super) fn may_lock(&self, peer: &Peer, type_id: TypeId, key: &ResourceKey) -> bool {
+        let allows = |action| {
+            self.check_peer(peer, action, Target::Resource(type_id, key))
+                .is_ok()
+        };
+        [Action::Read, Action::Write, Action::Inspect]
+            .into_iter()
+            .any(allows)
+    }
+
     pub(super) fn may_inspect(&self, peer: &Peer, type_id: TypeId, key: &ResourceKey) -> bool {
         let resource = Target::Resource(type_id, key);
         self.check_peer(peer, Action::Inspect, resource).is_ok()

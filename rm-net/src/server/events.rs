@@ -44,6 +44,7 @@ impl Handler for ServerHandler<'_> {
         };
         match body {
             Body::Command { id, command } => server.on_command(peer, id, command),
+            Body::CheckHold { id, query } => server.on_hold_check(peer, id, query),
             Body::Inspect { id, query } => server.on_question(peer, id, query),
             Body::Inspected { id, answer } => {
                 server.context.inquiries.on_answer(peer.id, id, answer);

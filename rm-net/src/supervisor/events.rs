@@ -284,6 +284,13 @@ impl Handler for ClientHandler {
                     self.peer.say(Body::Inspected { id, answer });
                 }
             },
+            Body::CheckHold { id, query } => match &self.server {
+                Some(server) => server.on_hold_check(&self.peer, id, query),
+                None => {
+                    let (state, _) = domain.check_hold(&query);
+                    self.peer.say(crate::hold_checks::reply(id, query, state));
+                }
+            },
             Body::Inspected { id, answer } => {
                 self.context.inquiries.on_answer(self.peer.id, id, answer);
             }

@@ -797,6 +797,12 @@ pub struct Inspect {
     /// Tells answers apart.
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    /// With `show`: asks only whether the hold with this fencing token is live. The question needs
+    /// the right to take the lock instead of `inspect`, and a relay passes it on to the root. The
+    /// answer names no node. Its only entry has the token if the hold is live, or else a later
+    /// token or clock value if there is one. `omitted` is 1 if a node did not answer.
+    #[prost(fixed64, optional, tag = "8")]
+    pub hold: ::core::option::Option<u64>,
     /// None known to the reader: a question of a later version, answered by `Inspected` without an answer.
     #[prost(oneof = "inspect::Query", tags = "2, 3, 4, 5, 6, 7")]
     pub query: ::core::option::Option<inspect::Query>,

@@ -8,6 +8,8 @@ use rm_core::inspect::{
     Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, Query, ResourceView, StatusView,
     Summary,
 };
+use rm_core::runtime::HoldQuery;
+use rm_core::session::packet::Body;
 
 use super::WireError;
 use super::generated as pb;
@@ -42,10 +44,37 @@ pub(super) fn query_out(id: u64, query: &Query) -> Result<pb::Inspect, WireError
         Query::Top { prefix, limit } => Some(Out::Top(top::query_out(prefix, *limit)?)),
         Query::Unknown => None,
     };
-    Ok(pb::Inspect { id, query })
+    Ok(pb::Inspect {
+        id,
+        hold: None,
+        query,
+    })
 }
 
-pub(super) fn query_in(query: Option<pb::inspect::Query>) -> Result<Query, WireError> {
+pub(super) fn hold_query_out(id: u64, query: &HoldQuery) -> Result<pb::Inspect, WireError> {
+    let (type_id, key) = (query.type_id, query.key.clone());
+    Ok(pb::Inspect {
+        hold: Some(query.token),
+        ..query_out(id, &Query::Show { type_id, key })?
+    })
+}
+
+pub(super) fn question_in(question: pb::Inspect) -> Result<Body, WireError> {
+    let id = question.id;
+    Ok(match (query_in(question.query)?, question.hold) {
+        (Query::Show { type_id, key }, Some(token)) => {
+            let query = HoldQuery {
+                type_id,
+                key,
+                token,
+            };
+            Body::CheckHold { id, query }
+        }
+        (query, _) => Body::Inspect { id, query },
+    })
+}
+
+fn query_in(query: Option<pb::inspect::Query>) -> Result<Query, WireError> {
     use pb::inspect::Query as In;
     Ok(match query {
         Some(In::List(list)) => {

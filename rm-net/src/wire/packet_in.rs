@@ -77,10 +77,7 @@ fn body(body: pb::packet::Body) -> Result<Body, WireError> {
             id: it.id,
             outcome: command::outcome_in(it.outcome)?,
         },
-        In::Inspect(it) => Body::Inspect {
-            id: it.id,
-            query: inspect::query_in(it.query)?,
-        },
+        In::Inspect(it) => inspect::question_in(it)?,
         In::Look(it) => Body::Look(Box::new(look::look_in(it)?)),
         In::View(view) => Body::View(cluster::view_in(view)?),
         In::Report(report) => Body::Report(cluster::report_in(report)?),

@@ -41,6 +41,7 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
             reason: text(reason),
         }),
         Body::Hello(it) => Out::Hello(hello(it)?),
+        Body::CheckHold { id, query } => Out::Inspect(inspect::hold_query_out(*id, query)?),
         Body::Inspect { id, query } => Out::Inspect(inspect::query_out(*id, query)?),
         Body::Inspected { id, answer } => Out::Inspected(inspect::answer_out(*id, answer)?),
         Body::Look(it) => Out::Look(look::look_out(it)?),

@@ -7,6 +7,8 @@ use std::time::Duration;
 use rm_net::{Client, Node};
 use tempfile::TempDir;
 
+use crate::proxy::Proxy;
+
 /// Two homes, `n1` and `n2`, that know each other.
 pub(crate) struct Homes {
     pub(crate) dir: TempDir,
@@ -50,6 +52,34 @@ impl Homes {
     pub(crate) async fn client(&self) -> Client {
         let endpoint = address(self.dir.path(), "n1");
         Client::connect(&endpoint).await.expect("connected")
+    }
+}
+
+/// One object server, `n1`, that can be reached directly and through a proxy.
+pub(crate) struct Proxied {
+    pub(crate) node: Node,
+    pub(crate) direct: String,
+    pub(crate) proxy: Proxy,
+    _dir: TempDir,
+}
+
+impl Proxied {
+    pub(crate) async fn start() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let builder = Node::builder().name("n1").listen("127.0.0.1:0");
+        let node = builder
+            .data_dir(dir.path())
+            .objects()
+            .start()
+            .await
+            .expect("started");
+        let direct = node.local_addr().expect("it listens").to_string();
+        Self {
+            proxy: Proxy::to(&direct).await,
+            node,
+            direct,
+            _dir: dir,
+        }
     }
 }
 

@@ -13,7 +13,12 @@ use rm_net::objects::operation::BeginError;
 use rm_net::objects::{Change, CommitError, Participant, Rejected};
 use rm_net::{Client, Node};
 
+mod fencing;
 mod homes;
+mod outcomes;
+#[expect(dead_code, reason = "other test targets use the rest")]
+#[path = "../common/proxy.rs"]
+mod proxy;
 mod trouble;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -222,6 +222,12 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     }
 }
 
+impl<R: ResourceRef<ByteRangeType>> rm_core::runtime::Fenced for Guard<R> {
+    fn fencing(&self) -> (rm_core::id::TypeId, &rm_core::id::ResourceKey, u64) {
+        self.held.fencing()
+    }
+}
+
 impl<R: ResourceRef<ByteRangeType>> sealed::Sealed for Guard<R> {}
 
 impl<R: ResourceRef<ByteRangeType>> Outcome<ByteRangeType, R> for Guard<R> {

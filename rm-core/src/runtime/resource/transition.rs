@@ -71,6 +71,11 @@ impl<T: ResourceType> Resource<T> {
         self.leave(transition);
     }
 
+    /// Ends the holds whose lease has expired.
+    pub(in crate::runtime) fn expire_holds(&self) {
+        self.input_unused(|_, _| {});
+    }
+
     /// An outside fact for the owner that is no use of the resource: what is idle stays so.
     pub(super) fn input_unused(&self, f: impl FnOnce(&mut ResourceState<T>, Time)) {
         let mut transition = self.enter_unused(ClockPrecision::Exact);

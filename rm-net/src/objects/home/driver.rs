@@ -8,13 +8,14 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
+use std::hash::RandomState;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use rm_core::access::Identity;
 use rm_txn::{
-    Effect, Home, HomeId, Input, Key, Limits, Outcome, Part, PartId, Refusal, Reminder, Request,
-    Say, Standing, TransactionId,
+    Attempt, Effect, Home, HomeId, Input, Key, Limits, Outcome, Part, PartId, Refusal, Reminder,
+    Request, Standing, TransactionId,
 };
 use tokio::sync::oneshot;
 
@@ -28,7 +29,9 @@ use crate::objects::outlet::Outlet;
 use crate::objects::wire::{self, pb};
 
 mod batches;
+mod confirmation;
 mod failure;
+mod future_ids;
 mod maintenance;
 mod operator;
 
@@ -62,7 +65,7 @@ pub(super) enum Question {
     Read(Vec<Key>),
     Confirm(pb::Confirmation),
     Find(pb::Find),
-    Marks(pb::Find),
+    Marks(pb::Find, Identity),
     Maintenance(pb::Maintenance, Identity),
     Pending,
     Settle(pb::Settlement),
@@ -74,6 +77,7 @@ pub(super) struct Submission {
     pub(super) id: TransactionId,
     pub(super) parts: BTreeMap<String, Arc<Part>>,
     pub(super) is_impatient: bool,
+    pub(super) needs_confirmation: bool,
     pub(super) until: tokio::time::Instant,
 }
 
@@ -100,6 +104,8 @@ enum HomeTimer {
     Expire(TransactionId),
     /// A read has waited long enough.
     Unread(u64),
+    /// A client has had long enough to confirm this attempt.
+    Unconfirmed(TransactionId, Attempt),
 }
 
 /// The machine, its disk, and all who wait for it.
@@ -122,12 +128,19 @@ pub(super) struct HomeDriver {
     /// While the disk cannot be written.
     broken: Option<Broken>,
     maintenance: maintenance::MaintenanceState,
+    /// The key from which the tickets of confirmations are derived.
+    tickets: RandomState,
+    future_ids: future_ids::FutureIds,
 }
 
 impl HomeDriver {
     pub(super) fn new(log: Log, face: Weak<ObjectHome>) -> rusqlite::Result<Self> {
         let mut effects = Vec::new();
-        let started = (Limits::default(), log.records()?);
+        let limits = Limits {
+            read_bytes_max: wire::READ_BYTES_MAX,
+            ..Limits::default()
+        };
+        let started = (limits, log.records()?);
         let home = Home::new(log.id(), log.run(), started, &log, &mut effects);
         Ok(Self {
             home,
@@ -141,6 +154,8 @@ impl HomeDriver {
             effects,
             answers: Vec::new(),
             broken: None,
+            tickets: RandomState::new(),
+            future_ids: future_ids::FutureIds::default(),
             maintenance: maintenance::MaintenanceState::default(),
             applying: HashSet::new(),
         })
@@ -198,6 +213,13 @@ impl HomeDriver {
 
     fn on_question(&mut self, question: Question, reply: Responder) {
         use pb::response::Answer;
+        if let Question::Run(Submission { id, .. }) | Question::Withdraw(id) | Question::Outcome(id) =
+            &question
+            && !self.future_ids.admit(*id, stamp_now().as_nanos())
+        {
+            let text = "too many recent transactions have IDs from the future: synchronize the clocks of clients and servers";
+            return reply.fail(pb::failure::Code::TooMany, text);
+        }
         let answer = match question {
             Question::Run(run) => {
                 self.clients.entry(run.id).or_default().push(reply);
@@ -221,8 +243,15 @@ impl HomeDriver {
                 let names = self.face.upgrade().map(|face| face.places.names());
                 Answer::Values(wire::values_out(&found, &names.unwrap_or_default()))
             }
-            Question::Confirm(_) | Question::Marks(_) => {
-                return reply.fail(pb::failure::Code::Invalid, "unsupported request");
+            Question::Confirm(confirmation) => return self.confirm(&confirmation, reply),
+            Question::Marks(find, who) => {
+                let Some(face) = self.face.upgrade() else {
+                    return;
+                };
+                let marks = self
+                    .log
+                    .marks(&find.after, |key| face.may_see_mark(&who, key));
+                Answer::Values(wire::values_out(&marks, &face.places.names()))
             }
             Question::Maintenance(request, who) => {
                 return self.maintenance.queue(request, who, reply);
@@ -260,6 +289,8 @@ impl HomeDriver {
                 self.log.refuse(id);
                 failure(pb::failure::Code::Nothing, &refusal.to_string())
             }
+            // Sums are values, which only the transaction's own client may see.
+            Standing::Ended(Outcome::Committed(version, _)) => Answer::Committed(version),
             Standing::Ended(outcome) => self.outcome_out(outcome),
             Standing::Running => running(),
             Standing::Unknown => {
@@ -305,6 +336,12 @@ impl HomeDriver {
         }
         // What is decided already is told without them.
         if !absent.is_empty() && self.home.standing(run.id, &self.log) == Standing::Unknown {
+            if self.awaiting.len() >= Limits::default().pending_max {
+                self.input(Input::Withdraw(run.id));
+                let replies = self.clients.remove(&run.id).unwrap_or_default();
+                let (code, text) = (pb::failure::Code::TooMany, Refusal::TooMany.to_string());
+                return (replies.into_iter()).for_each(|reply| reply.fail(code, &*text));
+            }
             let _calling = face.call_for(run.id, absent.clone(), run.until);
             let awaiting = Awaiting {
                 run,
@@ -321,6 +358,7 @@ impl HomeDriver {
             id: run.id,
             parts,
             is_impatient: run.is_impatient,
+            needs_confirmation: run.needs_confirmation,
         }));
         if self.home.is_running(run.id) {
             self.alarm(left, HomeTimer::Expire(run.id));
@@ -350,6 +388,7 @@ impl HomeDriver {
                 }
                 HomeTimer::Expire(id) if self.home.is_running(id) => self.expire(id),
                 HomeTimer::Expire(_) => {}
+                HomeTimer::Unconfirmed(id, attempt) => self.input(Input::Unconfirmed(id, attempt)),
                 HomeTimer::Unread(token) => {
                     if let Some(reply) = self.reads.remove(&token) {
                         let text = "there was no time left: a transaction has one of the objects";
@@ -386,7 +425,9 @@ impl HomeDriver {
         let alarms = std::mem::take(&mut self.alarms).into_iter();
         let hurried = alarms.map(|Reverse((at, alarm))| match alarm {
             HomeTimer::Remind(reminder, _) => Reverse((now, HomeTimer::Remind(reminder, REMIND))),
-            HomeTimer::Expire(_) | HomeTimer::Unread(_) => Reverse((at, alarm)),
+            HomeTimer::Expire(_) | HomeTimer::Unread(_) | HomeTimer::Unconfirmed(..) => {
+                Reverse((at, alarm))
+            }
         });
         self.alarms = hurried.collect();
     }
@@ -400,19 +441,21 @@ impl HomeDriver {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Send { to, message } => {
-                    let fits = match &message.say {
-                        Say::Locked { seen, .. } => wire::check_size(seen),
-                        _ => Ok(()),
-                    };
-                    match fits {
-                        Ok(()) => {
-                            let said = wire::message_out((face.id, to), &message);
-                            spoken.extend(face.put_to(to, said));
-                        }
-                        Err(why) => {
-                            let why = why.into();
-                            self.refuse_lock(to, message, Refusal::Rejected { why });
-                        }
+                    let said = wire::message_out((face.id, to), &message);
+                    spoken.extend(face.put_to(to, said));
+                }
+                // A later input of the same batch may have decided the transaction.
+                Effect::AskClient {
+                    transaction,
+                    attempt,
+                } if self.home.awaits_confirmation(transaction) != Some(attempt) => {}
+                Effect::AskClient {
+                    transaction,
+                    attempt,
+                } => {
+                    let answer = self.ask_client(transaction, attempt);
+                    for reply in self.clients.remove(&transaction).unwrap_or_default() {
+                        spoken.extend([reply.put(answer.clone())]);
                     }
                 }
                 Effect::Tell {
@@ -426,9 +469,13 @@ impl HomeDriver {
                         spoken.extend([reply.put(answer.clone())]);
                     }
                 }
-                Effect::Values { token, seen } => {
+                Effect::Values {
+                    token,
+                    seen,
+                    last_deletion,
+                } => {
                     if let Some(reply) = self.reads.remove(&token) {
-                        let answer = values_out(&seen, &face.places.names());
+                        let answer = read_out(seen, last_deletion, &face.places.names());
                         spoken.extend([reply.put(answer)]);
                     }
                 }
@@ -448,10 +495,15 @@ impl HomeDriver {
         use pb::response::Answer;
         let face = self.face.upgrade();
         match outcome {
-            Outcome::Committed(version) => Answer::Committed(version),
+            Outcome::Committed(version, sums) if sums.is_empty() => Answer::Committed(version),
+            Outcome::Committed(version, sums) => {
+                let names = face.map(|face| face.places.names());
+                let values = wire::values_out(&sums, &names.unwrap_or_default()).values;
+                Answer::Sums(pb::Sums { version, values })
+            }
             Outcome::Read(seen) => {
                 let names = face.map(|face| face.places.names());
-                values_out(&seen, &names.unwrap_or_default())
+                Answer::Values(wire::values_out(&seen, &names.unwrap_or_default()))
             }
             Outcome::Refused(refusal) => {
                 let mut failure = wire::refusal_out(&refusal);
@@ -506,11 +558,18 @@ impl Drop for Spoken {
     }
 }
 
-/// Returns what was read, if that fits into one answer.
-fn values_out(seen: &[rm_txn::Seen], names: &BTreeMap<HomeId, String>) -> pb::response::Answer {
+/// Returns the answer to a read.
+fn read_out(
+    seen: Result<Vec<rm_txn::Seen>, Refusal>,
+    last_deletion: rm_txn::Version,
+    names: &BTreeMap<HomeId, String>,
+) -> pb::response::Answer {
     use pb::response::Answer;
-    match wire::check_size(seen) {
-        Ok(()) => Answer::Values(wire::values_out(seen, names)),
-        Err(why) => Answer::Failure(wire::failure(pb::failure::Code::Invalid, why)),
+    match seen {
+        Ok(seen) => Answer::Values(pb::Values {
+            last_deletion: Some(last_deletion),
+            ..wire::values_out(&seen, names)
+        }),
+        Err(why) => Answer::Failure(wire::failure(pb::failure::Code::Invalid, why.to_string())),
     }
 }

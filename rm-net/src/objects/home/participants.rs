@@ -81,7 +81,10 @@ impl Participants {
 
     fn of(&self, key: &[u8]) -> Option<usize> {
         let mut all = self.0.iter();
-        all.position(|(prefix, _)| key.starts_with(prefix))
+        // A fencing mark is not an object, even for a participant with an empty prefix.
+        all.position(|(prefix, _)| {
+            key.starts_with(prefix) && !key.starts_with(crate::objects::MARK)
+        })
     }
 
     /// Returns whether one of them has to do with that part.
@@ -105,7 +108,10 @@ impl Participants {
                 let value = match &step.operation {
                     Operation::Put(value) => Some(&**value),
                     Operation::Delete => None,
-                    Operation::Read | Operation::Expect(_) | Operation::Fence(_) => return None,
+                    Operation::Read
+                    | Operation::Expect(_)
+                    | Operation::Fence(_)
+                    | Operation::Add(_) => return None,
                 };
                 let key = step.key.as_bytes();
                 Some(Change {

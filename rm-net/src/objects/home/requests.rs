@@ -192,7 +192,9 @@ impl ObjectHome {
             // Whoever may look at everything: each object by itself is not asked about.
             Some(In::Find(find)) => on_node(Action::Inspect).map(|()| Question::Find(find)),
             Some(In::Confirm(confirmation)) => Ok(Question::Confirm(confirmation)),
-            Some(In::Marks(find)) => on_node(Action::Inspect).map(|()| Question::Marks(find)),
+            Some(In::Marks(find)) => {
+                on_node(Action::Inspect).map(|()| Question::Marks(find, who.clone()))
+            }
             Some(In::Maintenance(request)) => on_node(Action::Operate)
                 .and(on_node(Action::Inspect))
                 .map(|()| Question::Maintenance(request, who.clone())),

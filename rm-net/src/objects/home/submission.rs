@@ -5,17 +5,15 @@ use std::time::Duration;
 
 use rm_core::access::{Action, Identity, Target};
 use rm_core::id::ResourceKey;
-use rm_core::resource::ResourceType as _;
 use rm_core::stamp::STAMP_AHEAD_MAX;
-use rm_rwlock::RwLockType;
-use rm_txn::{Operation, Part};
+use rm_txn::{Key, Operation, Part};
 use tokio::time::Instant;
 
 use super::ObjectHome;
 use super::driver::Submission;
 use crate::clock::stamp_now;
 use crate::objects::wire::{self, pb};
-use crate::objects::{MARK, OBJECT_TYPE};
+use crate::objects::{OBJECT_TYPE, marks};
 
 /// No transaction waits for longer: what others have done beside it is kept as long as it waits.
 const WITHIN_MAX: Duration = Duration::from_secs(10 * 60);
@@ -30,16 +28,21 @@ impl ObjectHome {
                 true => Action::Write,
                 false => Action::Read,
             };
-            let is_fence = matches!(step.operation, Operation::Fence(_));
-            let lock = step.key.as_bytes().strip_prefix(MARK);
-            let (type_id, name) = match lock {
-                // Who may take the lock may say that it has it.
-                Some(lock) if is_fence => (RwLockType::ID, lock.to_vec()),
-                None if !is_fence => {
+            let (type_id, name) = match (marks::lock_of(step.key.as_bytes()), &step.operation) {
+                // A caller that may take the lock may also claim to hold it.
+                (Some((type_id, lock)), Operation::Fence(_)) => (type_id, lock.to_vec()),
+                (Some((type_id, lock)), Operation::Delete) => {
+                    let allowed = self.check(who, Action::Operate, Target::Node);
+                    allowed.map_err(|why| format!("resetting a mark is not allowed: {why}"))?;
+                    (type_id, lock.to_vec())
+                }
+                (Some(_), _) | (None, Operation::Fence(_)) => {
+                    return Err("a fencing mark is not an object".into());
+                }
+                (None, _) => {
                     let name = [node.as_bytes(), b":", step.key.as_bytes()].concat();
                     (OBJECT_TYPE, name)
                 }
-                _ => return Err("a mark of a lock is no object".into()),
             };
             let name = ResourceKey::new(&name).map_err(|error| error.to_string())?;
             let target = Target::Resource(type_id, &name);
@@ -47,6 +50,16 @@ impl ObjectHome {
             allowed.map_err(|why| format!("{name} is not allowed: {why}"))?;
         }
         Ok(())
+    }
+
+    /// Returns `true` if `who` may inspect the lock whose fencing mark has this key.
+    pub(super) fn may_see_mark(&self, who: &Identity, key: &Key) -> bool {
+        marks::lock_of(key.as_bytes()).is_some_and(|(type_id, name)| {
+            ResourceKey::new(name).is_ok_and(|name| {
+                let target = Target::Resource(type_id, &name);
+                self.check(who, Action::Inspect, target).is_ok()
+            })
+        })
     }
 
     pub(super) fn run_in(
@@ -76,6 +89,7 @@ impl ObjectHome {
             let body = wire::part_in(body).map_err(invalid)?;
             self.check_part(who, &part.node, &body)
                 .map_err(|why| (Code::NotAllowed, why))?;
+            check_marks(who, &body).map_err(|why| (Code::Invalid, why))?;
             if parts.insert(part.node, Arc::new(body)).is_some() {
                 return Err((Code::Invalid, "a transaction names a home twice".into()));
             }
@@ -97,7 +111,28 @@ impl ObjectHome {
             id,
             parts,
             is_impatient: run.is_impatient,
+            needs_confirmation: run.needs_confirmation,
             until: Instant::now() + within.min(WITHIN_MAX),
         })
     }
+}
+
+/// Refuses impossible tokens, and logs each request to reset a mark.
+fn check_marks(who: &Identity, part: &Part) -> Result<(), String> {
+    for step in &part.steps {
+        match (marks::lock_of(step.key.as_bytes()), &step.operation) {
+            (_, Operation::Fence(token)) if *token > marks::TOKEN_MAX => {
+                return Err(format!(
+                    "{token} is not a fencing token: no server issues a token above {}",
+                    marks::TOKEN_MAX
+                ));
+            }
+            (Some((type_id, name)), Operation::Delete) => {
+                let (lock, reason) = (String::from_utf8_lossy(name), &*part.label);
+                tracing::warn!(target: "rm::audit", caller = %who, ?lock, type_id = type_id.0, reason, "resetting a fencing mark");
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }

@@ -26,6 +26,10 @@ impl HomeDriver {
             HomeEvent::Asked(question @ Question::Maintenance(..), reply) => {
                 self.on_question(question, reply);
             }
+            // The attempt ended with the failure. The repeated request gets the outcome.
+            HomeEvent::Asked(Question::Confirm(_), reply) => {
+                reply.fail(pb::failure::Code::Nothing, why)
+            }
             HomeEvent::Asked(Question::Run(run), reply) => self.fail(run.id, vec![reply], &why),
             HomeEvent::Asked(_, reply) => reply.fail(Unavailable, why),
             HomeEvent::Input(Input::Message { from, message })
@@ -92,7 +96,9 @@ impl HomeDriver {
         let failure = |code, text| Answer::Failure(wire::failure(code, text));
         let known = self.log.known(id).ok();
         let answer = match known.filter(|_| !self.log.in_doubt().contains(id)) {
-            Some(Known::Committed(version)) => Answer::Committed(version),
+            Some(Known::Committed(version, sums)) => {
+                self.outcome_out(Outcome::Committed(version, sums))
+            }
             Some(Known::Nothing | Known::Refused) => {
                 failure(pb::failure::Code::Unavailable, why.to_owned())
             }

@@ -4,6 +4,7 @@ use rm_txn::{Key, Seen};
 use rusqlite::params;
 
 use super::{Log, number};
+use crate::objects::MARK;
 
 /// The objects of one list, and about the most bytes of their values.
 const FOUND_MAX: i64 = 1_000;
@@ -33,6 +34,31 @@ impl Log {
                 }
             }
             Ok(all)
+        });
+        self.note(found)
+    }
+
+    /// Returns the next fencing marks after the key `after`, each with its token as the version.
+    pub(crate) fn marks(&self, after: &[u8], is_visible: impl Fn(&Key) -> bool) -> Vec<Seen> {
+        let sql = "SELECT key, version FROM objects WHERE key > max(?, ?) ORDER BY key";
+        let found = self.database.prepare_cached(sql).and_then(|mut statement| {
+            let mut rows = statement.query(params![MARK, after])?;
+            let mut marks = Vec::new();
+            while let Some(row) = rows.next()? {
+                let key: Vec<u8> = row.get(0)?;
+                if !key.starts_with(MARK) || i64::try_from(marks.len()) == Ok(FOUND_MAX) {
+                    break;
+                }
+                if let Some(key) = Key::new(&key).ok().filter(&is_visible) {
+                    marks.push(Seen {
+                        home: self.id,
+                        key,
+                        version: number(row, 1)?,
+                        value: None,
+                    });
+                }
+            }
+            Ok(marks)
         });
         self.note(found)
     }

@@ -5,24 +5,21 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use rm_txn::{
-    Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Operation, Part, PartId, Storage,
-    TransactionId, Value, Version,
+    Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Operation, Part, PartId, Seen,
+    Storage, TransactionId, Value, Version,
 };
 use rusqlite::params;
 
-use super::{APPLYING, DONE, Job, Log, PREPARED, REFUSED, homes_out, number, out, part_of};
+use super::{APPLYING, DONE, Job, Log, PREPARED, homes_out, number, out, part_of};
 use crate::objects::wire;
 
 impl Storage for Log {
     fn outcome(&self, id: TransactionId) -> Known {
-        let sql = "SELECT version FROM outcomes WHERE stamp = ? AND client = ?";
-        let found = self.one(sql, [out(id.stamp), out(id.client)], |row| number(row, 0));
-        match found {
-            Some(REFUSED) => Known::Refused,
-            Some(version) => Known::Committed(version),
-            None if id.stamp <= self.horizon => Known::Forgotten,
-            None => Known::Nothing,
-        }
+        self.find_outcome(id)
+    }
+
+    fn last_deletion(&self) -> Version {
+        self.last_deletion
     }
 
     fn version(&self, key: &Key) -> Version {
@@ -75,6 +72,10 @@ impl Storage for Log {
         let part = self.one(sql, part_key(id), |row| part_of(&row.get::<_, Vec<u8>>(0)?));
         let part = part.unwrap_or_default();
         self.change(&part, version);
+        if id.coordinator != self.id {
+            // The record of the part is dropped soon, but operators may ask much later.
+            self.record_outcome(id.transaction, version, &[]);
+        }
         let (coordinator, stamp, client) = part_key(id);
         if self.participants.are_in(&part) {
             self.write(
@@ -91,18 +92,14 @@ impl Storage for Log {
         Applied::Now
     }
 
-    fn commit(&mut self, record: &CommitRecord, own: &Part) -> Applied {
+    fn commit(&mut self, record: &CommitRecord, own: &Part, sums: &[Seen]) -> Applied {
         let (stamp, client) = (
             out(record.transaction.stamp),
             out(record.transaction.client),
         );
         let version = out(record.version);
         self.decided.push(record.transaction);
-        self.write(
-            "INSERT INTO outcomes (stamp, client, version) VALUES (?, ?, ?)",
-            [stamp, client, version],
-        );
-        self.forget_outcomes();
+        self.record_outcome(record.transaction, record.version, sums);
         if !record.owed.is_empty() {
             let (run, number) = (out(record.attempt.run), out(record.attempt.number));
             self.write(
@@ -168,12 +165,16 @@ impl Log {
         for step in part.steps.iter().filter(|step| step.operation.is_write()) {
             let key = step.key.as_bytes();
             match &step.operation {
-                Operation::Read | Operation::Expect(_) => {}
+                // The state machine has replaced each `Add` with a `Put`.
+                Operation::Read | Operation::Expect(_) | Operation::Add(_) => {}
                 Operation::Put(value) => self.write(put, params![key, out(version), &**value]),
                 Operation::Fence(token) => {
                     self.write(put, params![key, out(*token), None::<&[u8]>])
                 }
-                Operation::Delete => self.write("DELETE FROM objects WHERE key = ?", [key]),
+                Operation::Delete => {
+                    self.last_deletion = self.last_deletion.max(version);
+                    self.write("DELETE FROM objects WHERE key = ?", [key]);
+                }
             }
         }
         self.write(

@@ -1,0 +1,126 @@
+//! Determines whether the hold that received a fencing token is still live.
+//!
+//! The root's ledger cannot tell, because successive holders in one process share one loan. The
+//! question therefore follows the loans from the root to the node that issued the token.
+
+use std::sync::Arc;
+
+use super::acquire::Held;
+use super::domain::Domain;
+use super::resource::ResourceRef;
+use crate::id::{PeerId, ResourceKey, TypeId};
+use crate::resource::ResourceType;
+
+/// A guard that can fence writes to other systems.
+pub trait Fenced {
+    /// Returns the resource type's ID, the resource's name and the guard's fencing token.
+    fn fencing(&self) -> (TypeId, &ResourceKey, u64);
+}
+
+impl<T: ResourceType, R: ResourceRef<T>> Fenced for Held<T, R> {
+    fn fencing(&self) -> (TypeId, &ResourceKey, u64) {
+        (T::ID, self.resource().key(), self.fence())
+    }
+}
+
+impl<G: Fenced + ?Sized> Fenced for Arc<G> {
+    fn fencing(&self) -> (TypeId, &ResourceKey, u64) {
+        G::fencing(self)
+    }
+}
+
+/// Identifies the hold that a node is asked about.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+pub struct HoldQuery {
+    /// The resource type.
+    pub type_id: TypeId,
+    /// The name of the resource.
+    pub key: ResourceKey,
+    /// The fencing token of the hold.
+    pub token: u64,
+}
+
+/// What a node and its debtors know about a hold.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+pub enum HoldState {
+    /// No hold has the token, and no later hold is known.
+    NotHeld,
+    /// No hold has the token, and this later token or clock value exists.
+    Superseded(u64),
+    /// A node that may have the hold did not answer.
+    Unknown,
+    /// The hold is live.
+    Live,
+}
+
+impl HoldState {
+    /// Returns the state of `token` at a node with this fencing clock and these held tokens.
+    pub fn of(token: u64, clock: u64, held: impl IntoIterator<Item = u64>) -> Self {
+        // An exclusive hold moves the clock past its own token.
+        let by_clock = if clock > token.saturating_add(token % 2) {
+            Self::Superseded(clock)
+        } else {
+            Self::NotHeld
+        };
+        let by_hold = |other: u64| match other.cmp(&token) {
+            core::cmp::Ordering::Less => Self::NotHeld,
+            core::cmp::Ordering::Equal => Self::Live,
+            core::cmp::Ordering::Greater => Self::Superseded(other),
+        };
+        held.into_iter().map(by_hold).fold(by_clock, Self::and)
+    }
+
+    /// Combines the answers of two nodes.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        let rank = |state: &Self| match *state {
+            Self::NotHeld => (0, 0),
+            Self::Superseded(later) => (1, later),
+            Self::Unknown => (2, 0),
+            Self::Live => (3, 0),
+        };
+        core::cmp::max_by_key(self, other, rank)
+    }
+}
+
+impl Domain {
+    /// Returns the state of a hold at this node, and the debtors that must be asked as well.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_hold(&self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
+        let table = self.table(query.type_id).filter(|_| !self.is_inherited());
+        table.map_or((HoldState::NotHeld, Vec::new()), |table| {
+            table.check_hold(&query.key, query.token)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_is_live_although_later_holds_exist_beside_it() {
+        assert_eq!(HoldState::of(5, 8, [8, 5]), HoldState::Live);
+    }
+
+    #[test]
+    fn a_released_writer_is_superseded_only_by_a_later_hold() {
+        assert_eq!(HoldState::of(5, 6, []), HoldState::NotHeld);
+        assert_eq!(HoldState::of(5, 6, [6]), HoldState::Superseded(6));
+        assert_eq!(HoldState::of(5, 8, []), HoldState::Superseded(8));
+    }
+
+    #[test]
+    fn a_silent_node_outweighs_all_but_the_holder() {
+        assert_eq!(
+            HoldState::Superseded(8).and(HoldState::Unknown),
+            HoldState::Unknown
+        );
+        assert_eq!(HoldState::Unknown.and(HoldState::Live), HoldState::Live);
+    }
+}

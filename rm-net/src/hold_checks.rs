@@ -1,0 +1,99 @@
+//! Asks other nodes whether a hold is still live.
+//!
+//! The answer has the form of a `Show` answer, so nodes of earlier versions can take part.
+
+use std::time::Duration;
+
+use rm_core::id::{NodeId, PeerId};
+use rm_core::inspect::{Answer, Entry, EntryKind, ResourceView};
+use rm_core::runtime::{Domain, HoldQuery, HoldState};
+use rm_core::session::packet::Body;
+
+use crate::context::NodeContext;
+use crate::error::InspectError;
+
+/// Time that a server waits for its debtors.
+pub(crate) const DEBTOR_WAIT: Duration = Duration::from_secs(1);
+/// Time that a relay waits for the root.
+pub(crate) const RELAY_WAIT: Duration = Duration::from_millis(1_500);
+/// Time that a client waits for its server.
+#[cfg(feature = "txn")]
+pub(crate) const CLIENT_WAIT: Duration = Duration::from_secs(2);
+
+/// Asks the creditor of the resource. Returns `None` if an old server refuses the question.
+pub(crate) async fn ask_root(
+    context: &NodeContext,
+    domain: &Domain,
+    query: HoldQuery,
+    wait: Duration,
+) -> Option<HoldState> {
+    match domain.creditor_of(query.type_id, &query.key) {
+        Some(creditor) => ask(context, creditor, query, wait).await,
+        None => Some(HoldState::Unknown),
+    }
+}
+
+/// Asks `peer`. Returns `None` if the peer is of an earlier version and refuses the question.
+pub(crate) async fn ask(
+    context: &NodeContext,
+    peer: PeerId,
+    query: HoldQuery,
+    wait: Duration,
+) -> Option<HoldState> {
+    let token = query.token;
+    let asking = async {
+        let peer = context.peers.get(peer).ok_or(InspectError::Unavailable)?;
+        let _turn = peer.hold_checks.acquire().await;
+        let question = |id| Body::CheckHold { id, query };
+        context
+            .inquiries
+            .send(&context.executor, &peer, question, wait)
+            .await
+    };
+    match context.executor.within(wait, asking).await {
+        Some(Ok(Answer::Show(Some(view)))) => Some(state_of(token, &view)),
+        Some(Ok(Answer::Show(None))) => Some(HoldState::NotHeld),
+        Some(Err(InspectError::NotAllowed { .. })) => None,
+        _ => Some(HoldState::Unknown),
+    }
+}
+
+fn state_of(token: u64, view: &ResourceView) -> HoldState {
+    let entries = view.entries.iter();
+    let holds = entries
+        .clone()
+        .filter(|entry| entry.kind == EntryKind::Holds);
+    let state = HoldState::of(token, view.fence, holds.filter_map(|entry| entry.fence));
+    if view.omitted > 0 || entries.clone().any(|entry| entry.kind == EntryKind::Silent) {
+        state.and(HoldState::Unknown)
+    } else {
+        state
+    }
+}
+
+/// Returns the packet that reports `state` as the answer to question `id`.
+pub(crate) fn reply(id: u64, query: HoldQuery, state: HoldState) -> Body {
+    let fence = match state {
+        HoldState::Live => Some(query.token),
+        HoldState::Superseded(later) => Some(later),
+        HoldState::NotHeld | HoldState::Unknown => None,
+    };
+    let entry = fence.map(|fence| Entry {
+        fence: Some(fence),
+        ..Entry::new(
+            EntryKind::Holds,
+            String::new(),
+            NodeId::default(),
+            String::new(),
+        )
+    });
+    let answer = Answer::Show(Some(ResourceView {
+        type_id: query.type_id,
+        type_name: String::new(),
+        key: query.key,
+        entries: entry.into_iter().collect(),
+        omitted: u32::from(state == HoldState::Unknown),
+        fence: 0,
+    }));
+    Body::Inspected { id, answer }
+}

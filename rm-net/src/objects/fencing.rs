@@ -1,0 +1,144 @@
+//! Confirms that the locks of a fenced transaction are still held.
+
+use std::time::Duration;
+
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::runtime::{Fenced, HoldState};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::error::CommitError;
+use crate::Client;
+
+/// Pause before a hold is checked again after the lock service gave no clear answer.
+const RECHECK_PAUSE: Duration = Duration::from_millis(100);
+/// Minimum time for a check, so that a transaction with a very short timeout can commit.
+const CHECK_MIN: Duration = Duration::from_secs(1);
+
+/// Identifies one hold of a lock by the lock's type, its name and the fencing token.
+///
+/// Any process can use these three values to [fence](super::Transaction::under_hold) a transaction.
+#[derive(Clone, Debug)]
+pub struct Hold {
+    type_id: TypeId,
+    name: Vec<u8>,
+    token: u64,
+    issuer: Option<Client>,
+    /// Whether the token may come from a lock service that the client does not know.
+    is_origin_unknown: bool,
+}
+
+impl Hold {
+    /// Creates a hold from its parts. `type_id` is the `ID` of the resource type.
+    #[must_use]
+    pub fn new(type_id: TypeId, name: impl AsRef<[u8]>, token: u64) -> Self {
+        Self {
+            type_id,
+            name: name.as_ref().to_vec(),
+            token,
+            issuer: None,
+            is_origin_unknown: false,
+        }
+    }
+
+    /// Returns the hold of `guard`.
+    #[must_use]
+    pub fn of(guard: &impl Fenced) -> Self {
+        let (type_id, name, token) = guard.fencing();
+        Self::new(type_id, name.as_bytes(), token)
+    }
+
+    /// Confirms the hold through `client` instead of the transaction's client.
+    ///
+    /// Use this if the locks and the objects are on unrelated servers.
+    #[must_use]
+    pub fn issued_by(mut self, client: &Client) -> Self {
+        self.issuer = Some(client.clone());
+        self
+    }
+
+    pub(crate) const fn of_unknown_origin(mut self) -> Self {
+        self.is_origin_unknown = true;
+        self
+    }
+
+    /// Returns the ID of the lock's resource type.
+    #[must_use]
+    pub const fn type_id(&self) -> TypeId {
+        self.type_id
+    }
+
+    /// Returns the name of the lock.
+    #[must_use]
+    pub fn name(&self) -> &[u8] {
+        &self.name
+    }
+
+    /// Returns the fencing token.
+    #[must_use]
+    pub const fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// Returns `false` for a token of epoch 0, which the application must have chosen itself.
+    pub(super) const fn needs_check(&self) -> bool {
+        !self.is_origin_unknown || self.token >> 32 != 0
+    }
+
+    /// Asks the lock service until it gives a clear answer.
+    async fn confirm(self, client: Option<Client>, until: Instant) -> Result<(), CommitError> {
+        let Some(client) = self.issuer.as_ref().or(client.as_ref()) else {
+            // Without a lock service, only the marks protect the write.
+            return Ok(());
+        };
+        let name = String::from_utf8_lossy(&self.name);
+        let key = ResourceKey::new(&self.name).map_err(|error| {
+            let text = format!("'{name}' is not the name of a lock: {error}");
+            CommitError::Invalid { text }
+        })?;
+        let fenced = |mark, what| {
+            let text = format!("the lock '{name}' {what} token {}", self.token);
+            Err(CommitError::Fenced { mark, text })
+        };
+        let asking = async {
+            loop {
+                match client.check_hold(self.type_id, &key, self.token).await {
+                    // An old server may refuse the question. Then only the marks protect the write.
+                    None | Some(HoldState::Live) => return Ok(()),
+                    Some(HoldState::NotHeld) if self.is_origin_unknown => return Ok(()),
+                    Some(HoldState::NotHeld) => return fenced(0, "is no longer held with"),
+                    Some(HoldState::Superseded(later)) => {
+                        return fenced(later, "has been lost or has had another holder since");
+                    }
+                    Some(HoldState::Unknown) => sleep(RECHECK_PAUSE).await,
+                }
+            }
+        };
+        timeout_at(until, asking).await.unwrap_or_else(|_| {
+            let text = format!(
+                "nothing was done: the lock service or the holder did not confirm in time that the lock '{name}' is still held"
+            );
+            Err(CommitError::Unavailable { text })
+        })
+    }
+}
+
+/// Confirms all `holds` concurrently. `client` is asked about those that name no issuer.
+pub(super) async fn confirm_all(
+    client: Option<&Client>,
+    holds: Vec<Hold>,
+    until: Instant,
+) -> Result<(), CommitError> {
+    let until = until.max(Instant::now() + CHECK_MIN);
+    let holds = holds.into_iter().filter(Hold::needs_check);
+    let mut checks: JoinSet<_> = holds
+        .map(|hold| hold.confirm(client.cloned(), until))
+        .collect();
+    while let Some(checked) = checks.join_next().await {
+        checked.unwrap_or_else(|error| {
+            let text = format!("nothing was done: the check of a lock was interrupted: {error}");
+            Err(CommitError::Unavailable { text })
+        })?;
+    }
+    Ok(())
+}

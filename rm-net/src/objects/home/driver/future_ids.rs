@@ -1,0 +1,55 @@
+//! Limits the number of remembered transactions whose IDs are ahead of the server's clock.
+//!
+//! A server forgets the outcomes with the lowest stamps, and refuses all lower stamps afterwards.
+//! If its tables held only future stamps, it would refuse every client with a correct clock.
+
+use std::collections::BTreeSet;
+
+use rm_txn::TransactionId;
+
+/// Maximum number of future IDs. The smallest table of outcomes is four times as large.
+const FUTURE_IDS_MAX: usize = 65_536;
+/// Clock difference that is not counted, in nanoseconds.
+const TOLERANCE_NANOS: u64 = 100_000_000;
+
+/// The admitted IDs that are still in the future.
+#[derive(Debug, Default)]
+pub(super) struct FutureIds(BTreeSet<TransactionId>);
+
+impl FutureIds {
+    /// Returns `true` if the server may remember `id` at the time `now`.
+    pub(super) fn admit(&mut self, id: TransactionId, now: u64) -> bool {
+        let present = now.saturating_add(TOLERANCE_NANOS);
+        while self.0.first().is_some_and(|first| first.stamp <= present) {
+            self.0.pop_first();
+        }
+        if id.stamp > present && self.0.len() < FUTURE_IDS_MAX {
+            self.0.insert(id);
+        }
+        id.stamp <= present || self.0.contains(&id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+
+    fn id(stamp: u64, client: u64) -> TransactionId {
+        TransactionId { stamp, client }
+    }
+
+    #[test]
+    fn a_flood_of_future_ids_excludes_only_other_future_ids() {
+        let mut ids = FutureIds::default();
+        let flood = (0..100_000).filter(|client| ids.admit(id(9 * SECOND, *client), SECOND));
+        assert_eq!(flood.count(), FUTURE_IDS_MAX);
+        assert!(ids.admit(id(SECOND, 0), SECOND));
+        assert!(ids.admit(id(9 * SECOND, 0), SECOND), "a retry is admitted");
+        assert!(
+            ids.admit(id(20 * SECOND, 0), 10 * SECOND),
+            "the flood has aged"
+        );
+    }
+}

@@ -1,0 +1,322 @@
+//! Tests of fenced transactions whose successor has not written, so that no mark has risen.
+
+use std::future::IntoFuture as _;
+use std::time::Duration;
+
+use rm_core::access::{Action, Rule, Rules};
+use rm_core::command::{self, Command, Force};
+use rm_core::id::ResourceKey;
+use rm_core::resource::ResourceType as _;
+use rm_net::objects::{CommitError, Hold, Object, Transaction};
+use rm_net::{Client, Node, Operator};
+use rm_rwlock::RwLockType;
+use rm_types::byte_range::ByteRangeType;
+
+use crate::homes::{Homes, Proxied, address, until};
+use crate::proxy::Cable;
+
+fn write(client: &Client, node: &str) -> Transaction {
+    let object = Object::new(node, b"x").expect("a name");
+    client.transaction().put(&object, b"1")
+}
+
+#[track_caller]
+fn assert_fenced<T: std::fmt::Debug>(result: &Result<T, CommitError>) {
+    assert!(
+        matches!(result, Err(CommitError::Fenced { .. })),
+        "{result:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_successor_that_shares_the_loan_fences_its_predecessor() {
+    let homes = Homes::start().await;
+    let (holder, writer) = (homes.client().await, homes.client().await);
+    let lock = holder.rw_lock("v");
+    // Later rounds take the cached path, which issues tokens without the ledger.
+    for _ in 0..3 {
+        let first = lock.write().await.expect("granted");
+        let (hold, token) = (Hold::of(&first), first.fence());
+        drop(first);
+        let second = lock.write().await.expect("granted");
+        assert_fenced(&write(&writer, "n2").under_hold(hold).await);
+        assert_fenced(&write(&writer, "n2").under("v", token).await);
+        let current = write(&writer, "n1").under_guard(&second);
+        current.await.expect("the hold is live");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reading_successor_fences_its_predecessor() {
+    let homes = Homes::start().await;
+    let (first, second) = (homes.client().await, homes.client().await);
+    let token = first.rw_lock("v").write().await.expect("granted").fence();
+    let _reader = second.rw_lock("v").read_owned().await.expect("granted");
+    assert_fenced(&write(&first, "n2").under("v", token).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_successor_that_has_left_fences_its_predecessor() {
+    let homes = Homes::start().await;
+    let (first, second) = (homes.client().await, homes.client().await);
+    let token = first.rw_lock("v").write().await.expect("granted").fence();
+    drop(second.rw_lock("v").write().await.expect("granted"));
+    second.close().await;
+    assert_fenced(&write(&first, "n2").under("v", token).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shared_holds_are_confirmed_beside_an_exclusive_one() {
+    let homes = Homes::start().await;
+    let (client, other) = (homes.client().await, homes.client().await);
+    let (volume, cluster) = (client.rw_lock("v"), client.rw_lock("cluster"));
+    let exclusive = volume.write().await.expect("granted");
+    for _ in 0..3 {
+        drop(other.rw_lock("cluster").write().await.expect("granted"));
+        let mut readers = vec![cluster.read().await.expect("granted")];
+        drop(
+            other
+                .rw_lock("cluster")
+                .upgradable_read()
+                .await
+                .expect("granted"),
+        );
+        readers.push(cluster.read().await.expect("granted"));
+        readers.push(cluster.read().await.expect("granted"));
+        for reader in &readers {
+            let both = write(&other, "n2")
+                .under_guard(&exclusive)
+                .under_guard(reader);
+            both.await.expect("both holds are live");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_that_is_released_while_the_transaction_waits_fences_it() {
+    let mut homes = Homes::start().await;
+    let client = homes.client().await;
+    let guard = client.rw_lock("v").write_owned().await.expect("granted");
+    homes.stop("n2").await;
+    let there = client.object("n2:x").expect("a name");
+    let waiting = write(&client, "n1").put(&there, b"1").under_guard(&guard);
+    let waiting = tokio::spawn(waiting.timeout(Duration::from_secs(60)).into_future());
+    let barrier = client.object("n1:barrier").expect("a name");
+    client
+        .transaction()
+        .put(&barrier, b"1")
+        .await
+        .expect("committed");
+    drop(guard);
+    homes.start_one("n2").await;
+    assert_fenced(&waiting.await.expect("no panic"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_that_does_not_answer_aborts_the_transaction() {
+    let server = Proxied::start().await;
+    let holder = Client::connect(&server.proxy.endpoint)
+        .await
+        .expect("connected");
+    let writer = Client::connect(&server.direct).await.expect("connected");
+    let guard = holder.rw_lock("v").write_owned().await.expect("granted");
+    server.proxy.set(Cable::Held);
+    let unconfirmed = write(&writer, "n1").under_guard(&guard);
+    let ended = unconfirmed.timeout(Duration::from_millis(500)).await;
+    assert!(
+        matches!(ended, Err(CommitError::Unavailable { .. })),
+        "{ended:?}"
+    );
+    let object = writer.object("n1:x").expect("a name");
+    assert_eq!(
+        writer.snapshot([&object]).await.expect("read")[0].version,
+        0
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_are_unlocked_while_a_confirmation_is_overdue() {
+    let server = Proxied::start().await;
+    let holder = Client::connect(&server.proxy.endpoint)
+        .await
+        .expect("connected");
+    let writer = Client::connect(&server.direct).await.expect("connected");
+    let guard = holder.rw_lock("v").write_owned().await.expect("granted");
+    server.proxy.set(Cable::Held);
+    let slow = write(&writer, "n1").under_guard(&guard);
+    let slow = tokio::spawn(slow.timeout(Duration::from_secs(60)).into_future());
+    let is_busy = async || {
+        matches!(
+            write(&writer, "n1").no_wait().await,
+            Err(CommitError::Busy { .. })
+        )
+    };
+    until("the object is locked", is_busy).await;
+    let other = write(&writer, "n1").timeout(Duration::from_secs(30)).await;
+    let other = other.expect("the coordinator stops waiting");
+    server.proxy.set(Cable::Good);
+    let slow = slow.await.expect("no panic").expect("confirmed at last");
+    assert!(slow.version > other.version);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hard_release_fences_a_holder_that_has_not_noticed() {
+    let server = Proxied::start().await;
+    let holder = Client::connect(&server.proxy.endpoint)
+        .await
+        .expect("connected");
+    let writer = Client::connect(&server.direct).await.expect("connected");
+    let guard = holder.rw_lock("v").write_owned().await.expect("granted");
+    server.proxy.set(Cable::Held);
+    let operator = Operator::connect(&server.direct, Duration::from_secs(30)).await;
+    let release = Command {
+        action: command::Action::Release {
+            type_id: RwLockType::ID,
+            key: ResourceKey::new(b"v").expect("a name"),
+            force: Force::Now,
+        },
+        by: "test".into(),
+        reason: "test".into(),
+    };
+    operator
+        .expect("connected")
+        .order(release)
+        .await
+        .expect("released");
+    assert!(guard.is_valid(), "the holder has not noticed");
+    assert_fenced(&write(&writer, "n1").under_guard(&guard).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hold_behind_a_relay_is_checked_at_the_root() {
+    let homes = Homes::start().await;
+    let (root, relay) = (
+        address(homes.dir.path(), "n1"),
+        address(homes.dir.path(), "relay"),
+    );
+    let started = Node::builder()
+        .name("relay")
+        .listen(&relay)
+        .creditor(root)
+        .start()
+        .await;
+    let _relay = started.expect("started");
+    let behind = Client::connect(&relay).await.expect("connected");
+    let direct = homes.client().await;
+    let guard = behind.rw_lock("v").write_owned().await.expect("granted");
+    write(&direct, "n1")
+        .under_guard(&guard)
+        .await
+        .expect("found below the relay");
+    drop(guard);
+    let guard = direct.rw_lock("v").write_owned().await.expect("granted");
+    let through_relay = write(&direct, "n1").under_hold(Hold::of(&guard).issued_by(&behind));
+    through_relay.await.expect("found above the relay");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_of_another_lock_service_is_still_accepted() {
+    let (objects, locks) = (Homes::start().await, Homes::start().await);
+    let (writer, holder) = (objects.client().await, locks.client().await);
+    let guard = holder.rw_lock("v").write_owned().await.expect("granted");
+    write(&writer, "n1")
+        .under("v", guard.fence())
+        .await
+        .expect("only the mark is compared");
+    let named = write(&writer, "n1").under_hold(Hold::of(&guard).issued_by(&holder));
+    named.await.expect("confirmed by the other service");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn confirming_a_hold_needs_no_right_to_inspect() {
+    let server = Proxied::start().await;
+    let rule = Rule::new(["*"], [Action::Read, Action::Write]).expect("a rule");
+    server
+        .node
+        .set_rules(Rules::new(vec![rule], Vec::new()).expect("rules"));
+    let client = Client::connect(&server.direct).await.expect("connected");
+    let guard = client.rw_lock("v").write_owned().await.expect("granted");
+    let hold = Hold::of(&guard);
+    write(&client, "n1")
+        .under_hold(hold.clone())
+        .await
+        .expect("live");
+    drop(guard);
+    assert_fenced(&write(&client, "n1").under_hold(hold).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn locks_of_two_types_with_one_name_have_separate_marks() {
+    let homes = Homes::start().await;
+    let client = homes.client().await;
+    let range = client.byte_range("v");
+    let range = range.write(0..10).await.expect("granted");
+    let high = (1 << 32) - 1;
+    write(&client, "n1")
+        .under("v", high)
+        .await
+        .expect("committed");
+    write(&client, "n1")
+        .under_guard(&range)
+        .await
+        .expect("committed");
+    let marks = client.marks("n1").await.expect("listed");
+    let marks: Vec<_> = marks
+        .iter()
+        .map(|mark| (mark.type_id, mark.token))
+        .collect();
+    assert_eq!(
+        marks,
+        [(RwLockType::ID, high), (ByteRangeType::ID, range.fence())]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn raised_marks_refuse_a_token_that_nobody_confirms() {
+    let homes = Homes::start().await;
+    let client = homes.client().await;
+    let guard = client.rw_lock("v").write_owned().await.expect("granted");
+    client
+        .raise_marks([Hold::of(&guard)], ["n1", "n2"])
+        .await
+        .expect("raised");
+    assert_fenced(&write(&client, "n2").under("v", 7).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resetting_a_mark_admits_lower_tokens_again() {
+    let homes = Homes::start().await;
+    let client = homes.client().await;
+    write(&client, "n1").under("v", 9).await.expect("committed");
+    client
+        .reset_mark("n1", RwLockType::ID, "v", "test")
+        .await
+        .expect("reset");
+    write(&client, "n1").under("v", 7).await.expect("committed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resetting_a_mark_needs_the_right_to_operate() {
+    let server = Proxied::start().await;
+    let rule = Rule::new(["*"], [Action::Write, Action::Inspect]).expect("a rule");
+    server
+        .node
+        .set_rules(Rules::new(vec![rule], Vec::new()).expect("rules"));
+    let client = Client::connect(&server.direct).await.expect("connected");
+    let reset = client.reset_mark("n1", RwLockType::ID, "v", "test").await;
+    assert!(
+        matches!(reset, Err(CommitError::NotAllowed { .. })),
+        "{reset:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_that_no_server_can_issue_is_refused() {
+    let homes = Homes::start().await;
+    let client = homes.client().await;
+    let ended = write(&client, "n1").under("v", u64::MAX).await;
+    assert!(
+        matches!(ended, Err(CommitError::Invalid { .. })),
+        "{ended:?}"
+    );
+}
