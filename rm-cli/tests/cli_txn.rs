@@ -2,6 +2,8 @@
 //! their disks in between.
 #![cfg(feature = "objects")]
 
+#[path = "cli_txn/scripts.rs"]
+mod scripts;
 mod support;
 
 use std::fs;
@@ -320,7 +322,7 @@ fn where_nobody_knows_what_a_lost_coordinator_did_an_operator_decides() {
     let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
     let why = failed(&homes.server(2).run(&settle), 1);
     assert!(
-        why.contains("n1 may") && why.contains("--force --abort"),
+        why.contains("n1 may") && why.contains("blocks n2:b") && why.contains("--force --abort"),
         "{why}"
     );
     ok(&homes

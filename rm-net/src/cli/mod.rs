@@ -50,6 +50,7 @@ mod dlm;
 mod doctor;
 mod drain;
 mod endpoints;
+mod escape;
 pub(crate) mod exit;
 mod hold;
 mod increment;

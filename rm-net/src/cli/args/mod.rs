@@ -27,7 +27,7 @@ pub(crate) use self::parse::{
 use self::parse::{parse_address, parse_reason, parse_span, parse_type};
 pub(crate) use self::rmd::{LogFormat, Rmd};
 pub(crate) use self::tls::TlsArgs;
-pub(crate) use self::txn::{PutArgs, SettleArgs, TxnArgs, TxnCommand};
+pub(crate) use self::txn::{GetArgs, PutArgs, SettleArgs, TxnArgs, TxnCommand};
 
 mod counter;
 #[cfg(target_os = "linux")]

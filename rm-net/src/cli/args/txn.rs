@@ -1,13 +1,12 @@
 //! The flags of `rmctl txn`.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use rm_txn::TransactionId;
 
 use super::parse::{parse_reason, parse_span};
-use crate::objects::Object;
 
 #[derive(Args, Debug)]
 pub(crate) struct TxnArgs {
@@ -17,18 +16,12 @@ pub(crate) struct TxnArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TxnCommand {
-    /// Give objects values, at one or several servers: all of them, or none
+    /// Change objects on one or several servers atomically
     #[command(after_help = PUT_HELP)]
     Put(PutArgs),
-    /// Print objects as they are at one moment
-    Get {
-        /// Print nothing but the values, as they are
-        #[arg(long)]
-        raw: bool,
-        /// The objects
-        #[arg(required = true, value_name = "NODE:KEY")]
-        objects: Vec<Object>,
-    },
+    /// Print a consistent snapshot of objects
+    #[command(after_help = GET_HELP)]
+    Get(GetArgs),
     /// List the transactions that are under way
     Ls,
     /// Tell what became of a transaction, and what each server knows of it
@@ -46,30 +39,50 @@ pub(crate) enum TxnCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct PutArgs {
-    /// Only if the object has this version: 'rmctl txn get' tells it, and 0 means that there is none
-    #[arg(long = "if", value_name = "NODE:KEY@VERSION", value_parser = parse_expected)]
-    pub(crate) expected: Vec<(Object, u64)>,
-    /// Remove this object
+    /// Commit only if the object has this version; 0 means that it must not exist
+    #[arg(long = "if", value_name = "NODE:KEY@VERSION")]
+    pub(crate) expected: Vec<OsString>,
+    /// Delete this object
     #[arg(long, value_name = "NODE:KEY")]
-    pub(crate) delete: Vec<Object>,
-    /// Give this object what is in a file, whatever bytes those are; '-' is standard input
-    #[arg(long, value_name = "NODE:KEY=FILE", value_parser = parse_file)]
-    pub(crate) file: Vec<(Object, PathBuf)>,
-    /// Only while 'rmctl lock', which runs this command, has its locks: it takes RM_LOCK and RM_FENCE from the environment
+    pub(crate) delete: Vec<OsString>,
+    /// Set this object to the contents of a file; '-' is standard input
+    #[arg(long, value_name = "NODE:KEY=FILE")]
+    pub(crate) file: Vec<OsString>,
+    /// Decode \xNN, \n, \r, \t and \\ in keys and values
+    #[arg(long)]
+    pub(crate) escaped: bool,
+    /// Commit only while every enclosing 'rmctl lock' and 'rmctl op run' holds its locks
     #[arg(long)]
     pub(crate) fenced: bool,
-    /// Do not wait for another transaction: fail at once
+    /// Fail immediately if another transaction has locked one of the objects
     #[arg(short, long, conflicts_with = "wait")]
     pub(crate) nonblock: bool,
-    /// How long it may wait for others
+    /// How long to wait for other transactions
     #[arg(short, long, alias = "timeout", value_name = "SECS", default_value = "5", value_parser = parse_span)]
     pub(crate) wait: Duration,
-    /// What it is for: shown while it is under way
+    /// Description to show in 'rmctl txn ls'
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) label: String,
-    /// The objects and their values
-    #[arg(value_name = "NODE:KEY=VALUE", value_parser = parse_change, required_unless_present_any = ["delete", "file"])]
-    pub(crate) changes: Vec<(Object, String)>,
+    /// The objects and their new values
+    #[arg(value_name = "NODE:KEY=VALUE", required_unless_present_any = ["delete", "file"])]
+    pub(crate) changes: Vec<OsString>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct GetArgs {
+    /// Print only the values: the exact bytes of one object, or a line for each of several
+    #[arg(long)]
+    pub(crate) raw: bool,
+    /// Decode backslash escapes in keys. With --raw, print each value as one line with \xNN
+    /// escapes, and \N for an absent object
+    #[arg(long)]
+    pub(crate) escaped: bool,
+    /// How long the read may take, including the wait for transactions [default: at most 10]
+    #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_timeout)]
+    pub(crate) wait: Option<Duration>,
+    /// The objects
+    #[arg(required = true, value_name = "NODE:KEY")]
+    pub(crate) objects: Vec<OsString>,
 }
 
 #[derive(Args, Debug)]
@@ -96,37 +109,36 @@ pub(crate) struct SettleArgs {
 const PUT_HELP: &str = "\
   rmctl txn put n1:accounts/ann=70 n2:accounts/ben=130 --if n1:accounts/ann@12
 
-A key ends at the first '='. Exit codes: 0 done at all servers; 1 nothing was done: an object has another version, or somebody
-was in the way; 64 usage; 75 nothing was done: a server cannot be reached; 77 not allowed; 113 the lock was lost; 114 whether it
-was done is not known: 'rmctl txn show' tells, when the server is back.";
+A key ends at the first '='. With --escaped, write \\x3d for a '=' in a key and \\x00 for NUL.
+
+Exit status:
+  0      committed
+  1      an object has another version, or another transaction blocks it
+  64     invalid arguments
+  75     a server is unavailable
+  77     permission denied
+  113    a lock was lost
+  114    the outcome is unknown: ask 'rmctl txn show' before you repeat the command
+  128+n  signal n aborted the transaction
+With any status but 0 and 114, nothing was changed.";
+
+const GET_HELP: &str = "\
+Exit status:
+  0   all objects exist
+  1   at least one object does not exist; the others are printed
+  64  invalid arguments
+  75  a transaction blocks an object, or a server is unavailable: try again later
+  77  permission denied";
 
 const SETTLE_HELP: &str = "\
-A transaction keeps its objects until its coordinator says how it ended. While that is away, wait for it. Where its disk is
-lost, this command asks all other servers: if one has carried it out, the others do so now. If none has, nobody knows: look at
-the objects, then say --force --commit or --force --abort.
+A transaction blocks its objects, for reads too, until its coordinator reports the outcome. If the
+coordinator is only down, wait for it. If its disk is lost, this command asks all other servers: if
+one has committed, the others commit too. Otherwise find out what the transaction's client was
+told. Use --force --commit if it saw a commit, and --force --abort if it did not.
 
-Exit codes: 0 it is settled; 1 nobody knows how it ended; 64 usage; 75 no server answers.";
+Exit codes: 0 settled; 1 no server knows the outcome; 64 usage; 75 no server answers.";
 
-fn parse_change(text: &str) -> Result<(Object, String), String> {
-    let (object, value) = text.split_once('=').ok_or("say NODE:KEY=VALUE")?;
-    let object = object
-        .parse::<Object>()
-        .map_err(|error| error.to_string())?;
-    Ok((object, value.into()))
-}
-
-fn parse_file(text: &str) -> Result<(Object, PathBuf), String> {
-    let (object, path) = parse_change(text)?;
-    Ok((object, path.into()))
-}
-
-fn parse_expected(text: &str) -> Result<(Object, u64), String> {
-    let (object, version) = text.rsplit_once('@').ok_or("say NODE:KEY@VERSION")?;
-    let object = object
-        .parse::<Object>()
-        .map_err(|error| error.to_string())?;
-    let version = version
-        .parse()
-        .map_err(|_| format!("'{version}' is no version: 'rmctl txn get' tells it"))?;
-    Ok((object, version))
+fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
+    let timeout = Some(parse_span(text)?).filter(|timeout| !timeout.is_zero());
+    timeout.ok_or("a read needs time for a round trip: use a duration above 0, such as 0.5")
 }

@@ -1,0 +1,109 @@
+//! `rmctl txn show`: the outcome of one transaction.
+
+use std::sync::Arc;
+
+use rm_txn::TransactionId;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::list;
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::output::{Output, tame};
+use crate::objects::operate::Fate;
+use crate::objects::wire::pb::{PendingEntry, pending_entry::Role};
+use crate::objects::{CommitError, ObjectClient};
+
+/// The fate of a transaction.
+#[derive(JsonSchema, Serialize)]
+pub(in crate::cli) struct FateLine {
+    /// Its identity.
+    id: String,
+    /// `committed`, `running`, `not done`, or `unknown`.
+    fate: &'static str,
+    /// The version that it gave its objects, if it is committed.
+    version: Option<u64>,
+    /// The servers that do not answer, or have forgotten it.
+    silent: Vec<String>,
+}
+
+/// Prints the outcome according to the coordinator `at`, or else according to all servers.
+pub(super) async fn run(
+    client: &Arc<ObjectClient>,
+    id: TransactionId,
+    at: Option<&str>,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let (fate, pending) = match at {
+        Some(_) => (client.fate(id, at).await?, None),
+        None => {
+            let pending = list::pending(client).await?;
+            let fate = fate_of(client, id, &list::entries_of(&pending, id)).await?;
+            (fate, Some(pending))
+        }
+    };
+    let (line, text) = fate_line(id, &fate);
+    output.print(&line, || text)?;
+    let listed = pending.map(|pending| list::print(&pending, Some(id), output));
+    let listed = listed.transpose()?;
+    Ok(match fate {
+        Fate::Unknown { .. } => Exit::UNKNOWN,
+        _ => listed.unwrap_or(Exit::OK),
+    })
+}
+
+fn fate_line(id: TransactionId, fate: &Fate) -> (FateLine, String) {
+    let (word, version, text) = match fate {
+        Fate::Committed(version) => (
+            "committed",
+            Some(*version),
+            format!("committed: version {version}"),
+        ),
+        Fate::Running => ("running", None, "under way".into()),
+        Fate::NotDone => ("not done", None, "nothing was done".into()),
+        Fate::Unknown { silent } => {
+            let silent = silent
+                .iter()
+                .map(|node| tame(node))
+                .collect::<Vec<_>>()
+                .join(", ");
+            (
+                "unknown",
+                None,
+                format!("not known: ask again when these answer: {silent}"),
+            )
+        }
+    };
+    let silent = match fate {
+        Fate::Unknown { silent } => silent.clone(),
+        _ => Vec::new(),
+    };
+    let id = id.to_string();
+    let line = FateLine {
+        id,
+        fate: word,
+        version,
+        silent,
+    };
+    (line, text)
+}
+
+/// Returns the outcome of the transaction that has these `entries`. A server with the
+/// coordinator's name but another disk cannot know that nothing was done.
+pub(super) async fn fate_of(
+    client: &Arc<ObjectClient>,
+    id: TransactionId,
+    entries: &[(String, PendingEntry)],
+) -> Result<Fate, CommitError> {
+    let fate = client.fate(id, None).await?;
+    let mut entries = entries.iter().map(|(_, entry)| entry);
+    let prepared = entries.find(|entry| entry.role() == Role::Prepared);
+    if let Some(entry) = prepared.filter(|_| fate == Fate::NotDone)
+        && !client
+            .is_there(&entry.coordinator_node, &entry.coordinator)
+            .await
+    {
+        let silent = vec![entry.coordinator_node.clone()];
+        return Ok(Fate::Unknown { silent });
+    }
+    Ok(fate)
+}
