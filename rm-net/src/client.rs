@@ -17,7 +17,7 @@ use crate::executor::{Executor, Threads};
 use crate::locks::lock_constructors;
 use crate::maintenance;
 #[cfg(feature = "txn")]
-use crate::objects::operation::OperationRequest;
+use crate::objects::operation::{OperationRequest, PendingBegins};
 #[cfg(feature = "txn")]
 use crate::objects::{
     BadObject, CommitError, Fate, Object, ObjectClient, Snapshot, Transaction, TransactionId,
@@ -68,6 +68,8 @@ pub struct Client {
     phase: watch::Receiver<ClientPhase>,
     #[cfg(feature = "txn")]
     objects: Arc<ObjectClient>,
+    #[cfg(feature = "txn")]
+    pending_begins: PendingBegins,
 }
 
 impl Drop for Client {
@@ -172,6 +174,11 @@ impl Client {
     #[cfg(feature = "txn")]
     pub fn operation(&self, name: &str) -> OperationRequest {
         OperationRequest::new(self.clone(), name)
+    }
+
+    #[cfg(feature = "txn")]
+    pub(crate) const fn pending_begins(&self) -> &PendingBegins {
+        &self.pending_begins
     }
 
     /// The threads on which its sessions live.
@@ -334,6 +341,8 @@ impl Client {
         let closed = async {
             // The guard stops the client even if this future is dropped.
             let stop = self.context.stopping.clone().drop_guard();
+            #[cfg(feature = "txn")]
+            self.pending_begins.settle(self).await;
             self.cluster.settle().await;
             drop(stop);
             self.context.see_off(CLOSE_TIMEOUT).await;
@@ -471,6 +480,8 @@ impl ClientBuilder {
             phase: phase.clone(),
             #[cfg(feature = "txn")]
             objects,
+            #[cfg(feature = "txn")]
+            pending_begins: PendingBegins::default(),
         };
         let executor = client.context.executor.clone();
         let ready = phase.wait_for(ClientPhase::is_decided);

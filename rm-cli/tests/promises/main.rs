@@ -17,6 +17,8 @@ mod leases;
 mod locks;
 #[cfg(feature = "objects")]
 mod objects;
+#[cfg(feature = "objects")]
+mod operations;
 mod shell;
 
 use std::time::{Duration, Instant};

@@ -222,7 +222,7 @@ impl Transaction {
         let is_over = tokens.is_empty();
         let all = tokens.into_iter();
         let under = all.fold(self, |under, (name, token)| {
-            under.under_hold(Hold::new(RwLockType::ID, name, token))
+            under.under_hold(Hold::new(RwLockType::ID, name, token).issued_by(operation.client()))
         });
         Self {
             is_too_late: under.is_too_late || is_over,

@@ -18,29 +18,29 @@ pub(crate) struct OpArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OpCommand {
-    /// Run a command that works on entities: refused at once if somebody else works on one of them
+    /// Run a command while holding entities; refused immediately if one of them is in use
     #[command(after_help = RUN_HELP)]
     Run(RunArgs),
-    /// List the operations that keep a journal, and what dead ones left behind
+    /// List the journal entries of running and unfinished operations
     Ls,
-    /// Tell how far an operation is, by its identity
+    /// Show the journal entries of one operation
     Show {
-        /// Its identity, as whoever is refused hears it
+        /// The operation's ID, as printed by a refusal or by 'rmctl op ls'
         id: TransactionId,
     },
-    /// Say how far the operation is: for the command of 'rmctl op run --journal'
+    /// Record the operation's progress; for use in the command of 'rmctl op run --journal'
     Phase {
-        /// Such as prepare, commit or clean up
+        /// Name of the phase, such as prepare, commit or clean up
         name: String,
     },
-    /// Remove what an operation has left in its journal, after somebody has looked at what it did
+    /// Remove the journal entries of an unfinished operation, after you have checked its work
     End {
-        /// Its identity, as 'rmctl op ls' prints it
+        /// The operation's ID, as printed by 'rmctl op ls'
         id: TransactionId,
-        /// Needed: if it still works, others may begin beside it as soon as its locks are free
+        /// Confirm that other operations may begin as soon as the entities are unlocked (required)
         #[arg(long, required = true)]
         force: bool,
-        /// Why
+        /// Reason for the removal
         #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
         reason: String,
     },
@@ -48,25 +48,25 @@ pub(crate) enum OpCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
-    /// An entity that nobody else may work on meanwhile, such as vol/v0
+    /// An entity to hold exclusively, such as vol/v0
     #[arg(long, value_name = "ENTITY", value_parser = OsStringValueParser::new().try_map(name_of), required_unless_present = "beside")]
     pub(crate) alone: Vec<ResourceKey>,
-    /// An entity that others may work on too, if they say the same, such as cluster
+    /// An entity to share with other operations that name it with --beside, such as cluster
     #[arg(long, value_name = "ENTITY", value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) beside: Vec<ResourceKey>,
-    /// End the command after so long
+    /// Send SIGTERM once the command has run for this long, and SIGKILL shortly after
     #[arg(long, value_name = "SPAN", value_parser = parse_span)]
     pub(crate) limit: Option<Duration>,
-    /// Wait so long for whoever is at work
+    /// Wait up to this long for entities that are in use
     #[arg(short, long, value_name = "SPAN", value_parser = parse_span)]
     pub(crate) wait: Option<Duration>,
-    /// Keep a journal at this server, which keeps objects: others who name the same one see how far it is, and what it left if it dies
+    /// Use the journal at this object server: refuse entities of unfinished operations, and record this operation
     #[arg(long, value_name = "NODE")]
     pub(crate) journal: Option<String>,
-    /// Begin though this operation has left something behind: you have looked at it
+    /// Begin although the operation with this ID did not finish
     #[arg(long, value_name = "ID")]
     pub(crate) after: Vec<TransactionId>,
-    /// What it is called
+    /// Name of the operation, shown to those that it blocks
     pub(crate) name: String,
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
@@ -76,12 +76,16 @@ pub(crate) struct RunArgs {
 const RUN_HELP: &str = "\
   rmctl op run --alone vol/v0 --beside cluster --limit 10m 'delete volume' -- ./delete.sh v0
 
-The command finds in its environment RM_OP, the identity of the operation, and RM_LOCK and RM_FENCE as under 'rmctl lock': so
-'rmctl txn put --fenced' works under it. Where it ends with 0 its journal goes; else that stays, and the next operation on the
-same entities is told.
+The command's environment has the operation's ID in RM_OP, and RM_LOCK and RM_FENCE as under
+'rmctl lock', so the command can use 'rmctl txn put --fenced'.
 
-The locks of an operation are those of the server that is asked. So all name the same one, or members of one cluster
-(rmd --coordinator): two servers that stand alone know nothing of each other's operations.
+With --journal, a command that fails or is killed leaves an entry for each --alone entity. The
+entry blocks later operations on that entity, with --alone or --beside. A command that succeeds,
+or that never starts, leaves no entry.
 
-Exit codes: the command's own; 1 somebody is at work, or something was left behind; 113 its time was over, or a lock was
-lost; others as of 'rmctl lock'.";
+All operations must use the same server, or members of one cluster (rmd --coordinator).
+Standalone servers do not know each other's operations.
+
+Exit codes: the command's own; 1 an entity is in use, or an earlier operation did not finish;
+75 a server is unreachable or recovering; 113 the time limit was reached, or a lock was lost;
+others as for 'rmctl lock'.";

@@ -1,0 +1,339 @@
+//! The start of an operation: its locks, the check of the journal, and its first entries.
+//!
+//! The first write runs in a task of its own and is never cancelled, so its outcome is known even
+//! if the caller stops waiting. The task's result is a guard that retracts the operation unless
+//! the caller receives it.
+
+use std::future::IntoFuture;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_process::ProcessBound;
+use rm_rwlock::LockMode;
+use rm_rwlock::all::{LockAllError, Named};
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+
+use super::journal::Journal;
+use super::record::OperationRecord;
+use super::refusal::RefusedEntity;
+use super::slot::{JournalSlot, RESERVE_SUFFIX};
+use super::{BeginError, JournalEntry, NAME_BYTES_MAX, Operation, OperationId};
+use crate::Client;
+use crate::objects::CommitError;
+use crate::objects::wire::cut;
+
+/// A time limit of this length or more means no limit.
+const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// The builder of an [`Operation`].
+///
+/// ```no_run
+/// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+///
+/// let request = client.operation("delete volume").alone("vol/v0").beside("cluster");
+/// let operation = request.limit(Duration::from_secs(600)).journal("n1").begin().await?;
+/// operation.phase("commit").await?;
+/// let volume = client.object("n2:volumes/v0")?;
+/// client.transaction().delete(&volume).under_operation(&operation).await?;
+/// operation.finish().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "it does nothing until it begins"]
+pub struct OperationRequest {
+    client: Client,
+    name: String,
+    entities: Vec<Named>,
+    limit: Option<Duration>,
+    wait: Option<Duration>,
+    journal: Option<String>,
+    after: Vec<OperationId>,
+}
+
+impl OperationRequest {
+    pub(crate) fn new(client: Client, name: &str) -> Self {
+        Self {
+            client,
+            name: cut(name, NAME_BYTES_MAX).into(),
+            entities: Vec::new(),
+            limit: None,
+            wait: None,
+            journal: None,
+            after: Vec::new(),
+        }
+    }
+
+    /// Adds an entity that the operation holds exclusively, such as `vol/v0`.
+    pub fn alone(mut self, entity: impl AsRef<[u8]>) -> Self {
+        self.entities.push(Named::write(entity));
+        self
+    }
+
+    /// Adds an entity that the operation shares with others that also name it with `beside`, such
+    /// as `cluster`.
+    pub fn beside(mut self, entity: impl AsRef<[u8]>) -> Self {
+        self.entities.push(Named::read(entity));
+        self
+    }
+
+    /// Releases the entities after `limit`, even if the operation has not finished. The time counts
+    /// from the moment at which all entities are locked.
+    pub fn limit(mut self, limit: Duration) -> Self {
+        self.limit = Some(limit).filter(|limit| *limit < LIMIT_MAX);
+        self
+    }
+
+    /// Waits up to `wait` for entities that are in use, instead of failing immediately.
+    pub const fn wait(mut self, wait: Duration) -> Self {
+        self.wait = Some(wait);
+        self
+    }
+
+    /// Uses the journal at the object server `node`.
+    ///
+    /// The operation is refused if the journal has an entry for any of its entities. It writes an
+    /// entry for each entity that it holds exclusively.
+    pub fn journal(mut self, node: impl Into<String>) -> Self {
+        self.journal = Some(node.into());
+        self
+    }
+
+    /// Begins although the operation `id` did not finish.
+    ///
+    /// On exclusive entities, the new operation's entry replaces the old one. On shared entities,
+    /// the old entry stays.
+    pub fn after(mut self, id: OperationId) -> Self {
+        self.after.push(id);
+        self
+    }
+
+    /// Locks all entities, or none, and writes the journal. If several operations request one
+    /// entity concurrently, one of them gets it.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the operation is [retracted](Operation::retract) in the
+    /// background: the journal returns to its former state, and then the entities are released.
+    /// Call [`Client::close`] before the process exits, so that this can complete.
+    ///
+    /// # Errors
+    /// See [`BeginError`].
+    pub async fn begin(self) -> Result<Operation, BeginError> {
+        self.prepare().await?.record().await
+    }
+
+    /// Locks the entities and checks the journal, without writing anything. Cancel safe.
+    pub(crate) async fn prepare(mut self) -> Result<PreparedOperation, BeginError> {
+        // The strongest mode of each name sorts first.
+        self.entities.sort_unstable();
+        self.entities
+            .dedup_by(|next, first| next.name() == first.name());
+        let (exclusive, shared) = self.slots()?;
+        let id = self.client.transaction().id();
+        let entities = self.entities.iter().cloned();
+        let request = match self.wait {
+            Some(wait) => self.client.lock_all(entities).timeout(wait),
+            None => self.client.try_lock_all(entities),
+        };
+        let label = format!("'{}' (operation {id})", self.name);
+        let guards = match request.label(label).await {
+            Ok(guards) => guards,
+            Err(error) => return Err(self.refused(error).await),
+        };
+        let mut operation = Operation::new(self.client.clone(), id, guards, self.limit);
+        if let Some(journal) = self.open_journal() {
+            let former = journal.read(&exclusive).await?;
+            self.check_unfinished(&former)?;
+            self.check_unfinished(&journal.read_permitted(&shared).await?)?;
+            operation.record = (!former.is_empty()).then(|| OperationRecord {
+                journal,
+                id,
+                entry: JournalEntry::begun(id, &self.name, self.client.name()),
+                former,
+                in_doubt: None,
+            });
+        }
+        Ok(PreparedOperation(operation))
+    }
+
+    fn open_journal(&self) -> Option<Journal> {
+        let objects = self.client.object_client();
+        Some(Journal::new(objects, self.journal.as_ref()?, &self.name))
+    }
+
+    /// Validates the entities, and returns the slots of the exclusive and of the shared ones.
+    fn slots(&self) -> Result<(Vec<JournalSlot>, Vec<JournalSlot>), BeginError> {
+        let invalid = |text: String| BeginError::Invalid { text };
+        if self.entities.is_empty() {
+            let text = "an operation needs an entity: name one with alone or beside";
+            return Err(invalid(text.into()));
+        }
+        let (mut exclusive, mut shared) = (Vec::new(), Vec::new());
+        let Some(node) = &self.journal else {
+            return Ok((exclusive, shared));
+        };
+        JournalSlot::empty(node, b"").map_err(|error| invalid(error.to_string()))?;
+        for entity in &self.entities {
+            let slot = match entity.name().ends_with(RESERVE_SUFFIX) {
+                true => {
+                    Err("with a journal, no entity may end with a zero byte and 'entry'".into())
+                }
+                false => JournalSlot::empty(node, entity.name()).map_err(|error| error.to_string()),
+            };
+            match entity.mode() {
+                LockMode::Write => exclusive.push(slot.map_err(invalid)?),
+                // An entity that has no valid key cannot have an entry.
+                LockMode::Read | LockMode::Upgradable => shared.extend(slot),
+            }
+        }
+        Ok((exclusive, shared))
+    }
+
+    /// Fails if a slot has the entry of an operation that the caller has not acknowledged.
+    fn check_unfinished(&self, slots: &[JournalSlot]) -> Result<(), BeginError> {
+        for slot in slots {
+            if let Some((id, entry)) = slot.entries().find(|(id, _)| !self.after.contains(id)) {
+                return Err(BeginError::LeftBehind {
+                    entity: String::from_utf8_lossy(&slot.entity).into_owned(),
+                    id,
+                    name: entry.name.clone(),
+                    phase: entry.phase.clone(),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    async fn refused(&self, error: LockAllError) -> BeginError {
+        let LockAllError::Lock { name, why } = error else {
+            let text = error.to_string();
+            return BeginError::Invalid { text };
+        };
+        let entity = self.entities.iter().find(|entity| entity.name() == name);
+        let node = self.journal.as_deref();
+        let slot = node.and_then(|node| JournalSlot::empty(node, &name).ok());
+        let refused = RefusedEntity {
+            client: &self.client,
+            entity: entity.expect("only requested locks are refused"),
+            journal: self.open_journal().zip(slot),
+        };
+        refused.explain(why).await
+    }
+}
+
+impl IntoFuture for OperationRequest {
+    type Output = Result<Operation, BeginError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.begin())
+    }
+}
+
+/// An operation that holds its entities and has not written the journal yet.
+#[derive(Debug)]
+pub(crate) struct PreparedOperation(Operation);
+
+impl PreparedOperation {
+    #[cfg(feature = "cli")]
+    pub(crate) const fn id(&self) -> OperationId {
+        self.0.id
+    }
+
+    /// Writes the first entries. If the future is dropped, the operation is retracted.
+    pub(crate) async fn record(self) -> Result<Operation, BeginError> {
+        let operation = self.0;
+        if operation.record.is_none() {
+            return Ok(operation);
+        }
+        let executor = operation.client.executor().clone();
+        let written = executor.process().confine(async {
+            let pending = operation.client.pending_begins().enter().await;
+            executor.spawn(write_first(operation, pending)).await
+        });
+        match written.await {
+            Some(Ok(written)) => Ok(written?.claim()),
+            Some(Err(error)) => Err(CommitError::not_run(&executor, &error.into()).into()),
+            None => Err(CommitError::Inherited.into()),
+        }
+    }
+}
+
+async fn write_first(
+    mut operation: Operation,
+    pending: PendingBegin,
+) -> Result<UnclaimedOperation, CommitError> {
+    let error = match operation.write_phase("begun").await {
+        // The operation may have ended while the write was in flight.
+        Ok(()) => match operation.journal_tokens() {
+            Ok(_) => return Ok(UnclaimedOperation(Some((operation, pending)))),
+            Err(over) => over,
+        },
+        Err(error) => {
+            let record = operation.record.as_mut();
+            if !record.is_some_and(|record| record.on_first_write_failed(&error)) {
+                return Err(error);
+            }
+            error
+        }
+    };
+    match (operation.restore_journal().await, error) {
+        (Ok(()), CommitError::Unknown { node, .. }) => {
+            let text = format!("'{node}' did not confirm the write in time; nothing was changed");
+            Err(CommitError::Unavailable { text })
+        }
+        (_, error) => Err(error),
+    }
+}
+
+/// A guard that retracts an operation whose caller no longer waits for it.
+struct UnclaimedOperation(Option<(Operation, PendingBegin)>);
+
+impl UnclaimedOperation {
+    fn claim(mut self) -> Operation {
+        self.0
+            .take()
+            .expect("only this method and `drop` take it")
+            .0
+    }
+}
+
+impl Drop for UnclaimedOperation {
+    fn drop(&mut self) {
+        if let Some((operation, pending)) = self.0.take()
+            && !operation.client.is_inherited()
+        {
+            let executor = operation.client.executor().clone();
+            executor.spawn(async move {
+                // A failure is logged, and no caller is left to report it to.
+                let _ = operation.restore_journal().await;
+                drop(pending);
+            });
+        }
+    }
+}
+
+/// The calls to `begin` of one client that may still have to restore the journal.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PendingBegins(Arc<RwLock<()>>);
+
+type PendingBegin = ProcessBound<OwnedRwLockReadGuard<()>>;
+
+impl PendingBegins {
+    async fn enter(&self) -> PendingBegin {
+        ProcessBound::new(Arc::clone(&self.0).read_owned().await)
+    }
+
+    /// Waits until each of the calls has either returned its operation or restored the journal.
+    pub(crate) async fn settle(&self, client: &Client) {
+        if self.0.try_write().is_err() {
+            let settled = client
+                .executor()
+                .within(super::RESTORE_TIMEOUT, self.0.write());
+            drop(settled.await);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The errors of operations.
+
+use rm_core::runtime::AcquireError;
+use thiserror::Error;
+
+use super::OperationId;
+use crate::objects::CommitError;
+
+/// The reason why an operation did not begin.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum BeginError {
+    /// Another operation, or a plain lock, holds an entity.
+    #[error("{entity} is in use by {by}")]
+    Busy {
+        /// The entity.
+        entity: String,
+        /// A description of the holder: its name, operation, client and phase, as far as known.
+        by: String,
+    },
+    /// An earlier operation on an entity did not finish. Check what it left, then begin
+    /// [`after`](super::OperationRequest::after) it.
+    #[error(
+        "'{name}' has not finished with {entity}: it stopped in phase '{phase}'. Make sure that it has ended, look at what it left, then begin after operation {id}"
+    )]
+    LeftBehind {
+        /// The entity.
+        entity: String,
+        /// The earlier operation's ID.
+        id: OperationId,
+        /// The earlier operation's name.
+        name: String,
+        /// The last phase that it reported.
+        phase: String,
+    },
+    /// An entity cannot be locked at present, although no client is known to use it. This happens
+    /// for up to one lease after a server has failed or restarted.
+    #[error("{entity} is not available yet: {why}")]
+    Unavailable {
+        /// The entity.
+        entity: String,
+        /// A description of the cause.
+        why: String,
+    },
+    /// An entity could not be locked for another reason.
+    #[error("{entity}: {why}")]
+    Lock {
+        /// The entity.
+        entity: String,
+        /// The reason.
+        why: AcquireError,
+    },
+    /// The journal cannot be used. After [`CommitError::Unknown`], it may hold an entry for the
+    /// operation, because its server stopped answering during the first write.
+    #[error("the journal: {0}")]
+    Journal(#[from] CommitError),
+    /// The operation has no entity, too many, or one with an invalid name.
+    #[error("{text}")]
+    Invalid {
+        /// A description of the mistake.
+        text: String,
+    },
+}
+
+/// The error of an operation that has begun.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum OperationError {
+    /// The time limit was reached or a lock was lost. Other operations may hold the entities.
+    #[error("the operation is over: its time has run out, or a lock was lost")]
+    Over,
+    /// The journal could not be written.
+    #[error("the journal: {0}")]
+    Journal(#[from] CommitError),
+}

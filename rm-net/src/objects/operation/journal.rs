@@ -1,0 +1,167 @@
+//! Reads and conditional updates of the journal at one object server.
+//!
+//! Journal writes are not confirmed with the lock service, so a finished operation can remove its
+//! entries during a failover. A late write cannot harm a successor: it compares versions and
+//! high-water marks, and it never replaces the entry of a later operation.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rm_txn::TransactionId;
+
+use super::OperationId;
+use super::slot::{CellWrite, JournalSlot};
+use crate::objects::{CommitError, Fate, ObjectClient, Snapshot, Transaction};
+
+/// Maximum number of entities in one read or transaction. An entity takes up to five steps.
+pub(super) const BATCH_MAX: usize = 128;
+
+/// Maximum number of attempts at an update whose objects others keep changing.
+const ATTEMPTS_MAX: usize = 16;
+
+/// Fencing tokens by entity.
+pub(crate) type EntityTokens = BTreeMap<Vec<u8>, u64>;
+
+/// The journal at one object server.
+#[derive(Clone, Debug)]
+pub(crate) struct Journal {
+    client: Arc<ObjectClient>,
+    node: String,
+    /// The label of the journal's transactions.
+    label: String,
+}
+
+impl Journal {
+    pub(crate) fn new(client: Arc<ObjectClient>, node: &str, label: &str) -> Self {
+        Self {
+            client,
+            node: node.into(),
+            label: label.into(),
+        }
+    }
+
+    /// Returns the current state of `slots`.
+    pub(super) async fn read(
+        &self,
+        slots: &[JournalSlot],
+    ) -> Result<Vec<JournalSlot>, CommitError> {
+        let mut slots = slots.to_vec();
+        for batch in slots.chunks_mut(BATCH_MAX) {
+            let objects = batch.iter().flat_map(JournalSlot::objects).cloned();
+            let seen = Snapshot::new(Arc::clone(&self.client), objects.collect()).await?;
+            let mut seen = seen.iter();
+            for slot in batch {
+                for seen in seen.by_ref().take(slot.objects().count()) {
+                    slot.observe(seen.object.key(), seen.version, seen.value.as_deref());
+                }
+            }
+        }
+        Ok(slots)
+    }
+
+    /// Like [`read`](Self::read), but skips the slots that the access rules hide from this client.
+    pub(super) async fn read_permitted(
+        &self,
+        slots: &[JournalSlot],
+    ) -> Result<Vec<JournalSlot>, CommitError> {
+        match self.read(slots).await {
+            Err(CommitError::NotAllowed { .. }) => {}
+            result => return result,
+        }
+        let mut permitted = Vec::new();
+        for slot in slots.chunks(1) {
+            match self.read(slot).await {
+                Err(CommitError::NotAllowed { text }) => {
+                    tracing::warn!("cannot check the journal entry of a shared entity: {text}");
+                }
+                result => permitted.extend(result?),
+            }
+        }
+        Ok(permitted)
+    }
+
+    /// Reads `slots` and applies the writes that `change` returns for each. The writes of an
+    /// entity in `tokens` are fenced. Each batch of [`BATCH_MAX`] slots is atomic.
+    pub(crate) async fn update(
+        &self,
+        slots: &[JournalSlot],
+        tokens: &EntityTokens,
+        change: impl Fn(&JournalSlot) -> Result<Vec<CellWrite>, CommitError> + Sync,
+    ) -> Result<(), CommitError> {
+        for batch in slots.chunks(BATCH_MAX) {
+            for attempt in 1.. {
+                match self.update_once(batch, tokens, &change).await {
+                    Err(CommitError::Changed { .. }) if attempt < ATTEMPTS_MAX => {}
+                    Err(error) => return Err(error),
+                    Ok(()) => break,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn update_once(
+        &self,
+        batch: &[JournalSlot],
+        tokens: &EntityTokens,
+        change: &(impl Fn(&JournalSlot) -> Result<Vec<CellWrite>, CommitError> + Sync),
+    ) -> Result<(), CommitError> {
+        let mut transaction = Transaction::new(Arc::clone(&self.client)).label(&self.label);
+        let mut is_empty = true;
+        for slot in self.read(batch).await? {
+            for write in change(&slot)? {
+                is_empty = false;
+                transaction = transaction.expect(&write.object, write.expected);
+                transaction = match write.value {
+                    Some(value) => transaction.put(&write.object, value),
+                    None => transaction.delete(&write.object),
+                };
+            }
+            if let Some(token) = tokens.get(&slot.entity) {
+                transaction = transaction.under(&slot.entity, *token);
+            }
+        }
+        if !is_empty {
+            transaction.await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the entries of the operation `id` from `slots`.
+    pub(crate) async fn remove(
+        &self,
+        slots: &[JournalSlot],
+        tokens: &EntityTokens,
+        id: OperationId,
+    ) -> Result<(), CommitError> {
+        self.update(slots, tokens, |slot| Ok(slot.remove(id, None)))
+            .await
+    }
+
+    /// Replaces the entries of the operation `id` with those in `former`, which is sorted by entity.
+    ///
+    /// `in_doubt` is a write of that operation whose outcome is unknown. The call succeeds only
+    /// once that write can no longer commit. No lock is needed, because only objects that still
+    /// hold the operation's own entry change.
+    pub(super) async fn restore(
+        &self,
+        former: &[JournalSlot],
+        id: OperationId,
+        in_doubt: Option<TransactionId>,
+    ) -> Result<(), CommitError> {
+        let mut result = Ok(());
+        if let Some(write) = in_doubt {
+            let fate = self.client.fate(write, Some(&self.node)).await;
+            if !matches!(fate, Ok(Fate::Committed(_) | Fate::NotDone)) {
+                let node = self.node.clone();
+                result = Err(CommitError::Unknown { id: write, node });
+            }
+        }
+        let undo = |slot: &JournalSlot| {
+            let index = former.binary_search_by(|other| other.entity.cmp(&slot.entity));
+            Ok(slot.remove(id, index.ok().map(|index| &former[index])))
+        };
+        self.update(former, &EntityTokens::new(), undo).await?;
+        result
+    }
+}

@@ -1,0 +1,107 @@
+//! The explanation of a refused operation.
+//!
+//! The lock service says who holds an entity. The journal only adds that holder's phase, because
+//! an entry can also be left over from an operation that has ended.
+
+use std::time::Duration;
+
+use rm_core::message::BlockerKind;
+use rm_core::runtime::{AcquireError, Holder};
+use rm_rwlock::all::{LockAllError, Named};
+
+use super::journal::Journal;
+use super::slot::JournalSlot;
+use super::{BeginError, JournalEntry};
+use crate::Client;
+use crate::context::BEFORE_RESTART;
+
+/// Maximum time that each query for details adds to a refusal.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The context in which an entity was refused.
+pub(super) struct RefusedEntity<'a> {
+    pub(super) client: &'a Client,
+    pub(super) entity: &'a Named,
+    /// The journal, and the entity's slot in it.
+    pub(super) journal: Option<(Journal, JournalSlot)>,
+}
+
+impl RefusedEntity<'_> {
+    pub(super) async fn explain(&self, why: AcquireError) -> BeginError {
+        let entity = String::from_utf8_lossy(self.entity.name()).into_owned();
+        let mut blocker = main_blocker(&why);
+        match why {
+            AcquireError::Busy { .. } if blocker.is_some() => {}
+            // Holders describe themselves only in the answer to a try.
+            AcquireError::Busy { .. } | AcquireError::Timeout { .. } => {
+                let retry = self.client.try_lock_all([self.entity.clone()]);
+                match self.client.executor().within(QUERY_TIMEOUT, retry).await {
+                    Some(Err(LockAllError::Lock { why, .. })) => {
+                        blocker = main_blocker(&why).or(blocker);
+                    }
+                    Some(Ok(_)) if blocker.is_none() => {
+                        let by = "a client that has just released it".into();
+                        return BeginError::Busy { entity, by };
+                    }
+                    _ => {}
+                }
+            }
+            why => return BeginError::Lock { entity, why },
+        }
+        let why = match blocker {
+            Some(blocker) if blocker.node != BEFORE_RESTART => {
+                let by = self.describe(&blocker).await;
+                return BeginError::Busy { entity, by };
+            }
+            Some(_) => {
+                "its server has restarted or taken over, and waits up to one lease for an earlier client to reconnect"
+            }
+            None => "no holder is known, but its server is unreachable or still recovering",
+        };
+        let why = why.into();
+        BeginError::Unavailable { entity, why }
+    }
+
+    async fn describe(&self, blocker: &Holder) -> String {
+        let node = match blocker.node.as_str() {
+            "" => "an unidentified client",
+            node => node,
+        };
+        let mut text = match self.entry_of(blocker).await {
+            Some(entry) => entry.in_words(),
+            None if blocker.label.is_empty() => node.into(),
+            None => format!("{} of {node}", blocker.label),
+        };
+        text += match blocker.kind {
+            BlockerKind::Holder | BlockerKind::Rule => "",
+            BlockerKind::Older => ", which requested it earlier and is waiting",
+            BlockerKind::Silent => ", which does not answer",
+        };
+        text
+    }
+
+    /// Returns the entity's journal entry if it belongs to `blocker`.
+    async fn entry_of(&self, blocker: &Holder) -> Option<JournalEntry> {
+        let (journal, slot) = self.journal.as_ref()?;
+        let read = journal.read(std::slice::from_ref(slot));
+        let slots = self.client.executor().within(QUERY_TIMEOUT, read).await;
+        let slot = slots?.ok()?.pop()?;
+        let mut entries = slot.entries().map(|(_, entry)| entry);
+        let entry = entries.find(|entry| match blocker.mode.is_empty() {
+            // The holder has not described its hold, so only its client's name is known.
+            true => blocker.node == entry.node,
+            false => blocker.label.contains(&entry.id),
+        });
+        entry.cloned()
+    }
+}
+
+/// Returns the blocker that says most about who uses the entity.
+fn main_blocker(why: &AcquireError) -> Option<Holder> {
+    let rank = |blocker: &&Holder| {
+        let is_unknown = blocker.node == BEFORE_RESTART;
+        let is_holder = blocker.kind == BlockerKind::Holder;
+        (is_unknown, !is_holder, blocker.label.is_empty())
+    };
+    why.holders().iter().min_by_key(rank).cloned()
+}
