@@ -323,8 +323,8 @@ fn a_snapshot_is_consistent_while_objects_are_created_and_deleted() {
 fn a_successor_never_sees_a_late_write_take_effect() {
     let budget = Budget {
         crashes: 1,
-        losses: u8::from(is_long()),
-        copies: u8::from(is_long()),
+        losses: 1,
+        copies: 1,
         withdrawals: 1,
         ..CALM
     };
