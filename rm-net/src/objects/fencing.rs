@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rm_core::id::{ResourceKey, TypeId};
+use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Fenced, HoldState};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -78,6 +79,18 @@ impl Hold {
     #[must_use]
     pub const fn token(&self) -> u64 {
         self.token
+    }
+
+    /// Returns `true` if object servers keep a mark for the lock.
+    ///
+    /// One mark per lock is only right if the lock has one writer at a time. The writers of two
+    /// byte ranges, for example, are both valid although one has the lower token.
+    pub(super) fn has_mark(&self) -> bool {
+        #[cfg(feature = "dlm")]
+        if self.type_id == rm_dlm::DlmType::ID {
+            return true;
+        }
+        self.type_id == rm_rwlock::RwLockType::ID
     }
 
     /// Returns `false` for a token of epoch 0, which the application must have chosen itself.

@@ -126,9 +126,10 @@ impl Client {
         for node in nodes {
             raise = raise.fence_at(node.as_ref());
         }
-        let mut holds = holds.into_iter().peekable();
+        let mut holds = holds.into_iter().filter(Hold::has_mark).peekable();
         if holds.peek().is_none() {
-            let text = "no lock was named whose mark could be raised".into();
+            let text =
+                "no RW lock or six-mode lock was given, and other locks have no marks".into();
             return Err(CommitError::Invalid { text });
         }
         let raise = holds.fold(raise, super::Transaction::under_hold);

@@ -325,7 +325,8 @@ impl Transaction {
     }
 
     fn to_wire(&self, home: Option<rm_txn::HomeId>, within: Duration) -> pb::Transaction {
-        let marks = self.locks.iter().map(|(key, hold)| Step {
+        let marked = self.locks.iter().filter(|(_, hold)| hold.has_mark());
+        let marks = marked.map(|(key, hold)| Step {
             key: key.clone(),
             operation: Operation::Fence(hold.token()),
         });

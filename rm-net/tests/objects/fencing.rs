@@ -10,7 +10,6 @@ use rm_core::resource::ResourceType as _;
 use rm_net::objects::{CommitError, Hold, Object, Transaction};
 use rm_net::{Client, Node, Operator};
 use rm_rwlock::RwLockType;
-use rm_types::byte_range::ByteRangeType;
 
 use crate::homes::{Homes, Proxied, address, until};
 use crate::proxy::Cable;
@@ -245,19 +244,23 @@ async fn confirming_a_hold_needs_no_right_to_inspect() {
     assert_fenced(&write(&client, "n1").under_hold(hold).await);
 }
 
+#[cfg(feature = "dlm")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_of_two_types_with_one_name_have_separate_marks() {
     let homes = Homes::start().await;
     let client = homes.client().await;
-    let range = client.byte_range("v");
-    let range = range.write(0..10).await.expect("granted");
-    let high = (1 << 32) - 1;
+    let (six_modes, rw_lock) = (client.dlm_lock("v"), client.rw_lock("v"));
+    let exclusive = six_modes.lock(rm_dlm::Mode::Ex).await.expect("granted");
+    drop(rw_lock.write().await.expect("granted"));
+    let writer = rw_lock.write().await.expect("granted");
+    assert!(writer.fence() > exclusive.fence());
     write(&client, "n1")
-        .under("v", high)
+        .under_guard(&writer)
         .await
         .expect("committed");
+    let hold = Hold::new(rm_dlm::DlmType::ID, "v", exclusive.fence());
     write(&client, "n1")
-        .under_guard(&range)
+        .under_hold(hold)
         .await
         .expect("committed");
     let marks = client.marks("n1").await.expect("listed");
@@ -267,8 +270,28 @@ async fn locks_of_two_types_with_one_name_have_separate_marks() {
         .collect();
     assert_eq!(
         marks,
-        [(RwLockType::ID, high), (ByteRangeType::ID, range.fence())]
+        [
+            (RwLockType::ID, writer.fence()),
+            (rm_dlm::DlmType::ID, exclusive.fence())
+        ]
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writers_of_separate_byte_ranges_do_not_fence_each_other() {
+    let homes = Homes::start().await;
+    let client = homes.client().await;
+    let file = client.byte_range("v");
+    let earlier = file.write(0..10).await.expect("granted");
+    let later = file.write(10..20).await.expect("granted");
+    write(&client, "n1")
+        .under_guard(&later)
+        .await
+        .expect("committed");
+    write(&client, "n1")
+        .under_guard(&earlier)
+        .await
+        .expect("committed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

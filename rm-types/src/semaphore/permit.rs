@@ -120,6 +120,12 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
     }
 }
 
+impl<R: ResourceRef<SemaphoreType>> rm_core::runtime::Fenced for Permit<R> {
+    fn fencing(&self) -> (rm_core::id::TypeId, &rm_core::id::ResourceKey, u64) {
+        self.held.fencing()
+    }
+}
+
 impl<R: ResourceRef<SemaphoreType>> sealed::Sealed for Permit<R> {}
 
 impl<R: ResourceRef<SemaphoreType>> Outcome<SemaphoreType, R> for Permit<R> {
