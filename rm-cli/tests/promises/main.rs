@@ -15,6 +15,7 @@ mod fencing;
 mod hosts;
 mod leases;
 mod locks;
+mod messages;
 #[cfg(feature = "objects")]
 mod objects;
 #[cfg(feature = "objects")]

@@ -91,7 +91,8 @@ impl fmt::Display for InTheWay {
         if !self.node.is_empty() {
             write!(f, " {with} {}", self.node)?;
         }
-        if !self.mode.is_empty() {
+        // The credit of a loan is in the type's internal notation, which says nothing to an operator.
+        if !self.mode.is_empty() && self.what != Obstacle::Lent {
             write!(f, " ({})", self.mode)?;
         }
         if !self.label.is_empty() {

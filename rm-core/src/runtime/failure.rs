@@ -53,8 +53,11 @@ pub enum AcquireError {
         /// The difference, and what to do.
         why: String,
     },
-    /// The creditor refused: a limit is reached, or more was asked than there is.
-    #[error("refused by the server: a limit is reached, or more was asked than there is")]
+    /// The creditor refused without giving a reason: a limit is reached, the request exceeds the
+    /// capital, or the creditor is too old to know the resource type.
+    #[error(
+        "refused by the server: a limit is reached, more was asked than there is, or the server is too old for this type of lock"
+    )]
     Refused,
     /// The grant came, and was lost before the caller looked.
     #[error("lost again before it could be used: {0}")]

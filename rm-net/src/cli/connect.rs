@@ -1,5 +1,6 @@
 //! A client for one command.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -66,9 +67,11 @@ async fn connect(
 ) -> Result<Client, Failure> {
     let addresses = addresses(endpoints)?;
     let mut connecting = pin!(builder.connect());
+    let has_answered = Cell::new(false);
     let mut looking = pin!(async {
         tokio::time::sleep(LOOK_AFTER).await;
         let found = tokio::time::timeout(LOOK_MAX, find_suspension(&addresses)).await;
+        has_answered.set(matches!(found, Ok(Ok(_))));
         found.unwrap_or(Ok(None))
     });
     let (connected, found) = tokio::select! {
@@ -87,6 +90,13 @@ async fn connect(
         (Err(error), Ok(Some(why))) if !is_for_good(&error) => {
             let hint = "'rmctl doctor' tells what is wrong; once that is mended, the server lends again by itself";
             Err(Failure::new(Exit::UNAVAILABLE, why).hint(hint))
+        }
+        (Err(ConnectError::Unreachable { last, .. }), _) if has_answered.get() => {
+            let error =
+                format_args!("the server is running, but opened no session in time: {last}");
+            let hint =
+                "it may be joining its cluster: try again in a few seconds, or ask 'rmctl doctor'";
+            Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint))
         }
         (connected, _) => Ok(connected?),
     }

@@ -60,6 +60,7 @@ mod lookout;
 mod manual;
 pub(crate) mod members;
 mod merge;
+mod old_servers;
 mod op;
 pub(crate) mod output;
 pub(crate) mod pages;
@@ -155,7 +156,8 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         RmctlCommand::Man(man) => manual::pages(&man),
         RmctlCommand::Bench(bench) => threads()?.block_on(bench::run(endpoints, &bench, output)),
         RmctlCommand::Counter(args) => {
-            one_thread()?.block_on(counter::run(endpoints, &args, output))
+            let command = counter::run(endpoints, &args, output);
+            one_thread()?.block_on(old_servers::explain(endpoints, Some("counters"), command))
         }
         RmctlCommand::Demo(demo) => one_thread()?.block_on(demo::run(&demo, output)),
         #[cfg(target_os = "linux")]
@@ -166,9 +168,17 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         RmctlCommand::Drain(drain) => one_thread()?.block_on(drain::run(endpoints, &drain, output)),
         RmctlCommand::DemoClient(client) => threads()?.block_on(demo::client::run(&client)),
         RmctlCommand::DemoServer(server) => one_thread()?.block_on(demo::server::run(&server)),
-        RmctlCommand::Hold(hold) => one_thread()?.block_on(hold::run(endpoints, &hold, output)),
+        RmctlCommand::Hold(hold) => {
+            let command = hold::run(endpoints, &hold, output);
+            let feature = hold.wanted.mode.map(|_| "--mode");
+            one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
+        }
         RmctlCommand::Increment(increment) => increment::run(&increment.file),
-        RmctlCommand::Lock(lock) => one_thread()?.block_on(lock::run(endpoints, &lock, output)),
+        RmctlCommand::Lock(lock) => {
+            let command = lock::run(endpoints, &lock, output);
+            let feature = lock.wanted.mode.map(|_| "--mode");
+            one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
+        }
         RmctlCommand::Ls(ls) => one_thread()?.block_on(inspect::ls(endpoints, ls, output)),
         RmctlCommand::Members => one_thread()?.block_on(members::run(endpoints, output)),
         RmctlCommand::Release(release) => {

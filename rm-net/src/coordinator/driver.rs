@@ -90,7 +90,7 @@ impl EtcdCoordinator {
             return Err(CoordinatorError::LeaseGrain(length));
         }
         let record = Record {
-            address: node.address,
+            address: node.address.clone(),
             weight: node.weight,
             lease: node.lease,
             state: RecordState::Full,
@@ -105,7 +105,10 @@ impl EtcdCoordinator {
         if let Some(remembered) = dir.and_then(|dir| dir.remembered) {
             machine = machine.remembering(remembered);
         }
-        let (state, states) = watch::channel(State::default());
+        let (state, states) = watch::channel(State {
+            address: node.address,
+            ..State::default()
+        });
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let member = node.lease.member_length();
         let patience = (member / 2).min(PATIENCE_MAX);

@@ -31,6 +31,8 @@ pub struct State {
     pub waits_for: Option<u64>,
     /// The latest error, until it is mended.
     pub problem: Option<Arc<CoordinatorError>>,
+    /// The address under which this node registers.
+    pub(super) address: String,
 }
 
 impl State {

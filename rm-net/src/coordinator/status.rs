@@ -7,15 +7,18 @@ use std::time::Duration;
 
 use rm_core::inspect::{CoordinatorView, WARNINGS_MAX};
 use tokio::sync::watch;
-use tokio::time::Instant;
 
-use super::config::EtcdConfig;
+use super::config::{CoordinatorError, EtcdConfig};
 use super::driver::EtcdCoordinator;
+use super::health::EndpointHealth;
 use super::state::State;
 use crate::operator_state::OperatorState;
 
 /// How often each endpoint is asked for its version, and how long it takes to answer.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
+
+/// Pause before the next check while an endpoint fails, so that its warning does not outlast it.
+const RECHECK_AFTER: Duration = Duration::from_secs(5);
 
 /// Keeps operators informed until the node no longer follows its coordinator.
 pub(crate) async fn tell(
@@ -27,7 +30,7 @@ pub(crate) async fn tell(
         kind: "etcd".into(),
         ..CoordinatorView::default()
     };
-    let mut check_at = Instant::now();
+    let mut next_check = Box::pin(check_after(&config, Duration::ZERO));
     states.mark_changed();
     loop {
         tokio::select! {
@@ -36,6 +39,9 @@ pub(crate) async fn tell(
                     return;
                 }
                 let state = states.borrow_and_update();
+                if state.connected && !view.is_connected {
+                    next_check.set(check_after(&config, Duration::ZERO));
+                }
                 view.is_connected = state.connected;
                 let namesake = namesake(&state);
                 if let Some(why) = namesake.as_ref().filter(|why| **why != view.last_error) {
@@ -44,9 +50,13 @@ pub(crate) async fn tell(
                 let problem = state.problem.as_ref().map(ToString::to_string);
                 view.last_error = namesake.or(problem).unwrap_or_default();
             }
-            () = tokio::time::sleep_until(check_at) => {
-                check(&config, &mut view).await;
-                check_at = Instant::now() + CHECK_EVERY;
+            report = &mut next_check => {
+                let pause = match report.iter().all(|(_, health)| health.is_ok()) {
+                    true => CHECK_EVERY,
+                    false => RECHECK_AFTER,
+                };
+                next_check.set(check_after(&config, pause));
+                summarize(report, &mut view);
             }
         }
         operators.set_coordinator(view.clone());
@@ -59,18 +69,32 @@ fn namesake(state: &State) -> Option<String> {
     let members = state.view.as_ref()?.members();
     let member = members.iter().find(|member| member.reg == reg)?;
     let (name, address) = (String::from_utf8_lossy(&member.name), &member.address);
+    if *address == state.address {
+        return Some(format!(
+            "the previous run of '{name}' is still registered: this server joins when that registration \
+             expires, in a few seconds"
+        ));
+    }
     Some(format!(
         "the name '{name}' is taken by the member at {address}: if that is another server, give this one another --name; \
          if it was this one before a restart, wait until its lease is over"
     ))
 }
 
-/// Asks each endpoint. The slowest and the oldest of them count.
-async fn check(config: &EtcdConfig, view: &mut CoordinatorView) {
+/// The result of checking each endpoint.
+type EndpointReport = Vec<(String, Result<EndpointHealth, CoordinatorError>)>;
+
+async fn check_after(config: &EtcdConfig, pause: Duration) -> EndpointReport {
+    tokio::time::sleep(pause).await;
+    EtcdCoordinator::check(config).await
+}
+
+/// Records the highest latency, and the versions and warnings of all endpoints.
+fn summarize(report: EndpointReport, view: &mut CoordinatorView) {
     view.warnings.clear();
     view.latency = Duration::ZERO;
     let mut versions = Vec::new();
-    for (endpoint, health) in EtcdCoordinator::check(config).await {
+    for (endpoint, health) in report {
         match health {
             Ok(health) => {
                 view.latency = view.latency.max(health.latency);
@@ -113,5 +137,13 @@ mod tests {
         assert!(told.contains("'a' is taken by the member at 10.0.0.1:7600"));
         assert!(told.contains("--name"));
         assert_eq!(namesake(&state(None)), None);
+
+        let address = "10.0.0.1:7600".into();
+        let restarted = State {
+            address,
+            ..state(Some(7))
+        };
+        let told = namesake(&restarted).expect("it must wait");
+        assert!(told.contains("previous run") && !told.contains("--name"));
     }
 }

@@ -1,0 +1,140 @@
+//! Promises that an error or a warning names its real cause.
+
+use std::time::Duration;
+
+use rm_core::inspect::{Answer, MembersView, Query, StatusView};
+use rm_core::message::{Message, Refusal};
+use rm_core::session::packet::{Body, Item};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+
+use crate::common::{Raw, welcome};
+use crate::support::{code, finish, rmctl, stderr};
+
+const LEASE: Duration = Duration::from_secs(60);
+
+/// The behavior of a scripted server.
+#[derive(Clone, Copy)]
+enum Script {
+    /// Refuses every request without a reason, and reports this status counter.
+    Refuse(&'static str),
+    /// Answers queries, but never confirms a lease.
+    WithholdLease,
+}
+
+fn refusal(item: Item) -> Option<Item> {
+    let Message::Want(want) = &item.message else {
+        return None;
+    };
+    let message = Message::Deny {
+        order: want.order,
+        version: want.version,
+        why: Refusal::Refused,
+        blockers: Vec::new().into(),
+    };
+    Some(Item {
+        message,
+        capital: None,
+        ..item
+    })
+}
+
+async fn serve(mut raw: Raw, script: Script) {
+    let mut next = 1;
+    while let Some(body) = raw.hear().await {
+        let reply = match (body, script) {
+            (Body::Hello(_), _) => welcome(LEASE),
+            (Body::Renew { sent, .. }, Script::Refuse(_)) => {
+                let length = LEASE;
+                Body::RenewAck { sent, length }
+            }
+            (Body::Data { first, items, .. }, _) if !items.is_empty() => {
+                let ack = first + items.len() as u64 - 1;
+                let items: Vec<_> = items.into_iter().filter_map(refusal).collect();
+                let first = next;
+                next += items.len() as u64;
+                Body::Data { ack, first, items }
+            }
+            (Body::Inspect { id, query }, _) => {
+                let answer = match (query, script) {
+                    (Query::Status, Script::Refuse(counter)) => Answer::Status(StatusView {
+                        name: "n1".into(),
+                        counters: vec![(counter.into(), 0)],
+                        ..StatusView::default()
+                    }),
+                    _ => Answer::Members(Box::<MembersView>::default()),
+                };
+                Body::Inspected { id, answer }
+            }
+            (Body::Bye { .. }, _) => return,
+            _ => continue,
+        };
+        raw.say(reply).await;
+    }
+}
+
+/// Runs `rmctl` against a scripted server, and returns its exit code and error output.
+fn run_against(script: Script, args: &[&str]) -> (Option<i32>, String) {
+    let runtime = Runtime::new().expect("a runtime");
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"));
+    let listener = listener.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    runtime.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(serve(Raw::over(stream), script));
+        }
+    });
+    let mut command = rmctl(args);
+    command.env("RM_ENDPOINTS", address);
+    let output = finish(command);
+    (code(&output), stderr(&output))
+}
+
+#[test]
+fn a_server_that_is_too_old_for_a_command_is_not_reported_as_overloaded() {
+    for args in [
+        &["counter", "c", "--add", "1"][..],
+        &["lock", "--mode", "pw", "m", "--", "true"],
+    ] {
+        let (exit, text) = run_against(Script::Refuse("holds"), args);
+        assert_eq!(exit, Some(76), "{text}");
+        assert!(text.contains("upgrade rmd on n1"), "{text}");
+    }
+}
+
+#[test]
+fn a_refusal_by_a_current_server_invites_a_retry() {
+    let (exit, text) = run_against(Script::Refuse("grants"), &["counter", "c", "--add", "1"]);
+    assert_eq!(exit, Some(75), "{text}");
+}
+
+#[test]
+fn a_server_that_opens_no_session_is_not_reported_as_absent() {
+    let (exit, text) = run_against(Script::WithholdLease, &["lock", "-n", "x", "--", "true"]);
+    assert_eq!(exit, Some(75), "{text}");
+    assert!(text.contains("the server is running"), "{text}");
+}
+
+#[cfg(feature = "etcd")]
+#[test]
+fn the_warning_about_an_unreachable_etcd_ends_when_etcd_is_back() {
+    use crate::support::{Daemon, objects};
+
+    let Some(mut etcd) = rm_net::testing::Etcd::start() else {
+        return;
+    };
+    etcd.kill();
+    let server = Daemon::start_with(&["--coordinator", &format!("etcd={}", etcd.endpoint())]);
+    crate::wait_until("the server has tried to reach etcd", || {
+        stderr(&server.run(&["members"])).contains("cannot be reached")
+    });
+
+    etcd.start_again();
+    let start = std::time::Instant::now();
+    crate::wait_until("the server has joined and does not warn", || {
+        let answers = objects(&server.run(&["--json", "members"]));
+        let warnings = answers.first().map(|it| &it["coordinator"]["warnings"]);
+        warnings.is_some_and(|it| it.is_array() && !it.to_string().contains("cannot be reached"))
+    });
+    assert!(start.elapsed() < Duration::from_secs(30));
+}
