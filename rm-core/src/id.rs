@@ -223,7 +223,9 @@ impl BadName {
     }
 }
 
-/// A description of a request for people: no decision reads it.
+/// A human-readable description of a request.
+///
+/// Only the label [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) affects a decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Note {

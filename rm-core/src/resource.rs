@@ -23,6 +23,17 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Whether what is lent comes back.
     const LENDING: Lending = Lending::Loaned;
 
+    /// Whether the [value](crate::value) is the purpose of the resource, as it is for a counter.
+    ///
+    /// Nodes then spend memory to keep the value out of doubt:
+    ///
+    /// * A node that returns its credit remembers the value, in case the return is lost in a change
+    ///   of root.
+    /// * The root keeps a resource whose value is doubtful, so the doubt affects no other name.
+    /// * A request with the label [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) gets the value
+    ///   without borrowing credit.
+    const PROTECTS_VALUE: bool = false;
+
     /// The number of the type, the same on every node. 0 to 1023 are the project's own.
     const ID: TypeId;
 

@@ -7,8 +7,8 @@
 //! A value says how far it can be relied on. Where a node was lost that may have written, the last value that anybody
 //! else knows of is *doubtful*: it is still there, and it says so. The next write makes it sure again.
 //!
-//! Values live in memory, at the root of their resource. They survive every client, and no restart of the root: it
-//! then knows of none, and says that this is doubtful.
+//! Values live in memory, at the root of their resource. A root that stops cleanly saves them or
+//! hands them over. After a crash the root knows no values, and reports them as doubtful.
 
 use core::fmt;
 use std::sync::Arc;
@@ -19,6 +19,14 @@ use crate::error::LostReason;
 
 /// The most bytes of a value that any node may allow.
 pub const VALUE_BYTES_MAX: usize = 64 * 1024;
+
+/// The label of a request that only reads the value of a type that
+/// [protects it](crate::resource::ResourceType::PROTECTS_VALUE).
+///
+/// The request waits like any other. A creditor that could grant it denies it as busy instead, and
+/// the denial's holder carries the value. The reader borrows nothing, so its loss causes no doubt.
+/// The request is granted if its own node has the credit, or if the creditor is an older version.
+pub const READ_ONLY_LABEL: &str = "read-only";
 
 /// A value, as one holder of everything wrote it.
 #[derive(Clone, PartialEq, Eq, Hash)]

@@ -2,6 +2,7 @@
 
 use rm_core::testing::failover::{Counts, Failure, Kind, Schedule};
 use rm_core::testing::random::Random;
+use rm_dlm::counter::CounterType;
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_types::{SemaphoreType, Units};
 
@@ -29,6 +30,30 @@ pub fn run(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> 
         };
         return schedule.run();
     }
+    of_locks(kind, seed, replay, |schedule| schedule.run())
+}
+
+/// Runs one schedule with clean stops: of counters, or of locks for every fourth seed.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with_clean_stops(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> {
+    if seed % 4 == 3 {
+        return of_locks(kind, seed, replay, |schedule| {
+            schedule.run_with_clean_stops()
+        });
+    }
+    let schedule = Schedule {
+        kind,
+        seed,
+        resource_type: &CounterType::default(),
+        ask: |_| Units(1),
+        replay,
+    };
+    schedule.run_with_clean_stops()
+}
+
+fn of_locks<R>(kind: Kind, seed: u64, replay: &str, run: fn(&Schedule<'_, RwLockType>) -> R) -> R {
     let ask = |random: &mut Random| match random.below(10) {
         0..=4 => RwCredit::READ,
         5 => RwCredit::UPGRADABLE,
@@ -42,5 +67,5 @@ pub fn run(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> 
         ask,
         replay,
     };
-    schedule.run()
+    run(&schedule)
 }

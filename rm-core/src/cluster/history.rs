@@ -15,11 +15,12 @@
 //!   was given since is no member any more: that one may have lent it.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::lender::MissingValues;
 use super::pseudo_debtors::PseudoDebtors;
-use super::report::ReportedPast;
+use super::report::{DOUBTED_TYPES_MAX, ReportedPast};
 use crate::book::Lessee;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::session::lease::LeaseTerms;
@@ -71,6 +72,8 @@ struct Activation {
     may_be_lost: bool,
     /// The report of each member on its past, this one included.
     told: Vec<MemberHistory>,
+    /// The types of which a resource without a book may have lost its value.
+    doubted_types: BTreeSet<TypeId>,
 }
 
 /// The past of one member, as that member told it.
@@ -79,6 +82,8 @@ struct MemberHistory {
     by: RootId,
     /// The views, and where it was active in one, what it knew of resources without a book.
     past: Vec<(Arc<View>, Option<MissingBook>)>,
+    /// The types for which `Free` in `past` means `Doubtful`.
+    doubted_types: BTreeSet<TypeId>,
 }
 
 /// The word of one member about one resource.
@@ -116,6 +121,40 @@ impl History {
         self.past.push(Past { view, activation });
     }
 
+    /// Records that this member's predecessor was the only root in `view`.
+    pub(crate) fn inherit(&mut self, view: Arc<View>, missing: &MissingValues) {
+        let activation = |lost, doubted_types| Activation {
+            view: Arc::clone(&view),
+            lost,
+            may_be_lost: true,
+            told: Vec::new(),
+            doubted_types,
+        };
+        let activation = match missing {
+            MissingValues::MayBeLent => None,
+            MissingValues::AllDoubted => Some(activation(MissingBook::Doubtful, BTreeSet::new())),
+            MissingValues::Doubted(types) => Some(activation(MissingBook::Free, types.clone())),
+        };
+        let activation = activation.map(Arc::new);
+        self.past.push(Past { view, activation });
+    }
+
+    /// Returns what is known about resources without a book, if this member was the only root of
+    /// the last view that had a root, and was active in it.
+    pub(crate) fn as_only_root(&self, now: Time) -> Option<MissingValues> {
+        let last = self.past.iter().rfind(|it| roots(&it.view).count() > 0)?;
+        let activation = last.activation.as_ref()?;
+        roots(&last.view).eq([self.me]).then(|| {
+            if !activation.remaining(now).is_zero() {
+                MissingValues::MayBeLent
+            } else if activation.has_doubts() {
+                MissingValues::AllDoubted
+            } else {
+                MissingValues::Doubted(activation.doubted_types.clone())
+            }
+        })
+    }
+
     /// Returns whether the books of the present view have been opened.
     pub(crate) fn is_active(&self) -> bool {
         let present = self.past.last();
@@ -132,7 +171,7 @@ impl History {
         pseudo_debtors: &mut PseudoDebtors,
     ) {
         // Whatever it doubts, its own resources know.
-        let own = (self.me, now, self.reported(now, false));
+        let own = (self.me, now, self.reported(now, &BTreeSet::new()));
         let Some(present) = self.past.last_mut() else {
             return;
         };
@@ -155,6 +194,11 @@ impl History {
             } else {
                 MissingBook::Unknown(pseudo_debtors.add(Lessee::Unknown, until), until)
             },
+            doubted_types: told
+                .iter()
+                .flat_map(|it| &it.doubted_types)
+                .copied()
+                .collect(),
             told,
             view,
         };
@@ -251,18 +295,15 @@ impl History {
     }
 
     /// Returns what is told to the others: in which views this member was active, and how long what it has no book of may still
-    /// be trusted by somebody. `has_doubts`: some of it may have had a value that is lost.
-    pub(crate) fn reported(&self, now: Time, has_doubts: bool) -> Vec<ReportedPast> {
+    /// be trusted by somebody. Resources of the `doubted` types may have had a value that is lost.
+    pub(crate) fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
-            let remaining = activation.map(|activation| {
-                let is_sure = !has_doubts && !activation.has_doubts();
-                let least = if is_sure { Duration::ZERO } else { DOUBT };
-                activation.remaining(now).max(least)
-            });
+            let (remaining, types) = activation.map(|it| it.reported(now, doubted)).unzip();
             ReportedPast {
                 view: Arc::clone(&past.view),
                 remaining,
+                doubted_types: types.unwrap_or_default(),
             }
         });
         reported.collect()
@@ -295,7 +336,19 @@ impl Activation {
         }
     }
 
-    /// Returns whether values of resources without a book may be lost.
+    /// Returns the fields `remaining` and `doubted_types` of a [`ReportedPast`].
+    fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> (Duration, BTreeSet<TypeId>) {
+        let types = &self.doubted_types | doubted;
+        if self.has_doubts() || types.len() > DOUBTED_TYPES_MAX {
+            (self.remaining(now).max(DOUBT), BTreeSet::new())
+        } else if types.is_empty() {
+            (Duration::ZERO, types)
+        } else {
+            (DOUBT, types)
+        }
+    }
+
+    /// Returns `true` if resources without a book may have lost their values, whatever their type.
     fn has_doubts(&self) -> bool {
         let told = self.told.iter().flat_map(|told| &told.past);
         let mut told = told.filter_map(|(_, absent)| *absent);
@@ -324,9 +377,12 @@ impl MemberHistory {
         past: Vec<ReportedPast>,
         pseudo_debtors: &mut PseudoDebtors,
     ) -> Self {
+        let doubted_types = past.iter().flat_map(|past| &past.doubted_types);
+        let doubted_types = doubted_types.copied().collect();
         let past = past.into_iter().map(|past| {
+            let is_by_type = !past.doubted_types.is_empty();
             let absent = past.remaining.map(|remaining| {
-                if remaining.is_zero() {
+                if remaining.is_zero() || (is_by_type && remaining == DOUBT) {
                     return MissingBook::Free;
                 }
                 let until = arrived.after(LeaseTerms::wait(remaining));
@@ -335,7 +391,11 @@ impl MemberHistory {
             (past.view, absent)
         });
         let past = past.collect();
-        Self { by, past }
+        Self {
+            by,
+            past,
+            doubted_types,
+        }
     }
 
     /// The member's testimony on one resource, if it was ever active as its root.
@@ -355,7 +415,10 @@ impl MemberHistory {
                 (true, _, Some(word)) => Some(word.absent),
                 (_, absent, _) => absent,
             };
-            if let Some(absent) = present {
+            if let Some(mut absent) = present {
+                if absent == MissingBook::Free && self.doubted_types.contains(&type_id) {
+                    absent = MissingBook::Doubtful;
+                }
                 is_active = true;
                 word = Some(Testimony {
                     version: view.epoch(),
@@ -397,9 +460,11 @@ fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     let age = present.epoch().checked_sub(present.founded());
     let is_young = age.is_some_and(|age| age < PAST_MAX as u32);
     for (&epoch, view) in views.iter().rev() {
-        let roots = view.members().iter();
-        let roots = roots.filter(|member| member.state == MemberState::Full);
-        let mut roots = roots.map(Member::id);
+        let mut roots = roots(view);
+        if roots.clone().next().is_none() {
+            // No member opened a book in this view, so it accounts for no resource.
+            continue;
+        }
         if !roots.clone().all(|id| past_of(id).is_some()) {
             return None;
         }
@@ -411,6 +476,13 @@ fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
         }
     }
     None
+}
+
+/// Returns the members that may be the root of a resource in `view`.
+pub(super) fn roots(view: &View) -> impl Iterator<Item = RootId> + Clone {
+    let members = view.members().iter();
+    let full = members.filter(|member| member.state == MemberState::Full);
+    full.map(Member::id)
 }
 
 #[cfg(test)]

@@ -27,6 +27,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::activation::PendingActivation;
+use self::succession::InheritedLoans;
+pub use self::succession::{MissingValues, SavedLedgers};
 use super::history::History;
 use super::lists::Lists;
 use super::pseudo_debtors::PseudoDebtors;
@@ -42,6 +44,12 @@ use crate::time::Time;
 use crate::view::{RootId, View};
 
 mod activation;
+mod succession;
+
+/// The highest number of a resource type that every released version knows.
+const FIRST_RELEASE_TYPE_MAX: TypeId = TypeId(5);
+/// The lowest number of a resource type that an application defines.
+const APPLICATION_TYPE_MIN: TypeId = TypeId(1_024);
 
 /// The debtor of a session, and the time until which it may trust what it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +115,12 @@ pub struct Lender {
     lists: Lists,
     /// The number of such waits that ended because all had claimed theirs.
     settled: u64,
+    /// The predecessor's ledgers, until the first view decides whether they are current.
+    saved: Option<SavedLedgers>,
+    /// The loans in those ledgers, if the predecessor was a standalone server.
+    inherited: Option<InheritedLoans>,
+    /// The types of which a book was dropped because they are not registered here.
+    dropped_types: BTreeSet<TypeId>,
     is_over: bool,
 }
 
@@ -131,6 +145,9 @@ impl Lender {
             claimed: BTreeSet::new(),
             lists: Lists::default(),
             settled: 0,
+            saved: None,
+            inherited: None,
+            dropped_types: BTreeSet::new(),
             is_over: false,
         }
     }
@@ -188,6 +205,7 @@ impl Lender {
         }
         if !view.has(self.me) {
             if former == 0 {
+                self.observe(view);
                 return Adopted::Known;
             }
             self.end();
@@ -196,6 +214,7 @@ impl Lender {
         let Some(domain) = self.domain.upgrade() else {
             return Adopted::Known;
         };
+        self.resume(now, view);
         // What has begun to be active is so as a whole, before it moves on.
         self.go_on(now, &domain, usize::MAX);
         for copies in self.copies.values_mut() {
@@ -207,7 +226,9 @@ impl Lender {
         // From here on no resource comes to be that is another's.
         domain.set_tenure(&self.history);
         domain.on_epoch(view.epoch());
-        self.give_up(&domain, view, former, frozen);
+        let me = self.me;
+        let is_mine = |type_id, key: &ResourceKey| view.root_id(type_id, key) == Some(me);
+        self.give_up(&domain, &is_mine, former, frozen);
         self.give(view);
         self.report(now, &domain, view);
         self.activate(now);
@@ -218,7 +239,7 @@ impl Lender {
     fn give_up(
         &mut self,
         domain: &Domain,
-        view: &View,
+        is_mine: &dyn Fn(TypeId, &ResourceKey) -> bool,
         version: u32,
         frozen: &dyn Fn(PeerId) -> Option<Frozen>,
     ) {
@@ -235,8 +256,7 @@ impl Lender {
             *end = until.max(*end);
             lessee
         };
-        let is_mine = |type_id, key: &ResourceKey| view.root_id(type_id, key) == Some(self.me);
-        let books = domain.give_up(&is_mine, &mut lessee);
+        let books = domain.give_up(is_mine, &mut lessee);
         let last = ends.values().max().copied().unwrap_or(Time::ZERO);
         for GivenUp {
             type_id,
@@ -284,7 +304,7 @@ impl Lender {
     }
 
     fn report(&mut self, now: Time, domain: &Domain, view: &View) {
-        let past = self.history.reported(now, domain.has_doubts());
+        let past = self.history.reported(now, &self.doubted_types(domain));
         let mut books = BTreeMap::<RootId, Vec<ReportedBook>>::new();
         for ((type_id, key), copies) in &self.copies {
             let root = view.root_id(*type_id, key).filter(|&root| root != self.me);
@@ -307,6 +327,26 @@ impl Lender {
         self.reporting.begin(view.epoch(), view.lease(), reports);
     }
 
+    /// Returns the types of which a resource lost its value at this member.
+    fn doubted_types(&self, domain: &Domain) -> BTreeSet<TypeId> {
+        let dropped = self.dropped_types.iter().copied();
+        domain.doubted_types().chain(dropped).collect()
+    }
+
+    /// Marks the types that the first release does not know as doubted in a report of that release.
+    ///
+    /// Such a member drops the books of these types, and still reports that no value is lost.
+    fn doubt_later_types(&self, report: &mut Report) {
+        let Some(domain) = self.domain.upgrade().filter(|_| !report.keeps_borrowers) else {
+            return;
+        };
+        let is_later = |id: &TypeId| FIRST_RELEASE_TYPE_MAX < *id && *id < APPLICATION_TYPE_MIN;
+        let past = report.past.iter_mut();
+        for past in past.filter(|past| past.remaining == Some(Duration::ZERO)) {
+            past.doubted_types = domain.type_ids().filter(is_later).collect();
+        }
+    }
+
     /// A part of another member's report came. Returns the answer.
     ///
     /// One of a view that is not the present one is not answered: it is said again.
@@ -317,6 +357,7 @@ impl Lender {
         }
         let (epoch, part) = (report.epoch, report.part);
         let borrowers = report.borrowers.take();
+        self.doubt_later_types(&mut report);
         match self.reporting.on_report(now, from, report) {
             Arrival::Stray => return None,
             Arrival::Known => {}
@@ -526,7 +567,8 @@ impl Lender {
     /// The time for which something that this lender knows nothing of may still be in somebody's hands; zero: it knows all.
     #[must_use]
     pub fn grace(&self, now: Time) -> Duration {
-        self.history.grace(now)
+        let inherited = self.inherited.as_ref().map(|loans| loans.remaining(now));
+        self.history.grace(now).max(inherited.unwrap_or_default())
     }
 }
 

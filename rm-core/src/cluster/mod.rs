@@ -18,10 +18,13 @@ mod reporting;
 pub use borrowers::Borrowers;
 pub use history::PAST_MAX;
 pub(crate) use history::{History, MissingBook, Stance};
-pub use lender::{Adopted, Frozen, Lender};
+pub use lender::{Adopted, Frozen, Lender, MissingValues, SavedLedgers};
 pub use lists::{BorrowerChange, BorrowerChanges, KeptBorrowers, RUNS_MAX};
 pub use pseudo_debtors::is_pseudo_debtor;
 #[doc(hidden)]
 pub use pseudo_debtors::is_pseudo_debtor as is_ghost;
-pub use report::{BOOK_LOANS_MAX, PART_BOOKS_MAX, PART_BYTES, Report, ReportedBook, ReportedPast};
+pub use report::{
+    BOOK_LOANS_MAX, DOUBTED_TYPES_MAX, PART_BOOKS_MAX, PART_BYTES, Report, ReportedBook,
+    ReportedPast,
+};
 pub use reporting::AGAIN;

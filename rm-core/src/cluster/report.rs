@@ -1,6 +1,7 @@
 //! Reports between members about a view: that they have adopted it, and what they know of resources that moved.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::lists::{BorrowerChanges, KeptBorrowers};
@@ -16,6 +17,9 @@ pub const PART_BOOKS_MAX: usize = 256;
 pub const PART_BYTES: usize = 256 << 10;
 /// The most loans in a book that is handed over. Of one that has more, the receiver learns that all of them may be lent.
 pub const BOOK_LOANS_MAX: usize = 1_024;
+
+/// The most types that a report lists as doubted. Beyond that, it reports all types as doubted.
+pub const DOUBTED_TYPES_MAX: usize = 256;
 
 /// A report about a view: "I have adopted this one", and what the receiver is now the root of.
 ///
@@ -52,6 +56,10 @@ pub struct ReportedPast {
     /// Whether the reporter was active in it. Then: how long something of what it has told no book of may still be
     /// trusted, in true time. Zero: nothing, and no value is lost.
     pub remaining: Option<Duration>,
+    /// If not empty, nothing is trusted and only values of these types may be lost.
+    ///
+    /// `remaining` is then one nanosecond, so that older versions doubt the values of all types.
+    pub doubted_types: BTreeSet<TypeId>,
 }
 
 /// One book that is handed over.

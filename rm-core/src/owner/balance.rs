@@ -221,6 +221,15 @@ impl<T: ResourceType> Owner<T> {
         if debtor.is_some_and(is_deaf) || self.is_barred(item.order) {
             return Some(item);
         }
+        if debtor.is_some()
+            && Self::is_read_only(item.note.as_ref())
+            && let Some(answer) = self.answer_to_read(&walk.free)
+        {
+            item.blockers.insert(0, answer);
+            self.deny(&item, Refusal::Busy, fx);
+            self.waiting.note_gone(&item);
+            return None;
+        }
         let wide = self.widened_then(walk, &item);
         let level = wide.as_ref().unwrap_or(&item.level);
         let (need, tail) = self.need(walk, &item, level);

@@ -163,7 +163,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Claims what there is to claim. All wants follow.
     fn claim(&mut self, fx: &mut Effects<T>) {
-        let (fence, value) = (self.fence.now(), self.known.value.clone());
+        let (fence, value) = (self.fence.now(), self.claimed_value());
         let amount = self.borrowed.clone();
         let colour = self.colour_with(&amount);
         let (Some(peer), Some(orphan)) = (self.creditor(), &mut self.orphan) else {

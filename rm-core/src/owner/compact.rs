@@ -285,7 +285,7 @@ impl<T: ResourceType> Owner<T> {
                 is_suspended: _,
             }) => return Some(self.compact_root(loans)),
             // There is no room for a value beside what it has borrowed.
-            Upstream::Debtor { .. } if known.value.is_some() => return None,
+            Upstream::Debtor { .. } if T::PROTECTS_VALUE || known.value.is_some() => return None,
             // The loans that are dead have smaller names than the one that lives.
             Upstream::Debtor {
                 peer,

@@ -8,6 +8,8 @@
 //! **Invariant.** A loan of that debtor under another name, neither the claimed one's nor an absent debtor's, stays as it is,
 //! unless it was itself confirmed of a claim: its grant may be on its way, and will be taken or sent back.
 
+use std::sync::Arc;
+
 use super::tenure::RecordedClaim;
 use super::{Debtor, LoanName, Owner, sum};
 use crate::book::Lessee;
@@ -17,6 +19,7 @@ use crate::fence::epoch_start;
 use crate::id::{LoanId, Party, PeerId};
 use crate::message::{Claim, Claimed, Message, Unclaimed};
 use crate::resource::ResourceType;
+use crate::value::Value;
 
 impl<T: ResourceType> Owner<T> {
     /// Answers a claim.
@@ -40,6 +43,7 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         let had_all = Self::may_write(&has, &self.capital);
+        let is_same_loan = (own.iter()).all(|peer| self.debtors[*peer].id == Some(claim.loan));
         let limit = own.iter().map(|peer| self.debtors[*peer].limit).max();
         for &peer in &own {
             self.end_loan(peer);
@@ -50,7 +54,12 @@ impl<T: ResourceType> Owner<T> {
         self.fence.observe(claim.fence.min(highest));
         let name = self.open_loan();
         self.confirm(peer, name, &claim, limit.unwrap_or(0));
-        self.weigh_value(&claim, highest, had_all);
+        match claim.value.as_ref().filter(|_| T::PROTECTS_VALUE) {
+            Some(receipt) if had_all && claim.amount.is_empty() => {
+                self.weigh_receipt(receipt, highest, is_same_loan);
+            }
+            Some(_) | None => self.weigh_value(&claim, highest, had_all),
+        }
         self.learn_colour(&claim.amount, claim.colour);
         self.forget_colour();
         let limit = self.debtors.get(peer).map_or(0, |debtor| debtor.limit);
@@ -144,6 +153,21 @@ impl<T: ResourceType> Owner<T> {
         let limit = self.fence.now().saturating_add(2 * debtor.room);
         debtor.limit = limit.min(self.fence.limit()).max(least);
         self.debtors.place(peer);
+    }
+
+    /// Handles the receipt of a debtor that has the whole pen in the ledger, and claims nothing.
+    ///
+    /// If the claim names the ledger's loan, the debtor's return was lost. Otherwise the grant
+    /// never reached the debtor, and the ledger's value is still current.
+    fn weigh_receipt(&mut self, receipt: &Arc<Value>, highest: u64, is_same_loan: bool) {
+        if **receipt == Value::not_written() {
+            return;
+        }
+        if is_same_loan && receipt.version <= highest {
+            self.on_value_from_below(Some(Arc::clone(receipt)), highest);
+        } else if receipt.is_after(self.value()) {
+            self.doubt_value();
+        }
     }
 
     /// Believes or doubts the value. Who has any of the pen has the value of its time, and nobody can have written since. Who had

@@ -126,8 +126,12 @@ impl<T: ResourceType> Owner<T> {
             },
         );
         self.forget_colour();
+        if T::PROTECTS_VALUE && !Self::may_read(give, &self.capital) {
+            // Other credit says nothing about the value, and must not make a receipt.
+            return;
+        }
         if !Self::may_read(&self.borrowed, &self.capital) {
-            self.forget_value();
+            self.on_pen_returned();
         }
     }
 

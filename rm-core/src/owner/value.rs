@@ -11,16 +11,20 @@
 //!
 //! Where a loan of the whole pen is taken back from one who was lost, a write may be lost with it: what is known is
 //! doubtful from then on. The same is true where nothing is known: there may have been a first write.
+//!
+//! A return that crosses a change of root is lost too. If the type
+//! [protects its value](ResourceType::PROTECTS_VALUE), the debtor keeps a *receipt* of the value
+//! that it returned, and sends it with its empty claim. The new root then has no reason for doubt.
 
 use std::sync::Arc;
 
 use super::Owner;
 use crate::credit::Credit as _;
 use crate::error::PeerMisbehaved;
-use crate::id::Token;
-use crate::message::BLOCKER_VALUE_MAX;
+use crate::id::{Note, Token};
+use crate::message::{BLOCKER_VALUE_MAX, Blocker, BlockerKind};
 use crate::resource::{Lending, ResourceType};
-use crate::value::{VALUE_BYTES_MAX, Value, ValueState, WriteError};
+use crate::value::{READ_ONLY_LABEL, VALUE_BYTES_MAX, Value, ValueState, WriteError};
 
 /// The value as known here.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -28,12 +32,55 @@ pub(super) struct KnownValue {
     pub(super) value: Option<Arc<Value>>,
     /// The creditor does not know it yet.
     pub(super) is_news: bool,
+    /// `value` is only a receipt: the debtor has no credit, and has written nothing later.
+    pub(super) is_receipt: bool,
 }
 
 impl<T: ResourceType> Owner<T> {
     /// The value as known here; `None`: none was written. Only who holds something may rely on it.
     pub const fn value(&self) -> Option<&Arc<Value>> {
+        if T::PROTECTS_VALUE && self.known.is_receipt {
+            return None;
+        }
         self.known.value.as_ref()
+    }
+
+    /// Returns the value for a claim: the current value, or the receipt if no credit is left.
+    pub(super) fn claimed_value(&self) -> Option<Arc<Value>> {
+        let nothing_written = || self.known.is_receipt.then(|| Value::not_written().into());
+        self.known.value.clone().or_else(nothing_written)
+    }
+
+    /// Tells a new debtor that its node has made no write that the root may have missed.
+    pub(crate) const fn start_with_receipt(&mut self) {
+        self.known.is_receipt = T::PROTECTS_VALUE;
+    }
+
+    /// Returns `true` if evicting this owner would lose the fact that a value may be out of date.
+    pub(crate) fn leaves_doubt(&self) -> bool {
+        if self.is_root() {
+            return self.value().is_some_and(|value| value.is_doubtful());
+        }
+        T::PROTECTS_VALUE && !(self.known.is_receipt && self.known.value.is_none())
+    }
+
+    /// Returns `true` if a request with this note only reads the value.
+    pub(crate) fn is_read_only(note: Option<&Arc<Note>>) -> bool {
+        T::PROTECTS_VALUE && note.is_some_and(|note| note.label == READ_ONLY_LABEL)
+    }
+
+    /// Returns the answer to a read-only request, if the `free` credit excludes every writer.
+    pub(super) fn answer_to_read(&self, free: &T::Credit) -> Option<Blocker> {
+        let value = self.value().cloned();
+        let value = value.unwrap_or_else(|| Arc::new(Value::not_written()));
+        let can_answer =
+            Self::may_read(free, &self.capital) && value.bytes.len() <= BLOCKER_VALUE_MAX;
+        can_answer.then(|| Blocker {
+            party: self.settings.party,
+            kind: BlockerKind::Holder,
+            note: Some(Arc::clone(&self.settings.unlabelled)),
+            value: Some(value),
+        })
     }
 
     /// The value as known here, for those who have nothing of the pen: *doubtful* where another node may have written since,
@@ -117,9 +164,18 @@ impl<T: ResourceType> Owner<T> {
     /// The value, if its creditor would doubt it without this owner, and a return of what is spare prevents that.
     #[must_use]
     pub fn unreturned_value(&self) -> Option<&Arc<Value>> {
-        let is_in_doubt = !self.is_root() && Self::may_write(&self.borrowed, &self.capital);
-        self.value()
-            .filter(|_| is_in_doubt && !self.cached.is_empty())
+        self.value().filter(|_| self.can_prevent_doubt())
+    }
+
+    /// Returns the size of the value, if returning the spare credit prevents a doubt that matters.
+    pub(crate) fn unreturned_bytes(&self) -> Option<usize> {
+        let bytes = self.value().map(|value| value.bytes.len());
+        let bytes = bytes.or(T::PROTECTS_VALUE.then_some(0));
+        bytes.filter(|_| self.can_prevent_doubt())
+    }
+
+    fn can_prevent_doubt(&self) -> bool {
+        !self.is_root() && Self::may_write(&self.borrowed, &self.capital) && !self.cached.is_empty()
     }
 
     /// Returns whether a hold or a loan of that much lets its owner write.
@@ -136,9 +192,11 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns whether nothing is lost with the value if the owner vanishes. What is doubtful is doubtful for its successor
-    /// too, which the caller sees to.
+    /// too, which the caller sees to; a type that protects its value keeps the owner instead.
     pub(super) fn has_no_bytes(&self) -> bool {
-        self.value().is_none_or(|value| value.bytes.is_empty())
+        let is_kept = |value: &Value| T::PROTECTS_VALUE && value.is_doubtful();
+        self.value()
+            .is_none_or(|value| value.bytes.is_empty() && !is_kept(value))
     }
 
     /// Takes out the value that goes up with a return.
@@ -152,9 +210,21 @@ impl<T: ResourceType> Owner<T> {
         self.known = KnownValue::default();
     }
 
+    /// Forgets the value after a return that left nothing of the pen, or keeps it as a receipt.
+    pub(super) fn on_pen_returned(&mut self) {
+        if T::PROTECTS_VALUE {
+            self.known.is_receipt = true;
+        } else {
+            self.forget_value();
+        }
+    }
+
     /// From the creditor, which knows best: but not less than one who wrote.
     pub(super) fn on_value_from_above(&mut self, value: Option<Arc<Value>>) {
         let may_know = Self::may_read(&self.borrowed, &self.capital);
+        if T::PROTECTS_VALUE && may_know && self.known.is_receipt {
+            self.forget_value();
+        }
         if let Some(value) = value.filter(|value| may_know && value.is_after(self.value())) {
             self.learn(value);
             self.known.is_news = false;
@@ -180,13 +250,14 @@ impl<T: ResourceType> Owner<T> {
         self.known = KnownValue {
             value: Some(value),
             is_news: !self.is_root(),
+            is_receipt: false,
         };
     }
 
     pub(super) fn check_value(&self) {
         let known = &self.known;
         assert!(
-            known.value.is_none()
+            self.value().is_none()
                 || self.is_root()
                 || Self::may_read(&self.borrowed, &self.capital),
             "who has nothing of the pen knows no value"

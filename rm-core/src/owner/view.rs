@@ -190,6 +190,7 @@ impl<T: ResourceType> Owner<T> {
         }
         colour.hash(state);
         known.is_news.hash(state);
+        known.is_receipt.hash(state);
         hash_value(known.value.as_ref(), clocks, state);
         for (peer, debtor) in debtors.iter() {
             state.write_u8(1);

@@ -585,7 +585,7 @@ impl Domain {
         &self.types().context
     }
 
-    pub(super) fn type_ids(&self) -> impl Iterator<Item = TypeId> {
+    pub(crate) fn type_ids(&self) -> impl Iterator<Item = TypeId> {
         self.types().tables.keys().copied()
     }
 

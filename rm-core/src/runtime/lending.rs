@@ -80,11 +80,21 @@ impl Domain {
         table.is_none_or(|table| table.open(key, book, peers, unknown))
     }
 
-    /// Returns whether a resource vanished whose value is in doubt.
-    pub(crate) fn has_doubts(&self) -> bool {
-        let mut has_doubts = false;
-        self.each(|table| has_doubts |= table.has_doubts());
-        has_doubts
+    /// Returns the types of which a resource with a doubtful value was evicted.
+    pub(crate) fn doubted_types(&self) -> impl Iterator<Item = TypeId> {
+        let has_doubts = |&type_id: &TypeId| self.table(type_id).is_some_and(|it| it.has_doubts());
+        self.type_ids().filter(has_doubts)
+    }
+
+    /// Returns the types that have more than `most` loans.
+    pub(crate) fn types_with_loans_above(&self, most: u64) -> Vec<TypeId> {
+        let loans = |type_id| self.table(type_id).map_or(0, |table| table.totals().loans);
+        self.type_ids().filter(|&id| loans(id) > most).collect()
+    }
+
+    /// Returns `true` if the type is registered.
+    pub(crate) fn knows_type(&self, type_id: TypeId) -> bool {
+        self.table(type_id).is_some()
     }
 
     /// Opens the resources of one shard that wait to be, with what is known of those without a book. Returns how many it
@@ -107,7 +117,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
                 let mut shard = shard.lock();
                 let others = shard.keys().filter(|key| !is_mine(T::ID, key));
                 let others: Vec<_> = others.cloned().collect();
-                let seen = shard.seen;
+                let (seen, is_doubtful) = (shard.seen, shard.numbers.is_doubtful);
                 let gone = others.iter().filter_map(|key| {
                     let place = shard.find(key)?;
                     let resource = self.wake(place, seen);
@@ -115,7 +125,10 @@ impl<T: ResourceType> LenderTable for Table<T> {
                     self.on_gone(&mut shard, &place);
                     Some(resource)
                 });
-                gone.collect()
+                let gone = gone.collect();
+                // A ledger carries its own doubt, which must not spread to the names that stay.
+                shard.numbers.is_doubtful = is_doubtful;
+                gone
             };
             for resource in gone {
                 if let Some((book, is_collapsed)) = resource.close_loan(lessee) {
@@ -204,6 +217,10 @@ impl<T: ResourceType> Resource<T> {
     fn close_loan(&self, lessee: &Lessees<'_>) -> Option<(Book<Opaque>, bool)> {
         let mut book = None;
         self.lend(|owner, _, fx| {
+            if self.context().is_shut() {
+                // A standalone server has holds of its own, which a ledger cannot describe.
+                owner.shut_down(fx);
+            }
             if !owner.is_gathering() {
                 let found = owner.book(|peer| (lessee.borrow_mut())(peer));
                 let (found, is_collapsed) = collapse(found);

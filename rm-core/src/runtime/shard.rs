@@ -98,6 +98,7 @@ pub(super) struct HighWaterMarks {
     pub(super) loan: LoanId,
     /// A value that is not known here may have been written and lost: by a debtor of a root's resource that vanished,
     /// or in a former life. Which one is not kept, so the values of all new resources of the shard are doubtful.
+    /// At a debtor it means that a receipt was evicted, so new resources start without one.
     pub(super) is_doubtful: bool,
 }
 
@@ -107,7 +108,7 @@ impl HighWaterMarks {
         Self {
             fence: if is_root { owner.fence().now() } else { 0 },
             loan: owner.last_lent(),
-            is_doubtful: is_root && owner.value().is_some_and(|value| value.is_doubtful()),
+            is_doubtful: owner.leaves_doubt(),
         }
     }
 

@@ -200,6 +200,9 @@ impl<T: ResourceType> Table<T> {
             // Its fencing number went home with its last credit, and comes again with the next.
             let mut owner = Owner::debtor(settings, capital, 0, LoanId::default());
             owner.lend_above(loan);
+            if !is_doubtful {
+                owner.start_with_receipt();
+            }
             return owner.with_policy(self.policy(key));
         };
         let mut owner = Owner::root(settings, capital, epoch, fence, loan);

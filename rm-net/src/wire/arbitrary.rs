@@ -141,8 +141,16 @@ fn members() -> impl Strategy<Value = Arc<View>> {
 }
 
 fn report() -> impl Strategy<Value = Report> {
-    let past = (members(), option::of(span(SPAN_MAX)));
-    let past = past.prop_map(|(view, remaining)| ReportedPast { view, remaining });
+    let past = (
+        members(),
+        option::of(span(SPAN_MAX)),
+        vec(any::<u32>(), 0..3),
+    );
+    let past = past.prop_map(|(view, remaining, types)| ReportedPast {
+        view,
+        remaining,
+        doubted_types: types.into_iter().map(TypeId).collect(),
+    });
     let numbers = any::<(u32, u64, u32, bool)>();
     let lists = (any::<bool>(), vec(kept(), 0..3), option::of(changes()));
     (numbers, vec(past, 0..3), vec(reported_book(), 0..3), lists).prop_map(

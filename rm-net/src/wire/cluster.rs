@@ -4,9 +4,11 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message as _;
 use rm_core::book::{Book, BookLoan, Lessee};
 use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, KeptBorrowers, Report, ReportedBook, ReportedPast,
+    BorrowerChange, BorrowerChanges, DOUBTED_TYPES_MAX, KeptBorrowers, Report, ReportedBook,
+    ReportedPast,
 };
 use rm_core::credit::{Colour, Opaque};
 use rm_core::id::{Boot, NodeId, Party, TypeId};
@@ -60,6 +62,9 @@ pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
     let past = |past: &ReportedPast| pb::Past {
         view: Some(view_out(&past.view)),
         remaining_nanos: past.remaining.map(outgoing::nanos),
+        doubted_types: (past.doubted_types.iter())
+            .flat_map(|id| id.0.to_le_bytes())
+            .collect(),
     };
     Ok(pb::Report {
         epoch: report.epoch,
@@ -155,7 +160,13 @@ fn changes_in(told: pb::BorrowerChanges) -> Result<BorrowerChanges, WireError> {
 
 pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
     let past = |past: pb::Past| {
+        let (types, rest) = past.doubted_types.as_chunks();
+        limits::count("Past.doubted_types", types.len(), DOUBTED_TYPES_MAX)?;
+        limits::length("Past.doubted_types", rest.len(), 0, 0)?;
         Ok(ReportedPast {
+            doubted_types: (types.iter())
+                .map(|&id| TypeId(u32::from_le_bytes(id)))
+                .collect(),
             view: view_in(incoming::required("Past.view", past.view)?)?,
             remaining: past
                 .remaining_nanos
@@ -186,6 +197,20 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
             .collect::<Result<_, _>>()?,
         borrowers: report.borrowers.map(changes_in).transpose()?,
     })
+}
+
+/// Appends a book to `out`, preceded by its length.
+pub(crate) fn append_book(book: &ReportedBook, out: &mut Vec<u8>) -> Result<(), WireError> {
+    out.extend(book_out(book)?.encode_length_delimited_to_vec());
+    Ok(())
+}
+
+/// Removes a book that [`append_book`] wrote from the front of `bytes`.
+pub(crate) fn take_book(bytes: &mut &[u8]) -> Result<ReportedBook, WireError> {
+    let book = pb::Book::decode_length_delimited(bytes);
+    book_in(book.map_err(|error| WireError::Malformed {
+        detail: error.to_string(),
+    })?)
 }
 
 fn book_out(reported: &ReportedBook) -> Result<pb::Book, WireError> {

@@ -250,6 +250,9 @@ pub struct Past {
     /// Present where the reporter was active in it: how long something without a book may still be trusted.
     #[prost(uint64, optional, tag = "2")]
     pub remaining_nanos: ::core::option::Option<u64>,
+    /// If not empty, only values of these resource types may be lost: at most 256 little-endian 32-bit numbers.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub doubted_types: ::prost::bytes::Bytes,
 }
 /// What a root knows of one resource.
 #[derive(Clone, PartialEq, ::prost::Message)]

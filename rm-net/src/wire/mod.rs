@@ -54,6 +54,7 @@ mod generated;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::cluster::{append_book, take_book};
 pub use self::error::WireError;
 
 use self::generated as pb;

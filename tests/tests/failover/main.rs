@@ -2,12 +2,18 @@
 //!
 //! `RM_SEED=n` runs that seed alone. `cargo xtask simulate` is the long form.
 
-use rm_core::testing::failover::{Counts, Kind};
+use rm_core::testing::failover::{Counts, Failure, Kind};
 use rm_core::testing::simulate::seeds;
-use rm_tests::failover::run;
+use rm_tests::failover::{run, run_with_clean_stops};
 
 /// Runs so many schedules of a kind, and prints what they did.
 fn run_all(kind: Kind, count: u64, test: &str) -> Counts {
+    sum_of(run, kind, count, test)
+}
+
+type Runner = fn(Kind, u64, &str) -> Result<Counts, Box<Failure>>;
+
+fn sum_of(run: Runner, kind: Kind, count: u64, test: &str) -> Counts {
     let replay = format!("cargo test -p rm-tests --test failover {test}");
     let mut sum = Counts::default();
     for seed in seeds(count) {
@@ -105,6 +111,29 @@ fn what_moves_to_a_member_that_comes_and_goes_is_claimed_by_clients_that_hear_of
 fn clients_keep_their_holds_when_a_server_is_away_for_a_moment() {
     let sum = run_all(Kind::Restarts, 60, "a_moment");
     assert!(sum.claimed > 100);
+}
+
+#[test]
+fn a_standalone_server_resumes_only_from_current_ledgers() {
+    let sum = sum_of(run_with_clean_stops, Kind::Standalone, 100, "resumes_only");
+    assert!(sum.saved > 50 && sum.answered_reads > 50);
+}
+
+#[test]
+fn a_cluster_that_was_stopped_in_order_never_serves_a_stale_value() {
+    let sum = sum_of(run_with_clean_stops, Kind::Moves, 12, "stopped_in_order");
+    assert!(sum.saved > 5 && sum.answered_reads > 20);
+}
+
+#[test]
+fn counters_are_current_or_doubtful_whatever_fails() {
+    let sum = sum_of(
+        run_with_clean_stops,
+        Kind::Everything,
+        8,
+        "current_or_doubtful",
+    );
+    assert!(sum.sure > 100 && sum.doubtful > 0);
 }
 
 #[test]

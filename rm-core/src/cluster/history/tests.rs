@@ -86,7 +86,7 @@ fn what_moves_to_a_newcomer_without_a_book_is_free_there_at_once() {
     let moved = key(&["a", "b"]);
     assert_eq!(a.stance(at(5), TYPE, &moved), Stance::NotMine);
     assert_eq!(b.stance(at(5), TYPE, &moved), Stance::Gathering);
-    let told = vec![(id("a", 1), at(5), a.reported(at(5), false))];
+    let told = vec![(id("a", 1), at(5), a.reported(at(5), &BTreeSet::new()))];
     b.activate(at(5), told, Duration::ZERO, &mut pseudo_debtors);
     assert_eq!(
         b.stance(at(5), TYPE, &moved),
@@ -100,8 +100,8 @@ fn what_moves_to_a_newcomer_without_a_book_is_free_there_at_once() {
     b.adopt(Arc::clone(&third));
     c.adopt(third);
     let told = vec![
-        (id("a", 1), at(6), a.reported(at(6), false)),
-        (id("b", 2), at(6), b.reported(at(6), false)),
+        (id("a", 1), at(6), a.reported(at(6), &BTreeSet::new())),
+        (id("b", 2), at(6), b.reported(at(6), &BTreeSet::new())),
     ];
     c.activate(at(6), told, Duration::ZERO, &mut pseudo_debtors);
     let moved = key(&["a", "b", "c"]);
@@ -194,6 +194,7 @@ fn unopened(views: &[&Arc<View>]) -> Vec<ReportedPast> {
     let told = views.iter().map(|&view| ReportedPast {
         view: Arc::clone(view),
         remaining: None,
+        doubted_types: BTreeSet::new(),
     });
     told.collect()
 }

@@ -59,7 +59,7 @@ impl PendingActivation {
 impl Lender {
     /// Opens the books, if everybody has told and the membership is good: some now, the others at the next ticks.
     pub(super) fn activate(&mut self, now: Time) {
-        let Some(domain) = self.domain.upgrade() else {
+        let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
         };
         let may = now < self.good_until && self.reporting.is_complete();
@@ -103,6 +103,7 @@ impl Lender {
                 domain.set_tenure(&self.history);
                 domain.on_debtors_down(vec![unknown]);
             }
+            self.end_inherited_loans(domain);
         }
     }
 
@@ -164,6 +165,9 @@ impl Lender {
                 .filter(|copy| copy.version >= known && copy.given.iter().all(|&id| view.has(id)));
             if let Some(copy) = usable {
                 let peers = pending.peers_of(now, &copy, &mut self.pseudo_debtors);
+                if !domain.knows_type(key.0) {
+                    self.dropped_types.insert(key.0);
+                }
                 let book = ((key.0, &key.1), copy.book);
                 pending.is_readable &= domain.open(book.0, book.1, &peers, pending.unknown);
             }
@@ -180,6 +184,7 @@ impl Lender {
                 done += domain.open_gathering(now, &self.history, shard);
             }
             if shards.is_empty() {
+                self.note_inherited_debtors(pending.peers.into_values());
                 if pending.is_readable {
                     self.pseudo_debtors.remove(pending.unknown);
                 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{ClockPrecision, HoldKey, Resource};
 use crate::error::LostReason;
+use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::value::{Value, WriteError};
 
@@ -82,6 +83,6 @@ impl<T: ResourceType> Resource<T> {
 
     /// The number of bytes that the value has, if the creditor would doubt it without this node and can be told.
     pub(in crate::runtime) fn unreturned_bytes(&self) -> Option<usize> {
-        self.with_owner(|owner| owner.unreturned_value().map(|value| value.bytes.len()))
+        self.with_owner(Owner::unreturned_bytes)
     }
 }

@@ -7,7 +7,7 @@ use super::Table;
 use crate::access::Access;
 use crate::id::PeerId;
 use crate::message::{Message, Want};
-use crate::owner::FirstLoan;
+use crate::owner::{FirstLoan, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::compact_book::CompactBook;
 use crate::runtime::eviction::Age;
@@ -85,6 +85,9 @@ impl<T: ResourceType> Table<T> {
         let Message::Want(want) = &item.message else {
             return None;
         };
+        if Owner::<T>::is_read_only(want.note.as_ref()) {
+            return None;
+        }
         let want = Want {
             order: want.order,
             version: want.version,

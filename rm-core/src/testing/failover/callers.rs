@@ -22,6 +22,7 @@ use crate::resource::ResourceType;
 use crate::runtime::{Acquire, AcquireError, Ask, Domain, FastPath, Handle, Held, Patience};
 use crate::testing::random::Random;
 use crate::time::Time;
+use crate::value::READ_ONLY_LABEL;
 
 /// A flag that says whether any future of a process is to be polled.
 #[derive(Debug, Default)]
@@ -72,6 +73,8 @@ pub(super) struct Asking<T: ResourceType> {
     drop_at: Time,
     /// It asked for an answer in good time.
     is_bounded: bool,
+    /// For a read-only request, the last number that was written when it was made, or 0.
+    read_since: Option<u64>,
 }
 
 pub(super) struct Holding<T: ResourceType> {
@@ -177,6 +180,16 @@ impl<T: ResourceType> Caller<T> {
                 *self = Self::Holding(begin(held, resource, credit, stage)?);
                 Ok(())
             }
+            Err(AcquireError::Busy { holders }) if asking.read_since.is_some() => {
+                let value = holders.iter().find_map(|holder| holder.value.as_deref());
+                let since = asking.read_since.unwrap_or_default();
+                stage
+                    .oracle
+                    .on_answered_read(asking.resource, value, since)?;
+                stage.out.counts.answered_reads += 1;
+                *self = rest(stage);
+                Ok(())
+            }
             Err(why) => {
                 stage
                     .out
@@ -223,6 +236,7 @@ fn ask<T: ResourceType>(
             ask = ask.patience(Patience::AtMost(most));
         }
         2 => drop_at = stage.now.after(stage.plan.think.draw(stage.random)),
+        3..=6 if T::PROTECTS_VALUE => ask.options().label = Some(READ_ONLY_LABEL.into()),
         _ => {}
     }
     if stage.random.percent(50) {
@@ -241,7 +255,9 @@ fn ask<T: ResourceType>(
         .out
         .note(|| format!("  caller {name:?} asks {resource} for {:?}", ask.level));
     let is_bounded = ask.patience != Patience::Forever;
+    let is_read_only = ask.options.is_some();
     Ok(Caller::Asking(Asking {
+        read_since: is_read_only.then(|| stage.oracle.written(resource)),
         future: Acquire::new(handle, ask),
         resource,
         credit,

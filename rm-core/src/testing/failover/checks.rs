@@ -119,6 +119,32 @@ impl<T: ResourceType> Oracle<T> {
         )))
     }
 
+    /// Returns the last number that was written to a resource, or 0 if it is not certain.
+    pub(super) fn written(&self, resource: usize) -> u64 {
+        let known = &self.resources[resource];
+        known
+            .written
+            .filter(|_| !known.is_vague)
+            .unwrap_or_default()
+    }
+
+    /// Checks that a read-only request got a value no older than the write numbered `since`.
+    pub(super) fn on_answered_read(
+        &self,
+        resource: usize,
+        value: Option<&Value>,
+        since: u64,
+    ) -> Result<(), Fault> {
+        let number = |value: &Value| value.bytes[..].try_into().map_or(0, u64::from_le_bytes);
+        let is_vague = self.resources[resource].is_vague;
+        if value.is_some_and(|value| is_vague || value.is_doubtful() || number(value) >= since) {
+            return Ok(());
+        }
+        Err(Fault(format!(
+            "a reader of {resource} gets {value:?}, and {since} was written before it asked"
+        )))
+    }
+
     /// A hold that wrote ended well.
     pub(super) fn on_written(&mut self, now: Time, resource: usize, number: u64) {
         let known = &mut self.resources[resource];

@@ -129,6 +129,10 @@ impl Faults {
             let (_, cure) = self.cures.swap_remove(due);
             return cure_it(world, cure);
         }
+        if world.plan.stops_cleanly && world.plan.members > 1 && self.random.one_in(3) {
+            self.stop_all(world);
+            return Ok(());
+        }
         match world.plan.kind {
             Kind::Everything | Kind::Forced | Kind::Moves | Kind::Standalone => {
                 self.next = world.now.after(part(&mut self.random, world.plan.gap));
@@ -245,6 +249,24 @@ impl Faults {
             }
         }
         Ok(())
+    }
+
+    /// Drains all members one after another, and starts them again in any order.
+    fn stop_all<T: ResourceType>(&mut self, world: &mut World<T>) {
+        let members = world.plan.members;
+        let first = self.random.below(members as u64) as usize;
+        let mut at = world.now;
+        for index in (0..members).map(|step| (first + step) % members) {
+            self.cures.push((at, Cure::Drain(index)));
+            at = at.after(2 * SECOND + part(&mut self.random, 2 * SECOND));
+        }
+        let spread = [SECOND / 2, 2 * SECOND, 2 * LEASE][self.random.below(3) as usize];
+        for index in 0..members {
+            let back = at.after(part(&mut self.random, spread));
+            self.cures.push((back, Cure::Restart(index)));
+        }
+        *world.out.counts.faults.entry("all stopped").or_default() += 1;
+        self.next = at.after(spread + part(&mut self.random, LEASE));
     }
 
     /// Some processes are cut off from the others; in half of the cases from the coordinator too.
@@ -381,6 +403,9 @@ impl Faults {
             )
         });
         *world.out.counts.faults.entry("death").or_default() += 1;
+        if world.plan.stops_cleanly && self.random.percent(75) {
+            world.save(index);
+        }
         world.kill(index, is_told);
         self.cures.push((back, Cure::Restart(index)));
         Ok(())

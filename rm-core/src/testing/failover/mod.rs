@@ -136,11 +136,23 @@ impl<T: ResourceType> Schedule<'_, T> {
     /// # Errors
     /// What must not happen and did, with what happened before. To see that the schedule is run twice.
     pub fn run(&self) -> Result<Counts, Box<Failure>> {
-        let (what, event) = match self.simulate(false) {
+        self.run_as(false)
+    }
+
+    /// Runs the schedule with clean stops, in which servers save their ledgers.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    pub fn run_with_clean_stops(&self) -> Result<Counts, Box<Failure>> {
+        self.run_as(true)
+    }
+
+    fn run_as(&self, stops_cleanly: bool) -> Result<Counts, Box<Failure>> {
+        let (what, event) = match self.simulate(stops_cleanly, false) {
             Ok(counts) => return Ok(counts),
             Err((what, event, _)) => (what, event),
         };
-        let trace = match self.simulate(true) {
+        let trace = match self.simulate(stops_cleanly, true) {
             Err((again, _, trace)) if again == what => last(&trace),
             Ok(_) | Err(_) => "it does not repeat\n".into(),
         };
@@ -155,9 +167,17 @@ impl<T: ResourceType> Schedule<'_, T> {
         }))
     }
 
-    fn simulate(&self, is_traced: bool) -> Result<Counts, (String, u64, Vec<String>)> {
+    fn simulate(
+        &self,
+        stops_cleanly: bool,
+        is_traced: bool,
+    ) -> Result<Counts, (String, u64, Vec<String>)> {
         let mut random = Random::new(self.seed ^ ((self.kind as u64) << 56));
         let plan = Plan::new(self.kind, self.resource_type.clone(), self.ask, &mut random);
+        let plan = Plan {
+            stops_cleanly,
+            ..plan
+        };
         let mut world = World::new(plan, random, is_traced);
         let done = catch_unwind(AssertUnwindSafe(|| world.run()));
         let what = match done {

@@ -62,6 +62,8 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) changes_lease: bool,
     /// So many resources have their turn at once: of one, every interleaving with the turns of others is met.
     pub(super) batch: usize,
+    /// Servers also stop cleanly and save their ledgers, and whole clusters are stopped in order.
+    pub(super) stops_cleanly: bool,
 }
 
 const MS: Duration = Duration::from_millis(1);
@@ -135,6 +137,7 @@ impl<T: ResourceType> Plan<T> {
             gap: LEASE / (1 + random.below(4) as u32),
             extreme: random.percent(50),
             keeps_holds: is_calm,
+            stops_cleanly: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),
             // By a copy, so that what is drawn after it stays what it was.
             batch: if random.clone().percent(50) {

@@ -10,7 +10,7 @@ use super::driver::{Borrower, Fault, Lending, Outbox};
 use super::fake_host::{Clock, DriftingHost};
 use super::network::{Arrival, ConnectionId, Side, What};
 use super::plan::{LEASE, Plan};
-use crate::cluster::Lender;
+use crate::cluster::{Lender, SavedLedgers};
 use crate::coordination::{Answer, Beat, Command, Coordination, Record, RecordState, Transaction};
 use crate::id::{Boot, NodeId, Party, ResourceKey};
 use crate::owner::Settings;
@@ -94,6 +94,8 @@ pub(super) struct Process<T: ResourceType> {
     pub(super) inbox: VecDeque<Input>,
     pub(super) disk: Disk,
     pub(super) last_reg: Option<u64>,
+    /// The ledgers that an earlier run saved. They stay, so that later runs are offered stale ones.
+    pub(super) saved: Option<SavedLedgers>,
 }
 
 /// The requests of a process to the coordinator.
@@ -236,7 +238,10 @@ impl<T: ResourceType> Process<T> {
             node: NodeId::of_name(&self.name),
             reg,
         };
-        let lender = Lender::new(me, &domain).after_lease(leases.1);
+        let mut lender = Lender::new(me, &domain).after_lease(leases.1);
+        if let Some(saved) = &self.saved {
+            lender.succeed(saved.clone());
+        }
         let lending = Lending::new(
             self.clock.read(now),
             (&self.name, boot),
@@ -369,8 +374,12 @@ impl<T: ResourceType> Process<T> {
             {
                 machine.request_epoch(local);
             }
+            let saves = stage.plan.stops_cleanly && live.is_draining && lending.is_last_to_leave();
+            if saves && let Some(saved) = lending.save(local, stage.out) {
+                self.saved = Some(saved);
+            }
             if live.is_draining
-                && lending.lender.is_relieved()
+                && (saves || lending.lender.is_relieved())
                 && let Seat::Coordinated(machine) = &mut live.seat
             {
                 machine.leave(local);

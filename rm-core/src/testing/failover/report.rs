@@ -32,6 +32,10 @@ pub struct Counts {
     pub sure: u64,
     /// Values that were read and doubtful.
     pub doubtful: u64,
+    /// Number of times that a server saved its ledgers.
+    pub saved: u64,
+    /// Number of read-only requests that a creditor answered with the value.
+    pub answered_reads: u64,
     /// Claims that were confirmed.
     pub claimed: u64,
     /// Claims that were refused.
@@ -92,6 +96,8 @@ impl Counts {
             waiters_notified,
             sure,
             doubtful,
+            saved,
+            answered_reads,
             claimed,
             refused,
             again,
@@ -118,6 +124,8 @@ impl Counts {
         self.waiters_notified += waiters_notified;
         self.sure += sure;
         self.doubtful += doubtful;
+        self.saved += saved;
+        self.answered_reads += answered_reads;
         self.claimed += claimed;
         self.refused += refused;
         self.again += again;
@@ -162,14 +170,16 @@ impl fmt::Display for Counts {
         )?;
         writeln!(
             f,
-            "  {} sessions, {} reconnections, {} resumed, {} overrun, {} in jeopardy; values: {} sure, {} doubtful",
+            "  {} sessions, {} reconnections, {} resumed, {} overrun, {} in jeopardy; values: {} sure, {} doubtful, {} read without credit; {} saves",
             self.sessions,
             self.reconnections,
             self.resumptions,
             self.overruns,
             self.jeopardies,
             self.sure,
-            self.doubtful
+            self.doubtful,
+            self.answered_reads,
+            self.saved
         )?;
         writeln!(
             f,

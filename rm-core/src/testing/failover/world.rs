@@ -91,6 +91,7 @@ impl<T: ResourceType> World<T> {
                     ..Disk::default()
                 },
                 last_reg: None,
+                saved: None,
             }
         };
         let processes = (0..count).map(&mut process).collect();
@@ -204,6 +205,17 @@ impl<T: ResourceType> World<T> {
             return Ok(());
         }
         Ok(())
+    }
+
+    /// Saves the ledgers of a standalone server that is about to stop.
+    pub(super) fn save(&mut self, index: usize) {
+        let process = &mut self.processes[index];
+        let live = process.live.as_mut();
+        let live = live.filter(|live| matches!(live.seat, Seat::Alone));
+        if let Some(lending) = live.and_then(|live| live.lending.as_mut()) {
+            lending.fake_host.set(process.clock, self.now);
+            process.saved = lending.save(process.clock.read(self.now), &mut self.out);
+        }
     }
 
     /// A process dies. Nobody is told by it.

@@ -8,7 +8,7 @@ use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, Voice, Windows};
 use crate::access::Identity;
-use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Report};
+use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Report, SavedLedgers};
 use crate::id::{Boot, NodeId, Party, PeerId};
 use crate::runtime::{Domain, Host as _};
 use crate::session::packet::{Body, Hello, Packet};
@@ -17,7 +17,7 @@ use crate::session::{
     LeaseTerms, Membership, SessionEffect, SessionEffects,
 };
 use crate::time::Time;
-use crate::view::{Member, RootId, View};
+use crate::view::{Member, MemberState, RootId, View};
 
 /// More sessions than there are processes and runs of them.
 const SESSIONS_MAX: usize = 1_000;
@@ -30,6 +30,13 @@ struct Downward {
 }
 
 impl Downward {
+    fn frozen(&self) -> Option<Frozen> {
+        Some(Frozen {
+            party: self.session.party(),
+            until: self.session.take_back_at()?,
+        })
+    }
+
     /// The connection, if the debtor is that member and can be told something.
     fn line_to(&mut self, member: RootId) -> Option<&mut Line> {
         let is_its = self.session.party().node == member.node && self.session.is_open();
@@ -145,15 +152,23 @@ impl Lending {
                 line.tell(voice, out);
             }
         }
-        let downward = &self.downward;
-        let frozen = |peer: PeerId| {
-            let session = &downward.get(&peer)?.session;
-            Some(Frozen {
-                party: session.party(),
-                until: session.take_back_at()?,
-            })
-        };
+        let frozen = |peer| self.downward.get(&peer)?.frozen();
         self.lender.adopt(now, view, &frozen) == Adopted::Evicted
+    }
+
+    /// Returns `true` if the lender is leaving and has no other member to hand over to.
+    pub(in super::super) fn is_last_to_leave(&self) -> bool {
+        let members = self.lender.view().map(|view| view.members());
+        matches!(members, Some([only]) if only.state == MemberState::Leaving)
+    }
+
+    /// Ends the lender and returns its ledgers, if it was the only root.
+    pub(in super::super) fn save(&mut self, now: Time, out: &mut Outbox) -> Option<SavedLedgers> {
+        let frozen = |peer| self.downward.get(&peer)?.frozen();
+        let saved = self.lender.save(now, &frozen)?;
+        out.counts.saved += 1;
+        out.note(|| format!("  saves {saved:?}"));
+        Some(saved)
     }
 
     /// Somebody connects. Before it is in a view, it answers nobody.

@@ -1,0 +1,205 @@
+//! The handover of all ledgers from a lender that stops to the next process in its place.
+//!
+//! A standalone server, or the last member of a cluster, has no other member to report to. It
+//! [saves](Lender::save) its ledgers instead. Its successor adds two views to its own history: one
+//! in which it was the only root, and one without a root. The ledgers are its copies from the first
+//! of these views. From there on the ordinary handover applies, also to members of older versions.
+//!
+//! # Invariants
+//!
+//! * A lender grants nothing after it has saved its ledgers.
+//! * Saved ledgers are used only if no view with a root lies between the predecessor's last view
+//!   and the successor's first view. No other root can then have granted credit or changed a value.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Copy, Frozen, Lender};
+use crate::cluster::history::roots;
+use crate::cluster::report::ReportedBook;
+use crate::id::{PeerId, ResourceKey, TypeId};
+use crate::runtime::Domain;
+use crate::session::lease::LeaseTerms;
+use crate::time::Time;
+use crate::view::{Member, MemberState, View};
+
+/// The most loans of one resource type that are saved. A type with more is not saved at all, because
+/// the restart must stay short enough for holders to claim their locks.
+const SAVED_LOANS_MAX: u64 = 16_384;
+
+/// Everything that the only root knew when it stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "a driver stores each field")]
+pub struct SavedLedgers {
+    /// The last epoch for which the ledgers are known to be current.
+    ///
+    /// `None` means that they apply to a view that founds a cluster.
+    pub epoch: Option<u32>,
+    /// The longest lease under which a loan in the ledgers may be valid.
+    pub lease: Duration,
+    /// The state of the resources that have no ledger.
+    pub missing: MissingValues,
+    /// The ledgers that have a loan or a value.
+    pub books: Vec<ReportedBook>,
+}
+
+/// The state of the resources for which no ledger was saved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "a driver stores each variant")]
+pub enum MissingValues {
+    /// They are free. Those of these types may have lost a value, and the others have none.
+    Doubted(BTreeSet<TypeId>),
+    /// They are free, and any of them may have lost a value.
+    AllDoubted,
+    /// Nothing is known: the lender was still waiting for leases after a crash, or had too many loans.
+    MayBeLent,
+}
+
+/// The loans that a standalone server took over from its predecessor.
+#[derive(Debug)]
+pub(super) struct InheritedLoans {
+    /// The time at which the last of the loans expires.
+    until: Time,
+    /// Their pseudo debtors, once all ledgers are open.
+    debtors: Option<Vec<PeerId>>,
+}
+
+impl InheritedLoans {
+    pub(super) fn remaining(&self, now: Time) -> Duration {
+        LeaseTerms::remaining(self.until.since(now))
+    }
+}
+
+impl Lender {
+    /// Ends the lender and returns its ledgers, if it was the only root of all resources.
+    ///
+    /// Otherwise this returns `None` and changes nothing. `frozen` is as for
+    /// [`adopt`](Self::adopt). A lender that never had a view returns its predecessor's ledgers.
+    pub fn save(
+        &mut self,
+        now: Time,
+        frozen: &dyn Fn(PeerId) -> Option<Frozen>,
+    ) -> Option<SavedLedgers> {
+        let domain = self.domain.upgrade().filter(|_| !self.is_over)?;
+        let Some(view) = self.view().cloned() else {
+            let unused = self.saved.take()?;
+            self.end();
+            return Some(unused);
+        };
+        let mut missing = self.history.as_only_root(now)?;
+        let rootless = Arc::new(View::new(view.epoch(), view.lease().length(), Vec::new()).ok()?);
+        self.go_on(now, &domain, usize::MAX);
+        // Requests and claims that arrive from now on are ignored, and repeated at the successor.
+        let mut tenure = self.history.clone();
+        tenure.adopt(rootless);
+        domain.set_tenure(&tenure);
+        domain.shut_down();
+        let omitted = domain.types_with_loans_above(SAVED_LOANS_MAX);
+        let stays = |type_id, _: &ResourceKey| omitted.contains(&type_id);
+        self.give_up(&domain, &stays, view.epoch(), frozen);
+        if !omitted.is_empty() {
+            missing = MissingValues::MayBeLent;
+        } else if let MissingValues::Doubted(types) = &mut missing {
+            types.append(&mut self.doubted_types(&domain));
+        }
+        let copies = core::mem::take(&mut self.copies).into_iter();
+        let books = copies.filter_map(|((type_id, key), copies)| {
+            let copy = copies.into_iter().find(|copy| copy.is_own)?;
+            let is_needed = copy.book.value.is_some() || !copy.book.loans.is_empty();
+            is_needed.then(|| copy.reported(now, type_id, key))
+        });
+        let books = books.collect();
+        self.end();
+        Some(SavedLedgers {
+            epoch: Some(view.epoch()),
+            lease: self.claimed_lease(view.lease()),
+            missing,
+            books,
+        })
+    }
+
+    /// Gives a new lender the ledgers of its predecessor. Call this before the first view.
+    ///
+    /// The driver must guarantee that no other lender has used these ledgers, and that the
+    /// predecessor no longer renews leases.
+    pub fn succeed(&mut self, saved: SavedLedgers) {
+        self.saved = Some(saved);
+    }
+
+    /// Notes a view that precedes this lender's first view.
+    pub fn observe(&mut self, view: &View) {
+        let saved = self.saved.as_mut().and_then(|saved| saved.epoch.as_mut());
+        if let Some(epoch) = saved
+            && epoch.checked_add(1) == Some(view.epoch())
+            && roots(view).next().is_none()
+        {
+            *epoch = view.epoch();
+        }
+    }
+
+    /// Takes over the predecessor's ledgers if they are current in `first`, the first view.
+    pub(super) fn resume(&mut self, now: Time, first: &View) {
+        let Some(saved) = self.saved.take() else {
+            return;
+        };
+        let is_current = match saved.epoch {
+            Some(epoch) => epoch.checked_add(1) == Some(first.epoch()),
+            None => first.is_founding(),
+        };
+        let Some((alone, rootless)) = self.views_before(first).filter(|_| is_current) else {
+            tracing::warn!(
+                "discarding the saved counters and lock values: the cluster has run without this server since they were saved"
+            );
+            return;
+        };
+        let version = alone.epoch();
+        self.history.inherit(Arc::new(alone), &saved.missing);
+        self.history.adopt(Arc::new(rootless));
+        let until = now.after(LeaseTerms::wait(saved.lease));
+        for saved in saved.books {
+            let copy = Copy {
+                version,
+                given: Vec::new(),
+                is_own: true,
+                until: vec![until; saved.book.loans.len()],
+                book: saved.book,
+            };
+            self.copies.insert((saved.type_id, saved.key), vec![copy]);
+        }
+        self.inherited = (!self.former_lease.is_zero()).then(|| InheritedLoans {
+            until: now.after(LeaseTerms::wait(self.former_lease.max(saved.lease))),
+            debtors: None,
+        });
+    }
+
+    /// Returns the two views that stand for the predecessor in this lender's history.
+    fn views_before(&self, first: &View) -> Option<(View, View)> {
+        let me = Member {
+            state: MemberState::Full,
+            ..first.member(self.me)?.clone()
+        };
+        let epoch = first.epoch().checked_sub(2).filter(|&epoch| epoch > 0)?;
+        let lease = first.lease().length();
+        let alone = View::new(epoch, lease, vec![me]).ok()?;
+        Some((alone, View::new(epoch + 1, lease, Vec::new()).ok()?))
+    }
+
+    /// Records the pseudo debtors of the inherited loans, when the first view becomes active.
+    pub(super) fn note_inherited_debtors(&mut self, debtors: impl Iterator<Item = PeerId>) {
+        if let Some(loans) = &mut self.inherited {
+            loans.debtors.get_or_insert_with(|| debtors.collect());
+        }
+    }
+
+    /// Takes back the inherited loans that remain after every former borrower has made its claims.
+    pub(super) fn end_inherited_loans(&mut self, domain: &Domain) {
+        let Some(debtors) = self.inherited.take().and_then(|loans| loans.debtors) else {
+            return;
+        };
+        for &debtor in &debtors {
+            self.pseudo_debtors.remove(debtor);
+        }
+        domain.on_debtors_down(debtors);
+    }
+}
