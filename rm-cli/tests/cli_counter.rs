@@ -3,6 +3,9 @@
 mod support;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rustix::process::Signal;
 
 use self::support::{Daemon, Running, code, stderr, stdout};
 
@@ -48,6 +51,7 @@ fn after_a_restart_the_number_is_in_doubt_and_the_command_says_what_to_do() {
     assert_eq!(code(&doubt), Some(1));
     let said = stderr(&doubt);
     assert!(said.contains("--at-least"), "{said}");
+    assert!(said.contains("rmctl txn put --add"), "{said}");
     assert_eq!(number(&daemon, &["--at-least", "5"]), "5");
     assert_eq!(number(&daemon, &["--add", "1"]), "6");
 }
@@ -60,4 +64,31 @@ fn another_width_is_named() {
     assert_eq!(code(&other), Some(64));
     assert!(stderr(&other).contains("--bits 32"), "{}", stderr(&other));
     assert_eq!(number(&daemon, &["--bits", "32", "--add", "1"]), "0");
+}
+
+#[test]
+fn a_script_subtracts_and_deletes() {
+    let daemon = Daemon::start();
+    number(&daemon, &["--set", "5"]);
+    assert_eq!(number(&daemon, &["--sub", "2"]), "3");
+    assert_eq!(
+        code(&daemon.run(&["counter", "orders", "--sub", "4"])),
+        Some(1)
+    );
+    assert_eq!(number(&daemon, &["--delete"]), "0");
+    assert_eq!(number(&daemon, &["--add", "1"]), "1");
+}
+
+#[test]
+fn interrupted_commands_never_put_the_counter_in_doubt() {
+    let daemon = Daemon::start();
+    let mut printed = 0;
+    for step in 0..40 {
+        let mut adder = Running::start(daemon.rmctl(&["counter", "orders", "--add", "1"]));
+        // This spreads the signals over the command's run time, and synchronizes nothing.
+        std::thread::sleep(Duration::from_micros(step * 500));
+        adder.signal(Signal::TERM);
+        printed += u32::from(adder.end().success());
+    }
+    assert_eq!(number(&daemon, &[]), printed.to_string());
 }

@@ -1,23 +1,33 @@
-//! Counters over the whole cluster: numbers of 32 to 128 bits that are read, set, added to, and raised.
+//! Cluster-wide counters of 32 to 128 bits.
 //!
-//! A counter is a resource with one *pen*, and its number is the value of the resource. Whoever has the pen counts without a
-//! message; it changes hands in three or four. So each call sees all that ended before it began, whichever nodes they are of, and
-//! no two calls of [`add`](Counter::add) return the same number until it wraps.
+//! A counter is a resource with one unit of credit, and its number is the resource's value. The
+//! node that has the credit changes the number without sending a message. Calls are linearizable:
+//! no two calls of [`add`](Counter::add) return the same number until the counter wraps or is
+//! lowered. Reading borrows no credit, so the loss of a reader has no effect on the counter.
 //!
-//! A number that may have been lost is never made up. Where a node was lost while it had the pen, or the server started anew, calls
-//! fail with [`CounterError::Doubtful`] and the last number that anybody knows of, until somebody who knows better says
-//! [`set`](Counter::set) or [`at_least`](Counter::at_least). A [`Sequence`](rm_types::Sequence) rises over all of that by itself,
-//! with gaps.
+//! # Durability
 //!
-//! **Cancellation.** A call that is dropped was carried out or not, as a whole.
+//! Counters live in memory. They survive a clean restart or a drain of their server. If a server
+//! crashes, or a node is lost while it has the credit, calls fail with [`CounterError::Doubtful`]
+//! until [`set`](Counter::set), [`at_least`](Counter::at_least) or [`delete`](Counter::delete) is
+//! called. A crashed server also forgets which names were in use, so new names fail in the same way.
+//!
+//! For a number that survives crashes, use the `add` step of an object transaction, or a
+//! [`Sequence`](rm_types::Sequence) if gaps are acceptable.
+//!
+//! # Cancel safety
+//!
+//! A call that is dropped has either taken effect completely or not at all.
 
 use core::fmt;
+use core::time::Duration;
+use std::sync::Arc;
 
-use rm_core::credit::Units;
+use rm_core::credit::{Credit as _, Units};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle, Held, Resource};
-use rm_core::value::{Value, WriteError};
+use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle, Held, Patience, Resource};
+use rm_core::value::{READ_ONLY_LABEL, Value, WriteError};
 use thiserror::Error;
 
 /// The type of counters: one pen, which one at a time has.
@@ -41,6 +51,7 @@ impl ResourceType for CounterType {
     type Level = Units;
     const ID: TypeId = TypeId(8);
     const NAME: &'static str = "counter";
+    const PROTECTS_VALUE: bool = true;
 
     fn capital(&self, _key: &ResourceKey) -> Units {
         Units(1)
@@ -107,8 +118,11 @@ impl fmt::Display for Width {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum CounterError {
-    /// Somebody who may have counted was lost, or the server started anew.
-    #[error("{}; say `set` or `at_least` with a number that is surely not too low", doubt(*last))]
+    /// A change may have been lost, because a server or the counter's last writer crashed.
+    #[error(
+        "{}; call `at_least` with the highest number that may have been used (0 for a new counter), or use the `add` step of an object transaction, which survives crashes",
+        doubt(*last)
+    )]
     Doubtful {
         /// The last number that is known; `None`: none is.
         last: Option<u128>,
@@ -120,6 +134,14 @@ pub enum CounterError {
         number: u128,
         /// The width of the counter.
         width: Width,
+    },
+    /// Subtracting would make the counter negative. Nothing was changed.
+    #[error("cannot subtract {by} from a counter that is at {number}")]
+    Underflow {
+        /// The counter's current number.
+        number: u128,
+        /// The amount that was to be subtracted.
+        by: u128,
     },
     /// The counter was set with another width.
     #[error(
@@ -138,8 +160,10 @@ pub enum CounterError {
 
 fn doubt(last: Option<u128>) -> String {
     match last {
-        Some(last) => format!("the counter had {last}, and may have gone on since"),
-        None => "nobody knows how far the counter is".into(),
+        Some(last) => {
+            format!("the counter was at {last}, but later changes may have been lost in a crash")
+        }
+        None => "after a crash, the server cannot tell whether this counter was ever used".into(),
     }
 }
 
@@ -175,6 +199,7 @@ pub struct Counter {
     // A name that is none shows at the first call: a handle itself cannot fail.
     resource: Result<Handle<CounterType>, AcquireError>,
     width: Width,
+    patience: Patience,
 }
 
 impl Counter {
@@ -189,6 +214,7 @@ impl Counter {
         Self {
             resource: key.and_then(|key| domain.resource(&key)),
             width: Width::default(),
+            patience: Patience::Forever,
         }
     }
 
@@ -199,12 +225,31 @@ impl Counter {
         self
     }
 
-    /// The number.
+    /// Limits how long each call waits for the server and for other users of the counter.
+    ///
+    /// A call that waits longer changes nothing. It fails with [`AcquireError::Timeout`], or with
+    /// [`AcquireError::Unavailable`] if there is no connection. By default there is no limit.
+    #[must_use]
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.patience = Patience::AtMost(timeout);
+        self
+    }
+
+    /// Returns the current number.
+    ///
+    /// This asks the server, unless this node was the last to change the counter.
     ///
     /// # Errors
     /// [`CounterError`].
     pub async fn current(&self) -> Result<u128, CounterError> {
-        self.known(&self.pen().await?)
+        let resource = self.checked()?;
+        let had_credit = has_credit(resource);
+        let value = self.read().await;
+        if !had_credit && has_credit(resource) {
+            // Older servers lend the credit to a reader.
+            resource.return_spare();
+        }
+        self.number_in(value?.as_deref())
     }
 
     /// Adds `by`, and returns the sum: of two calls one has the smaller number, until the counter wraps.
@@ -216,6 +261,52 @@ impl Counter {
         let pen = self.pen().await?;
         let sum = self.known(&pen)?.wrapping_add(by) & self.width.max();
         self.write(&pen, sum)
+    }
+
+    /// Subtracts `by` and returns the result.
+    ///
+    /// # Errors
+    /// [`CounterError::Underflow`] if the counter is below `by`. Otherwise as [`add`](Self::add).
+    pub async fn sub(&self, by: u128) -> Result<u128, CounterError> {
+        self.fits(by)?;
+        let pen = self.pen().await?;
+        let number = self.known(&pen)?;
+        let rest = number.checked_sub(by);
+        self.write(&pen, rest.ok_or(CounterError::Underflow { number, by })?)
+    }
+
+    /// Deletes the counter, whatever its width and even if it is in doubt.
+    ///
+    /// The server frees its memory, and the name behaves like one that was never used.
+    ///
+    /// # Errors
+    /// [`CounterError::Acquire`]. Nothing was deleted.
+    pub async fn delete(&self) -> Result<(), CounterError> {
+        self.pen().await?.set_value([])?;
+        self.checked()?.return_spare();
+        Ok(())
+    }
+
+    /// Sends this node's changes to the server, and waits until the server has them.
+    ///
+    /// Afterwards the loss of this node cannot put the counter in doubt, until the node changes the
+    /// counter again. Older servers do not confirm the changes, so this only sends them.
+    ///
+    /// # Errors
+    /// [`CounterError::Acquire`]. The server may not have the changes yet.
+    pub async fn flush(&self) -> Result<(), CounterError> {
+        let resource = self.checked()?;
+        // The answer to a read follows the return. A grant for a canceled call can arrive during
+        // the first read, which that grant then serves locally.
+        for _ in 0..2 {
+            resource.return_spare();
+            self.read().await?;
+            if !has_credit(resource) {
+                break;
+            }
+        }
+        resource.return_spare();
+        Ok(())
     }
 
     /// Gives it the number, whatever it had, and the width of this handle. It is in no doubt from then on.
@@ -259,9 +350,26 @@ impl Counter {
         self.resource.as_ref().ok()
     }
 
+    fn checked(&self) -> Result<&Resource<CounterType>, AcquireError> {
+        self.resource.as_deref().map_err(Clone::clone)
+    }
+
     async fn pen(&self) -> Result<Pen<'_>, AcquireError> {
-        let resource: &Resource<CounterType> = self.resource.as_deref().map_err(Clone::clone)?;
-        Acquire::new(resource, Ask::new(Units(1))).await
+        Acquire::new(self.checked()?, Ask::new(Units(1)).patience(self.patience)).await
+    }
+
+    /// Reads the value from the node that has the credit, without borrowing it.
+    async fn read(&self) -> Result<Option<Arc<Value>>, AcquireError> {
+        let mut ask = Ask::new(Units(1)).patience(self.patience);
+        ask.options().label = Some(READ_ONLY_LABEL.into());
+        match Acquire::new(self.checked()?, ask).await {
+            Ok(pen) => pen.value().map_err(AcquireError::SessionLost),
+            Err(AcquireError::Busy { holders }) => {
+                let value = holders.iter().find_map(|holder| holder.value.clone());
+                value.map(Some).ok_or(AcquireError::Busy { holders })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     const fn fits(&self, number: u128) -> Result<(), CounterError> {
@@ -272,14 +380,19 @@ impl Counter {
         Ok(())
     }
 
-    /// The number, if it is surely the last one.
+    /// Returns the number that the holder of `pen` sees.
     fn known(&self, pen: &Pen<'_>) -> Result<u128, CounterError> {
         let value = pen.value().map_err(AcquireError::SessionLost)?;
-        let Some(value) = value else {
-            // Said, not left out: where nothing is written, a goodbye of who has the pen leaves a doubt.
-            return self.write(pen, 0);
+        self.number_in(value.as_deref())
+    }
+
+    /// Decodes a value. A counter that was never written, or was deleted, is 0.
+    fn number_in(&self, value: Option<&Value>) -> Result<u128, CounterError> {
+        let is_set = |value: &&Value| value.is_doubtful() || !value.bytes.is_empty();
+        let Some(value) = value.filter(is_set) else {
+            return Ok(0);
         };
-        let read = number_of(&value);
+        let read = number_of(value);
         if let Some((_, is)) = read
             && is != self.width
         {
@@ -302,6 +415,10 @@ impl Counter {
 
 /// The hold of the one pen.
 type Pen<'a> = Held<CounterType, &'a Resource<CounterType>>;
+
+fn has_credit(resource: &Resource<CounterType>) -> bool {
+    resource.with_owner(|owner| !owner.borrowed().is_empty())
+}
 
 /// The number in a value and its width: one to four words, the lowest first.
 fn number_of(value: &Value) -> Option<(u128, Width)> {

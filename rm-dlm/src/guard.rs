@@ -7,8 +7,9 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::error::LostReason;
+use rm_core::id::{ResourceKey, TypeId};
 use rm_core::runtime::{
-    Acquire, AcquireError, Ask, Handle, Held, Patience, Resource, ResourceRef, Waiter,
+    Acquire, AcquireError, Ask, Fenced, Handle, Held, Patience, Resource, ResourceRef, Waiter,
 };
 use rm_core::value::{Value, WriteError};
 use rm_types::request::{Outcome, sealed::Sealed};
@@ -49,6 +50,12 @@ pub enum ReduceError {
 pub struct Guard<R: ResourceRef<DlmType>> {
     held: Held<DlmType, R>,
     mode: Mode,
+}
+
+impl<R: ResourceRef<DlmType>> Fenced for Guard<R> {
+    fn fencing(&self) -> (TypeId, &ResourceKey, u64) {
+        self.held.fencing()
+    }
 }
 
 /// A guard that borrows the lock's handle.

@@ -1,10 +1,18 @@
 //! Tests of counters in one process.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::cluster::{Adopted, Lender, Report, ReportedPast};
 use rm_core::credit::Units;
+use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Acquire, Ask, Domain};
-use rm_dlm::counter::Width;
+use rm_core::time::Time;
+use rm_core::view::{Member, MemberState, View};
+use rm_dlm::counter::{CounterType, Width};
 use rm_dlm::doc::{block_on, domain};
-use rm_dlm::{AcquireError, Counter, CounterError};
+use rm_dlm::{AcquireError, Counter, CounterError, DlmType};
 
 fn add(counter: &Counter, by: u128) -> Result<u128, CounterError> {
     block_on(async { counter.add(by).await })
@@ -126,4 +134,93 @@ fn a_bad_name_shows_at_the_first_call() {
         Err(CounterError::Acquire(AcquireError::BadName(_)))
     ));
     assert_eq!(nameless.name(), None);
+}
+
+#[test]
+fn subtracting_stops_at_0() {
+    let counter = at(&domain(), Width::Bits64, 5);
+    let sub = |by| block_on(async { counter.sub(by).await });
+    assert_eq!(sub(2).unwrap(), 3);
+    let refused = sub(4);
+    assert!(matches!(
+        refused,
+        Err(CounterError::Underflow { number: 3, by: 4 })
+    ));
+    assert_eq!(sub(3).unwrap(), 0);
+}
+
+#[test]
+fn a_deleted_counter_starts_at_0_in_any_width() {
+    let domain = domain();
+    at(&domain, Width::Bits32, 5);
+    let wide = Counter::new(&domain, "x");
+    block_on(async { wide.delete().await }).unwrap();
+    assert_eq!(add(&wide, 1).unwrap(), 1);
+}
+
+/// Reads a new counter at a member that took it over from a member with the given report.
+fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, CounterError> {
+    let member = |name: &str, reg, state| Member {
+        name: name.into(),
+        reg,
+        address: "127.0.0.1:1".into(),
+        state,
+        weight: 1,
+    };
+    let view =
+        |epoch, members| Arc::new(View::new(epoch, Duration::from_secs(15), members).unwrap());
+    let (old, new) = (
+        member("old", 1, MemberState::Full),
+        member("new", 2, MemberState::Full),
+    );
+    let domain = domain();
+    let mut lender = Lender::new(new.id(), &domain);
+    lender.on_good_until(Time::ZERO, Time::MAX);
+    let present = view(10, vec![new, member("old", 1, MemberState::Leaving)]);
+    assert_eq!(
+        lender.adopt(Time::ZERO, &present, &|_| None),
+        Adopted::Present
+    );
+    let mut report = Report {
+        epoch: 10,
+        reg: 1,
+        part: 0,
+        is_last: true,
+        past: vec![ReportedPast {
+            view: view(9, vec![old.clone()]),
+            remaining: Some(Duration::ZERO),
+            doubted_types: BTreeSet::new(),
+        }],
+        books: Vec::new(),
+        keeps_borrowers: true,
+        kept: Vec::new(),
+        borrowers: None,
+    };
+    change(&mut report);
+    assert!(lender.on_report(Time::ZERO, old.id(), report).is_some());
+    current(&Counter::new(&domain, "x"))
+}
+
+#[test]
+fn a_counter_from_a_member_of_the_first_release_is_in_doubt() {
+    let read = read_after_handover(|report| report.keeps_borrowers = false);
+    assert!(
+        matches!(read, Err(CounterError::Doubtful { last: None })),
+        "{read:?}"
+    );
+}
+
+#[test]
+fn a_handover_doubts_counters_only_if_a_counter_was_lost() {
+    let doubting = |type_id| {
+        read_after_handover(|report| {
+            report.past[0].remaining = Some(Duration::from_nanos(1));
+            report.past[0].doubted_types = [type_id].into();
+        })
+    };
+    assert_eq!(doubting(DlmType::ID).unwrap(), 0);
+    assert!(matches!(
+        doubting(CounterType::ID),
+        Err(CounterError::Doubtful { .. })
+    ));
 }

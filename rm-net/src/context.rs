@@ -124,7 +124,7 @@ impl NodeContext {
     }
 
     /// From now on requests of clients are left unanswered: they wait for the next server, as they do after a crash.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "etcd"))]
     pub(crate) fn leave_clients_waiting(&self) {
         // Relaxed: see where it is read.
         self.has_successor.store(true, Ordering::Relaxed);

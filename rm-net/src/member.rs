@@ -13,6 +13,7 @@
 //! **Invariants.** A lender has one registration, and adopts only views that have it. At and past the end of its membership
 //! it answers no renewal and lends nothing, whatever its tasks do: each use asks the clock.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ use crate::server::{NoServer, Server, ServerLimits, TreePosition, why_no_member}
 use crate::store::MemberDir;
 use crate::types::TypeList;
 
+mod last_member;
 mod recorder;
 
 /// What is not told is looked at this often.
@@ -81,6 +83,8 @@ pub(crate) struct ClusterMember {
     states: watch::Receiver<State>,
     registration: Mutex<Option<RegisteredLender>>,
     recording: watch::Sender<Recording>,
+    /// Whether the member is leaving and no longer starts lenders, because it saves its ledgers.
+    is_retired: AtomicBool,
 }
 
 impl ClusterMember {
@@ -97,6 +101,7 @@ impl ClusterMember {
             states,
             registration: Mutex::new(None),
             recording: watch::Sender::new(Recording::Pending),
+            is_retired: AtomicBool::new(false),
         })
     }
 
@@ -187,7 +192,10 @@ impl ClusterMember {
         let present = self.registration();
         if present.as_ref().map(|registration| registration.me.reg) != state.reg {
             self.end_registration();
-            if let Some(reg) = state.reg {
+            if let Some(reg) = state
+                .reg
+                .filter(|_| !self.is_retired.load(Ordering::Acquire))
+            {
                 self.register(reg);
             }
         }
@@ -204,9 +212,9 @@ impl ClusterMember {
         // The next may have come before anybody looked.
         for view in state.founding.iter().chain(&state.view) {
             let was_member = registration.server.view().is_some();
-            if (was_member || view.has(registration.me))
-                && registration.server.adopt(view) == Adopted::Evicted
-            {
+            if !was_member && !view.has(registration.me) {
+                registration.server.observe(view);
+            } else if registration.server.adopt(view) == Adopted::Evicted {
                 tracing::warn!(%view, "evicted: this node's books are gone, and it registers anew");
                 self.end_registration();
             }
@@ -252,8 +260,12 @@ impl ClusterMember {
             claimed: plan.terms.length(),
             window: plan.window,
         };
+        let mut lender = Box::new(Lender::new(me, &domain));
+        if let Some(ledgers) = plan.dir.as_ref().and_then(|dir| dir.ledgers().take()) {
+            lender.succeed(ledgers);
+        }
         let place = TreePosition::Member {
-            lender: Box::new(Lender::new(me, &domain)),
+            lender,
             coordinator: plan.coordinator.clone(),
         };
         let server = Server::new(Arc::clone(&context), config, place, plan.limits);
@@ -279,6 +291,9 @@ impl ClusterMember {
             .take();
         if let Some(registration) = registration {
             self.cluster.set_lender(None);
+            if registration.server.view().is_none() {
+                self.keep_ledgers(&registration);
+            }
             registration.domain.shut_down();
             registration.server.end();
         }
@@ -288,10 +303,12 @@ impl ClusterMember {
     /// and every view is without it.
     pub(crate) async fn leave(&self, within: Duration) -> bool {
         let left = async {
+            self.recall_if_last(within).await;
             self.coordinator.drain().await;
             while !self.is_relieved() {
                 tokio::time::sleep(LOOK / 25).await;
             }
+            self.retire_if_last();
             self.coordinator.leave().await == Departure::Told
         };
         tokio::time::timeout(within, left).await.unwrap_or(false)
@@ -299,6 +316,7 @@ impl ClusterMember {
 
     /// Gives up its membership at once: the others need not find out by its silence.
     pub(crate) async fn resign(&self, within: Duration) {
+        self.retire_if_last();
         let _ = tokio::time::timeout(within, self.coordinator.leave()).await;
     }
 

@@ -256,6 +256,9 @@ impl Node {
 
     /// Stops: no new sessions, goodbye to all, and a note in the data directory if nobody has anything any more.
     ///
+    /// A standalone server saves its counters and lock values in the data directory, and so does the
+    /// last member of a cluster. Other members hand theirs over in [`drain`](Self::drain).
+    ///
     /// Holds of this process are lost at once, its requests denied. Debtors trust what they hold until their
     /// leases end; the next start waits for that. Cancel safe: the node stops anyway.
     ///
@@ -278,11 +281,14 @@ impl Node {
         if self.phase.is_some() {
             // Before it is shut: from then on nothing goes home any more.
             self.domain.return_values();
+            self.context.stopping.cancel();
         }
-        self.context.stopping.cancel();
         let loans = self.totals().loans;
         // Before the directory is free for a successor, which would grant beside it.
         self.domain.shut_down();
+        // Before the sessions end, because the ledgers name their debtors.
+        let ledgers = self.server.as_ref().and_then(|server| server.save());
+        self.context.stopping.cancel();
         let Some(server) = &self.server else {
             return StopReport {
                 is_clean: loans == 0,
@@ -293,7 +299,8 @@ impl Node {
         self.context.see_off(STOPPING).await;
         self.close_objects().await;
         let server = Arc::clone(server);
-        let noted = executor.spawn_blocking(move || server.close_store()).await;
+        let close = move || server.close_store(ledgers.as_ref());
+        let noted = executor.spawn_blocking(close).await;
         let noted = noted.map_err(std::io::Error::other).and_then(|noted| noted);
         if let Err(error) = &noted {
             tracing::error!(%error, "cannot write to the data directory");
@@ -374,6 +381,9 @@ impl Node {
         self.domain.shut_down();
         self.context.see_off(STOPPING).await;
         executor.within(STOPPING, member.recording_ended()).await;
+        let _ = executor
+            .spawn_blocking(move || member.write_ledgers())
+            .await;
         self.close_objects().await;
         StopReport {
             is_clean: loans == 0,

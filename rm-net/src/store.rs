@@ -11,10 +11,13 @@
 //! * `lock` identifies the lock file. If the directory is a copy, the original may have granted
 //!   locks since, so the server trusts neither `lent` nor the list of borrowers.
 //!
+//! A server that stops cleanly also saves its [`ledgers`].
+//!
 //! A cluster member keeps other files in its directory ([`membership`]).
 
 mod borrowers;
 mod directory;
+mod ledgers;
 mod membership;
 
 use std::collections::BTreeSet;
@@ -23,6 +26,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use rm_core::cluster::SavedLedgers;
 use rm_core::coordination::{EPOCH_MARGIN, Remembered};
 use rm_core::id::Party;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN, LeaseTerms};
@@ -31,6 +35,7 @@ use serde::{Deserialize, Serialize};
 
 use self::borrowers::BorrowerList;
 use self::directory::{LockIdentity, LockedDir};
+use self::ledgers::SavedBy;
 #[cfg(feature = "etcd")]
 pub(crate) use self::membership::{MemberDir, OriginValue};
 use crate::durable::{found, publish, stage};
@@ -57,6 +62,18 @@ pub(crate) struct Store {
     borrowers: BorrowerList,
     /// Who may have something of the life before; `None`: anybody.
     former_borrowers: Option<BTreeSet<Party>>,
+    /// The ledgers that the previous process saved, until the server starts to use them.
+    ledgers: Option<SavedLedgers>,
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        // The start has failed, so the ledgers are still current.
+        if let Some(saved) = self.ledgers.take() {
+            let epoch = Some(self.state.epoch);
+            self.save_ledgers(&SavedLedgers { epoch, ..saved });
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +167,7 @@ impl Store {
             lease,
             borrowers: BorrowerList::begin(dir.path(), boot_id, epoch, former.borrowers.clone()),
             former_borrowers: former.borrowers,
+            ledgers: None,
             dir,
         };
         let unusable = |source| StartError::DataDir {
@@ -160,7 +178,18 @@ impl Store {
         if cluster.is_some() {
             membership::forget(&store.dir).map_err(unusable)?;
         }
+        store.ledgers = ledgers::of_standalone(ledgers::take(&store.dir), epoch - 1);
         Ok((store, former.trusted))
+    }
+
+    /// Takes the ledgers that the previous process saved, if they are current.
+    pub(crate) const fn take_ledgers(&mut self) -> Option<SavedLedgers> {
+        self.ledgers.take()
+    }
+
+    /// Saves the ledgers of a server that has stopped granting. Blocks.
+    pub(crate) fn save_ledgers(&self, saved: &SavedLedgers) {
+        ledgers::save(&self.dir, SavedBy::Standalone, saved);
     }
 
     /// Returns whether there was a life before this one.

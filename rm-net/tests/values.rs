@@ -1,6 +1,8 @@
 //! Tests of values over real sockets: written by one client, read by another, doubtful when a writer was lost.
 
 mod common;
+#[path = "values/counters.rs"]
+mod counters;
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -186,9 +188,12 @@ async fn it_goes_through_a_server_in_a_process_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_started_anew_says_that_it_knows_nothing() {
+async fn a_restart_keeps_a_value_if_it_was_saved_and_doubts_it_otherwise() {
     let dir = tempfile::tempdir().expect("a directory");
-    for (life, expected) in [(1, None), (2, doubtful(b""))] {
+    for (life, expected) in [(1, None), (2, sure(b"v")), (3, doubtful(b""))] {
+        if life == 3 {
+            std::fs::remove_file(dir.path().join("ledgers")).expect("it was saved");
+        }
         let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
         let server = server.start().await.expect("started");
         let endpoint = server.local_addr().expect("it listens").to_string();

@@ -8,13 +8,17 @@ use std::time::Duration;
 use rm_dlm::{Counter, CounterError};
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::args::CounterArgs;
 use super::connect::connect_as;
 use super::exit::{Exit, Failure};
 use super::output::{Output, hex, readable, span};
+use super::signals::{ENDING, Signals};
 use crate::process_identity::host_name;
+
+/// How long to wait for the server to confirm that it has the new number.
+const FLUSH_MAX: Duration = Duration::from_secs(1);
 
 /// A counter.
 #[derive(JsonSchema, Serialize)]
@@ -38,19 +42,25 @@ pub(crate) async fn run(
         format!("rmctl@{}/{}", host_name(), process::id()),
     )
     .await?;
+    // From here on, a signal must not end the process while it may have the counter's credit.
+    let mut signals = Signals::listen(&ENDING)
+        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let counter = client.counter(name).width(args.bits);
-    let counted = timeout(args.wait.unwrap_or(Duration::MAX), count(&counter, args)).await;
-    // The number goes home with the goodbye.
-    client.close().await;
-    let number = match counted {
-        Ok(counted) => counted.map_err(|error| failure(name, &error))?,
-        Err(_) => {
-            let waited = span(args.wait.unwrap_or_default());
-            let error = format_args!("counter '{}': not had within {waited}", readable(name));
-            return Err(Failure::new(Exit::NOT_DONE, error)
-                .hint("'rmctl why' with its name tells who is in the way"));
+    let counted = tokio::select! {
+        biased;
+        counted = count(&counter, args) => counted.map_err(|error| failure(name, &error)),
+        () = sleep(args.wait.unwrap_or(Duration::MAX)) => Err(timed_out(args)),
+        signal = signals.next() => {
+            let error = format_args!("counter '{}': interrupted; nothing was changed", readable(name));
+            Err(Failure::new(Exit::signalled(signal.as_raw()), error))
         }
     };
+    if args.is_change() {
+        // If this fails, the disconnect still returns the number.
+        let _ = counter.timeout(FLUSH_MAX).flush().await;
+    }
+    client.close().await;
+    let number = counted?;
     let line = CounterLine {
         name: readable(name),
         name_hex: hex(name),
@@ -60,19 +70,24 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
-/// The number, once it is as the flags ask.
+/// Makes the change that the options ask for, and returns the resulting number.
 async fn count(counter: &Counter, args: &CounterArgs) -> Result<u128, CounterError> {
-    if let Some(by) = args.add {
-        return counter.add(by).await;
+    match (args.add, args.sub, args.set, args.at_least) {
+        (Some(by), ..) => counter.add(by).await,
+        (_, Some(by), ..) => counter.sub(by).await,
+        (.., Some(number), _) => counter.set(number).await.map(|()| number),
+        (.., Some(number)) => counter.at_least(number).await,
+        _ if args.delete => counter.delete().await.map(|()| 0),
+        _ => counter.current().await,
     }
-    if let Some(number) = args.set {
-        counter.set(number).await?;
-        return Ok(number);
-    }
-    match args.at_least {
-        Some(number) => counter.at_least(number).await,
-        None => counter.current().await,
-    }
+}
+
+fn timed_out(args: &CounterArgs) -> Failure {
+    let name = readable(args.name.as_bytes());
+    let waited = span(args.wait.unwrap_or_default());
+    let error =
+        format_args!("counter '{name}': not available within {waited}; nothing was changed");
+    Failure::new(Exit::NOT_DONE, error).hint("run 'rmctl why' with its name to see what blocks it")
 }
 
 fn failure(name: &[u8], error: &CounterError) -> Failure {
@@ -80,17 +95,21 @@ fn failure(name: &[u8], error: &CounterError) -> Failure {
     match error {
         CounterError::Acquire(error) => Failure::not_had(&name, error, Exit::NOT_DONE),
         CounterError::Doubtful { last } => {
-            let known = match last {
-                Some(last) => format!("{last} is the last number that is known of it"),
-                None => "nobody knows its number".into(),
-            };
-            let error = format_args!("{name} is in doubt: {known}");
-            Failure::new(Exit::NOT_DONE, error)
-                .hint("give it a number that is surely not too low by --at-least")
+            let known = last.map_or_else(
+                || "after a crash, the server cannot tell whether it was ever used".into(),
+                |last| format!("it was at {last}, but later changes may have been lost in a crash"),
+            );
+            Failure::new(Exit::NOT_DONE, format_args!("{name} is in doubt: {known}")).hint(
+                "give --at-least with the highest number that may have been used (0 for a new counter); \
+                 for a counter that survives crashes, use 'rmctl txn put --add NODE:KEY=N'",
+            )
         }
         CounterError::OtherWidth { is, .. } => {
             Failure::new(Exit::USAGE, format_args!("{name} has {is}"))
-                .hint(format!("say --bits {}", is.bits()))
+                .hint(format!("give --bits {}", is.bits()))
+        }
+        CounterError::Underflow { .. } => {
+            Failure::new(Exit::NOT_DONE, format_args!("{name}: {error}"))
         }
         _ => Failure::new(Exit::USAGE, format_args!("{name}: {error}")),
     }

@@ -463,7 +463,7 @@ impl NodeBuilder {
         context: Arc<NodeContext>,
         terms: LeaseTerms,
         listeners: Listeners,
-        store: Store,
+        mut store: Store,
         trusted: Option<Duration>,
     ) -> Result<Node, StartError> {
         let addresses = listeners.addresses().to_vec();
@@ -479,7 +479,8 @@ impl NodeBuilder {
             .owner
             .with_try_limit(TRY_LIMIT.min(terms.length() / 8));
         let domain = start(&context, settings, role, &self.types);
-        if store.has_past() {
+        let ledgers = store.take_ledgers();
+        if store.has_past() && ledgers.is_none() {
             domain.doubt_values();
         }
         let config = CreditorConfig {
@@ -491,6 +492,9 @@ impl NodeBuilder {
         let mut lender = Box::new(lender);
         if let Some(borrowers) = store.former_borrowers() {
             lender.know_borrowers(borrowers.clone());
+        }
+        if let Some(ledgers) = ledgers {
+            lender.succeed(ledgers);
         }
         let store = Box::new(store);
         let place = TreePosition::Root { store, lender };

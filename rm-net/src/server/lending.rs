@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rm_core::cluster::{Adopted, Frozen, Lender, Report};
+use rm_core::cluster::{Adopted, Frozen, Lender, Report, SavedLedgers};
 use rm_core::id::{Party, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Body;
@@ -77,6 +77,20 @@ impl Server {
             // It cannot be evicted.
             let _ = self.adopt(&next);
         }
+    }
+
+    /// Tells the lender of a view that precedes its first one.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn observe(&self, view: &View) {
+        if let Some(mut lender) = self.lender() {
+            lender.observe(view);
+        }
+    }
+
+    /// Stops granting and returns all ledgers, if this server is the only root.
+    pub(crate) fn save(&self) -> Option<SavedLedgers> {
+        let mut lender = self.lender()?;
+        lender.save(self.context.now(), &|peer| self.frozen(peer))
     }
 
     fn frozen(&self, peer: PeerId) -> Option<Frozen> {

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 
+use rm_core::cluster::SavedLedgers;
 use rm_core::inspect::NodeRole;
 use rm_core::runtime::Host as _;
 
@@ -78,7 +79,10 @@ impl Server {
 
     /// Lets go of the data directory, after a last note. Nobody gets a session any more. Returns whether the
     /// next start need not wait.
-    pub(crate) fn close_store(&self) -> std::io::Result<bool> {
+    pub(crate) fn close_store(&self, ledgers: Option<&SavedLedgers>) -> std::io::Result<bool> {
+        if let (LoanNotes::Disk(store), Some(ledgers)) = (&*self.notes(), ledgers) {
+            store.save_ledgers(ledgers);
+        }
         let noted = self.note_all_back();
         *self.notes() = LoanNotes::Closed;
         noted

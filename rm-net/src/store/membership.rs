@@ -15,8 +15,10 @@
 
 use std::fs;
 use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rm_core::cluster::{MissingValues, SavedLedgers};
 use rm_core::coordination::{Remembered, SeenView};
 use rm_core::session::lease::{LEASE_DEFAULT, LEASE_MAX};
 use rm_core::view::Origin;
@@ -24,6 +26,7 @@ use rm_process::FixedPath;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{LockIdentity, LockedDir};
+use super::ledgers::{self, SavedBy};
 use super::{FORMAT, STATE, check_lease, damaged, millis, minutes_since_2020, read, read_file};
 use crate::durable::{found, publish, stage};
 use crate::error::StartError;
@@ -130,6 +133,36 @@ pub(crate) struct MemberDir {
     pub(crate) standalone_epoch: u32,
     /// The registration of an earlier process that held the same lock.
     predecessor: Option<u64>,
+    /// Saved ledgers that are neither on disk nor in use by a lender.
+    ledgers: Mutex<Option<SavedLedgers>>,
+}
+
+impl Drop for MemberDir {
+    fn drop(&mut self) {
+        // The start may have failed before any lender took the ledgers.
+        self.save_ledgers();
+    }
+}
+
+/// Takes the ledgers with which a member starts. `standalone_epoch` is set if a standalone server
+/// was the last to use the directory.
+fn first_ledgers(dir: &LockedDir, standalone_epoch: Option<u32>) -> Option<SavedLedgers> {
+    let saved = ledgers::take(dir);
+    let Some(epoch) = standalone_epoch else {
+        return saved.and_then(|(by, saved)| (by == SavedBy::Member).then_some(saved));
+    };
+    // A cluster that this member founds continues the server's counters, or doubts them.
+    let lost = SavedLedgers {
+        epoch: None,
+        lease: Duration::ZERO,
+        missing: MissingValues::AllDoubted,
+        books: Vec::new(),
+    };
+    let saved = ledgers::of_standalone(saved, epoch).unwrap_or(lost);
+    Some(SavedLedgers {
+        epoch: None,
+        ..saved
+    })
 }
 
 impl MemberDir {
@@ -157,9 +190,12 @@ impl MemberDir {
             };
             stage(&dir.file(CLUSTER), b"\n").map_err(unusable)?;
         }
+        let standalone_epoch = standalone.map(|state| state.epoch);
+        let ledgers = first_ledgers(&dir, standalone_epoch.filter(|_| remembered.is_none()));
         Ok(Self {
             remembered,
-            standalone_epoch: standalone.map_or(0, |state| state.epoch),
+            standalone_epoch: standalone_epoch.unwrap_or(0),
+            ledgers: Mutex::new(ledgers),
             predecessor,
             dir,
         })
@@ -173,6 +209,28 @@ impl MemberDir {
             Some(Remembered::View(seen)) if seen.matches_origin(view.origin)
         );
         self.predecessor == Some(reg) && is_same_cluster
+    }
+
+    /// Returns the slot for saved ledgers, which [`save_ledgers`](Self::save_ledgers) writes.
+    pub(crate) fn ledgers(&self) -> MutexGuard<'_, Option<SavedLedgers>> {
+        self.ledgers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves the ledgers from their slot to the disk. Blocks.
+    pub(crate) fn save_ledgers(&self) {
+        let saved = self.ledgers().take();
+        match saved {
+            Some(saved) if saved.epoch.is_none() => {
+                let epoch = Some(self.standalone_epoch);
+                ledgers::save(
+                    &self.dir,
+                    SavedBy::Standalone,
+                    &SavedLedgers { epoch, ..saved },
+                );
+            }
+            Some(saved) => ledgers::save(&self.dir, SavedBy::Member, &saved),
+            None => {}
+        }
     }
 
     /// Records the newest view and syncs it. Blocks.

@@ -10,6 +10,7 @@
 mod common;
 
 mod changes;
+mod counters;
 mod data_loss;
 mod deadlocks;
 mod deaths;

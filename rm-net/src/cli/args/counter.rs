@@ -12,34 +12,58 @@ use super::parse::{name_of, parse_span};
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct CounterArgs {
-    /// Add so much, and print the sum, which nobody else gets
-    #[arg(long, value_name = "N", conflicts_with_all = ["set", "at_least"])]
+    /// Add N and print the result, which no other caller gets
+    #[arg(long, value_name = "N", group = "change")]
     pub(crate) add: Option<u128>,
-    /// Give it this number, whatever it has
-    #[arg(long, value_name = "N", conflicts_with = "at_least")]
+    /// Subtract N and print the result; fails if the counter is below N
+    #[arg(long, value_name = "N", group = "change")]
+    pub(crate) sub: Option<u128>,
+    /// Set the counter to N
+    #[arg(long, value_name = "N", group = "change")]
     pub(crate) set: Option<u128>,
-    /// Raise it to this number, unless it is there or beyond
-    #[arg(long, value_name = "N")]
+    /// Raise the counter to N if it is lower
+    #[arg(long, value_name = "N", group = "change")]
     pub(crate) at_least: Option<u128>,
-    /// How many bits it has: 32, 64, 96 or 128. Beyond its largest number it goes on from 0. All who share it say the same
+    /// Delete the counter, which frees the server's memory, and print 0
+    #[arg(long, group = "change")]
+    pub(crate) delete: bool,
+    /// Width of the counter: 32, 64, 96 or 128. Adding wraps around. All users must give the same width
     #[arg(long, value_name = "N", default_value = "64", value_parser = parse_width)]
     pub(crate) bits: Width,
-    /// Wait at most this long for others that count
+    /// Wait at most this long for the counter
     #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_span)]
     pub(crate) wait: Option<Duration>,
-    /// Its name
+    /// Name of the counter
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) name: ResourceKey,
+}
+
+impl CounterArgs {
+    /// Returns `true` if the options ask for more than reading the counter.
+    pub(crate) fn is_change(&self) -> bool {
+        self.delete
+            || self
+                .add
+                .or(self.sub)
+                .or(self.set)
+                .or(self.at_least)
+                .is_some()
+    }
 }
 
 const HELP: &str = "\
   order=$(rmctl counter orders --add 1)
 
-A counter begins at 0. Where a number may be lost, because somebody died while counting or the server started anew, the command
-says so and ends with 1: name a number by --at-least that is surely not too low, such as the highest that your data has.
+Without an option, this prints the current number. A counter starts at 0, and survives a clean
+restart or drain of its server. After a crash it may be in doubt: the command then fails until you
+give --at-least with the highest number that may have been used. For a counter that survives
+crashes, use 'rmctl txn put --add NODE:KEY=N'.
 
-Exit codes: 0 done; 1 the number is in doubt, or others kept it for too long; 64 usage; 75 no server, or one that cannot serve now;
-77 not allowed.";
+Exit status:
+  0      done                      75  no server is available; try again later
+  1      in doubt, timed out, or below the amount of --sub
+  64     invalid arguments         77  permission denied
+  128+N  interrupted by signal N; nothing was changed";
 
 fn parse_width(text: &str) -> Result<Width, &'static str> {
     let bits = text.parse().ok().and_then(Width::from_bits);

@@ -1,0 +1,62 @@
+//! The stop of a cluster's last member, which saves its ledgers because no member can take them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rm_core::runtime::Scope;
+use rm_core::view::MemberState;
+
+use super::{ClusterMember, RegisteredLender};
+
+/// How long the last member waits for clients to return their cached values.
+const RECALL_MAX: Duration = Duration::from_secs(1);
+
+impl ClusterMember {
+    /// Recalls all credit if no other member is a root, because clients may cache newer values and
+    /// the cluster may stay down for longer than their leases. Takes at most a quarter of `within`.
+    pub(super) async fn recall_if_last(&self, within: Duration) {
+        let Some(registration) = self.registration().filter(|_| self.plan.dir.is_some()) else {
+            return;
+        };
+        let Some(view) = registration.server.view() else {
+            return;
+        };
+        let members = view.members().iter();
+        let roots = members.filter(|member| member.state == MemberState::Full);
+        if roots.map(|member| member.id()).eq([registration.me]) {
+            registration.server.context.leave_clients_waiting();
+            let within = RECALL_MAX.min(within / 4);
+            // Loans that stay out are saved with the ledgers.
+            let _ = registration.domain.wind_up(Scope::Everything, within).await;
+        }
+    }
+
+    /// Ends the lender and keeps its ledgers, if the view has no other member.
+    pub(super) fn retire_if_last(&self) {
+        let Some(registration) = self.registration() else {
+            return;
+        };
+        let view = registration.server.view();
+        if view.is_none_or(|view| view.members().len() == 1) {
+            // Release pairs with the acquire in `follow`, which would replace the ended lender.
+            self.is_retired.store(true, Ordering::Release);
+            self.keep_ledgers(&registration);
+        }
+    }
+
+    /// Ends the lender and keeps its ledgers, if it is the only root or has not had a view yet.
+    pub(super) fn keep_ledgers(&self, registration: &RegisteredLender) {
+        if let Some(dir) = &self.plan.dir
+            && let Some(ledgers) = registration.server.save()
+        {
+            *dir.ledgers() = Some(ledgers);
+        }
+    }
+
+    /// Writes the ledgers that were kept to the data directory. Blocks.
+    pub(crate) fn write_ledgers(&self) {
+        if let Some(dir) = &self.plan.dir {
+            dir.save_ledgers();
+        }
+    }
+}
