@@ -65,6 +65,7 @@ mod hold_checks;
 #[cfg(all(feature = "http", unix))]
 mod http;
 mod inquiry;
+mod list_scan;
 mod locks;
 mod maintenance;
 #[cfg(feature = "etcd")]

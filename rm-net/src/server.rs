@@ -18,7 +18,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use self::events::ServerHandler;
 use self::quiet::Quiet;
-use self::refusals::RefusalLog;
+pub(crate) use self::refusals::RefusalLog;
 #[cfg(feature = "cli")]
 pub(crate) use self::wrong_clocks::WARNING as WRONG_CLOCK;
 use self::wrong_clocks::WrongClocks;

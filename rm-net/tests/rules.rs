@@ -1,6 +1,12 @@
 //! Tests of access rules at real servers, and of what those hear whom they forbid something.
 
 mod common;
+#[cfg(feature = "objects")]
+mod object_access;
+#[cfg(all(feature = "objects", feature = "tls"))]
+#[path = "common/pki.rs"]
+#[expect(dead_code, reason = "these tests need only valid certificates")]
+mod pki;
 
 use common::{Cluster, LEASE, all, connect, credit, hello, item, within};
 use rm_core::access::{Action, Rule, Rules};

@@ -415,6 +415,36 @@ impl Rules {
         })
     }
 
+    /// Checks whether `identity` may perform `action` on at least one resource of a type.
+    ///
+    /// # Errors
+    /// Returns [`Forbidden`] if no rule allows that, or if a rule denies it for all names.
+    pub fn check_any_of_type(
+        &self,
+        identity: &Identity,
+        action: Action,
+        type_id: TypeId,
+    ) -> Result<(), Forbidden> {
+        let applies = |rule: &Rule| {
+            (rule.types.is_empty() || rule.types.contains(&type_id))
+                && rule.who.iter().any(|who| who.matches(identity.as_str()))
+        };
+        let gives = |rule: &Rule| applies(rule) && rule.what.iter().any(|what| what.gives(action));
+        let deny = self.deny.iter().position(|rule| {
+            applies(rule)
+                && rule.names.is_empty()
+                && rule.what.iter().any(|what| what.takes(action))
+        });
+        if self.is_open() || (deny.is_none() && self.allow.iter().any(gives)) {
+            return Ok(());
+        }
+        Err(Forbidden {
+            identity: identity.clone(),
+            action: Some(action),
+            deny: deny.map(|index| index + 1),
+        })
+    }
+
     /// The number of rules.
     #[must_use]
     pub fn len(&self) -> usize {

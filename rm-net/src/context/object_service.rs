@@ -17,6 +17,9 @@ pub(crate) trait ObjectService: Send + Sync {
     /// Serves one connection, whose hello was admitted, to its end.
     fn serve(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) -> BoxFuture<'static>;
 
+    /// Applies changed access rules to open connections and pending transactions.
+    fn enforce_rules(&self);
+
     /// Ends the home's thread, and closes the database. What is under way goes on at the next start.
     fn stop(&self) -> BoxFuture<'_>;
 

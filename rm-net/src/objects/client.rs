@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use rm_process::ProcessBound;
 use rm_txn::{HomeId, TransactionId};
-use tokio::sync::{Semaphore, oneshot};
-use tokio::time::timeout;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::{Instant, timeout};
 
-use super::connection;
+use super::connection::{self, FrameReader};
 use super::error::CommitError;
 use super::outlet::{OUTLET_MAX, Outlet, outlet};
-use super::wire::ROOM;
+use super::wire::frame::weight::{RequestLane, RequestLanes, RequestWeight};
+use super::wire::frame::{self, ObjectFrame};
 use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
-use super::wire::{self, Said, pb};
+use super::wire::{self, FRAME_BYTES_MAX, Said, pb};
 use crate::clock::stamp_now;
 use crate::executor::Executor;
 use crate::process_identity::fresh_ticket;
@@ -59,45 +60,140 @@ pub(super) struct HomeLink {
     pub(super) confirms: bool,
     outlet: Outlet,
     next: AtomicU64,
-    waiting: Arc<Waiting>,
+    waiting: Arc<OpenRequests>,
 }
 
-type Waiting = Mutex<Option<HashMap<u64, oneshot::Sender<Answer>>>>;
+/// The unanswered requests of one connection.
+#[derive(Debug)]
+struct OpenRequests {
+    /// The capacity that the server has left for this connection.
+    lanes: RequestLanes,
+    /// `None` once the connection has ended.
+    askers: Mutex<Option<HashMap<u64, OpenRequest>>>,
+}
+
+#[derive(Debug)]
+struct OpenRequest {
+    answer: oneshot::Sender<Answer>,
+    /// Held until the answer arrives, even if the caller has stopped waiting for it.
+    _slot: Option<OwnedSemaphorePermit>,
+}
+
+/// A request for which the connection has capacity, and which has not been sent.
+#[derive(Debug)]
+pub(super) struct ReservedRequest {
+    question: Question,
+    slot: Option<OwnedSemaphorePermit>,
+}
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl HomeLink {
-    /// Asks the home. `None`: the connection is over, and whether the home has heard it is not known.
+    /// Sends a request as soon as the connection has capacity for it, and returns the answer.
+    /// Returns `None` if the connection ends first; the server may then have received the request.
     pub(super) async fn ask(&self, question: Question) -> Option<Answer> {
-        self.question(question)?.await.ok()
+        self.send(self.reserve(question).await?).await
     }
 
-    /// Asks, and returns where the answer comes.
-    fn question(&self, question: Question) -> Option<oneshot::Receiver<Answer>> {
+    /// Waits in FIFO order until the connection has capacity for a request. The wait counts against
+    /// the time of a transaction. Returns `None` if the connection ends. Cancel safe.
+    pub(super) async fn reserve(&self, mut question: Question) -> Option<ReservedRequest> {
+        let weight = RequestWeight::of(&question);
+        if weight.lane == RequestLane::Control {
+            // Each withdrawal or confirmation belongs to a transaction, which bounds their number.
+            let slot = None;
+            return Some(ReservedRequest { question, slot });
+        }
+        let (lane, began) = (self.waiting.lanes.of(weight.lane), Instant::now());
+        let slot = Some(lane.acquire_many_owned(weight.request).await.ok()?);
+        if let Question::Run(run) = &mut question {
+            let waited = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            run.within_nanos = run.within_nanos.saturating_sub(waited).max(1);
+        }
+        Some(ReservedRequest { question, slot })
+    }
+
+    /// Sends a request and returns the answer, like [`ask`](Self::ask).
+    pub(super) async fn send(&self, request: ReservedRequest) -> Option<Answer> {
+        let bytes = request.question.encoded_len();
+        if !frame::fits(bytes) {
+            // The server would close the connection, and all other requests would lose their answers.
+            let text =
+                format!("the request has {bytes} bytes: at most {FRAME_BYTES_MAX} are allowed");
+            return Some(Answer::Failure(wire::failure(
+                pb::failure::Code::Invalid,
+                text,
+            )));
+        }
+        self.enqueue(request)?.await.ok()
+    }
+
+    fn enqueue(&self, request: ReservedRequest) -> Option<oneshot::Receiver<Answer>> {
         // Relaxed: only uniqueness counts.
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let (tell, told) = oneshot::channel();
-        lock(&self.waiting).as_mut()?.insert(number, tell);
-        let question = Some(question);
-        let request = pb::Request { number, question };
-        match self.outlet.say(Said::Request(request)) {
-            true => Some(told),
-            false => {
-                lock(&self.waiting).as_mut()?.remove(&number);
-                None
-            }
+        let (answer, answered) = oneshot::channel();
+        let open = OpenRequest {
+            answer,
+            _slot: request.slot,
+        };
+        lock(&self.waiting.askers).as_mut()?.insert(number, open);
+        let question = Some(request.question);
+        // The lanes are much smaller than the send queue, so this fails only without a connection.
+        if !self
+            .outlet
+            .say(Said::Request(pb::Request { number, question }))
+        {
+            lock(&self.waiting.askers).as_mut()?.remove(&number);
+            return None;
         }
+        Some(answered)
     }
 
-    /// Says that nobody waits for a transaction any more.
+    /// Withdraws a transaction without waiting for the answer.
     pub(super) fn withdraw(&self, id: TransactionId) {
-        drop(self.question(Question::Withdraw(wire::id_out(id))));
+        let (question, slot) = (Question::Withdraw(wire::id_out(id)), None);
+        drop(self.enqueue(ReservedRequest { question, slot }));
     }
 
     fn is_open(&self) -> bool {
         !self.outlet.is_closed()
+    }
+}
+
+impl OpenRequests {
+    /// Delivers the server's introduction and its answers until the connection ends.
+    async fn deliver(
+        &self,
+        mut reader: FrameReader,
+        introduced: oneshot::Sender<pb::Introduction>,
+    ) -> Result<(), String> {
+        let mut introduced = Some(introduced);
+        loop {
+            match reader.next().await? {
+                ObjectFrame::Said(Said::Introduction(introduction)) => {
+                    if let Some(introduced) = introduced.take() {
+                        let _ = introduced.send(introduction);
+                    }
+                }
+                ObjectFrame::Said(Said::Response(pb::Response { number, answer })) => {
+                    let open = lock(&self.askers)
+                        .as_mut()
+                        .and_then(|all| all.remove(&number));
+                    if let (Some(open), Some(answer)) = (open, answer) {
+                        let _ = open.answer.send(answer);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Wakes all callers that wait for capacity or for an answer.
+    fn close(&self) {
+        self.lanes.close();
+        lock(&self.askers).take();
     }
 }
 
@@ -238,35 +334,17 @@ impl ObjectClient {
         let opened = opened.map_err(|_| format!("no answer from {address} within {DIALLING:?}"))?;
         let opened = opened.map_err(|error| error.to_string())?;
         let (outlet, inlet) = outlet(OUTLET_MAX);
-        let waiting: Arc<Waiting> = Arc::new(Mutex::new(Some(HashMap::new())));
+        let waiting = Arc::new(OpenRequests {
+            lanes: RequestLanes::new(),
+            askers: Mutex::new(Some(HashMap::new())),
+        });
         let (tell, told) = oneshot::channel();
-        let answers = Arc::clone(&waiting);
+        let requests = Arc::clone(&waiting);
         self.executor.spawn(async move {
-            let mut tell = Some(tell);
-            let room = Semaphore::new(ROOM);
-            let why = connection::converse(opened, inlet, &room, |said| {
-                match said {
-                    Said::Introduction(introduction) => {
-                        if let Some(tell) = tell.take() {
-                            let _ = tell.send(introduction);
-                        }
-                    }
-                    Said::Response(response) => {
-                        let asker = lock(&answers)
-                            .as_mut()
-                            .and_then(|all| all.remove(&response.number));
-                        if let (Some(asker), Some(answer)) = (asker, response.answer) {
-                            let _ = asker.send(answer);
-                        }
-                    }
-                    Said::Request(_) | Said::Message(_) => {}
-                }
-                Ok(())
-            });
+            let why = connection::converse(opened, inlet, |reader| requests.deliver(reader, tell));
             let why = why.await;
             tracing::debug!(why, "connection to a home is over");
-            // Whoever waits for an answer finds out.
-            lock(&answers).take();
+            requests.close();
         });
         let introduction = match timeout(INTRODUCTION, told).await {
             Ok(Ok(introduction)) => introduction,

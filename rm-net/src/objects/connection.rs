@@ -10,12 +10,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use rm_core::id::Stamp;
 use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use super::outlet::Inlet;
-use super::wire::{self, Said};
+use super::wire::frame::{self, ObjectFrame};
 use crate::error::ConnectError;
 use crate::frame::PacketCodec;
 use crate::process_identity::{fresh_ticket, host_name};
@@ -109,35 +108,67 @@ pub(crate) async fn say(stream: &Stream, body: Body) -> io::Result<()> {
     stream.write_all(&bytes).await
 }
 
-/// Hands over what comes, and writes what is to be said, until either side ends it, or `f` does. Nothing is handed over while `room`
-/// has less than it [weighs](wire::weight).
-pub(crate) async fn converse(
+/// The receiving side of a connection.
+pub(crate) struct FrameReader {
+    stream: Arc<Stream>,
+    input: BytesMut,
+}
+
+impl FrameReader {
+    /// Waits for the next frame. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Result<ObjectFrame, String> {
+        loop {
+            match self.try_next()? {
+                Some(frame) => return Ok(frame),
+                None => self.fill().await?,
+            }
+        }
+    }
+
+    /// Returns the next frame if it has arrived completely.
+    pub(crate) fn try_next(&mut self) -> Result<Option<ObjectFrame>, String> {
+        frame::next(&mut self.input).map_err(|error| error.to_string())
+    }
+
+    /// Waits for more bytes. Cancel safe.
+    pub(crate) async fn fill(&mut self) -> Result<(), String> {
+        match timeout(SILENCE, read(&self.stream, &mut self.input)).await {
+            Ok(Ok(0)) => Err("the other side ended it".into()),
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err(format!("the other side said nothing for {SILENCE:?}")),
+        }
+    }
+
+    /// Returns the announced length of the next frame, once its header has arrived.
+    #[cfg(feature = "objects")]
+    pub(crate) fn announced(&self) -> Option<usize> {
+        frame::announced(&self.input)
+    }
+
+    /// Fails if a new handshake would no longer accept the other side's certificate.
+    #[cfg(feature = "objects")]
+    pub(crate) fn check_certificate(&self, transport: &Transport) -> Result<(), String> {
+        let checked = self.stream.check_certificate(transport);
+        checked.map_err(|why| format!("the certificate is no longer accepted: {why}"))
+    }
+}
+
+/// Writes the send queue while `read` handles the incoming frames, until either ends. Returns the
+/// reason, and closes the connection.
+pub(crate) async fn converse<F: Future<Output = Result<(), String>>>(
     opened: WelcomedConnection,
     inlet: Inlet,
-    room: &Semaphore,
-    mut f: impl FnMut(Said) -> Result<(), String>,
+    read: impl FnOnce(FrameReader) -> F,
 ) -> String {
-    let WelcomedConnection { stream, mut input } = opened;
+    let WelcomedConnection { stream, input } = opened;
     let stream = Arc::new(stream);
-    let reading = async {
-        loop {
-            while let Some(said) = wire::next(&mut input).map_err(|error| error.to_string())? {
-                drop(room.acquire_many(wire::weight(&said)).await);
-                f(said)?;
-            }
-            match timeout(SILENCE, read(&stream, &mut input)).await {
-                Ok(Ok(0)) => return Err("the other side ended it".into()),
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) => return Err(error.to_string()),
-                Err(_) => return Err(format!("the other side said nothing for {SILENCE:?}")),
-            }
-        }
+    let reader = FrameReader {
+        stream: Arc::clone(&stream),
+        input,
     };
     let why = tokio::select! {
-        ended = reading => {
-            let ended: Result<(), String> = ended;
-            ended.err().unwrap_or_default()
-        }
+        ended = read(reader) => ended.err().unwrap_or_default(),
         why = inlet.run(Arc::clone(&stream)) => why,
     };
     stream.close();

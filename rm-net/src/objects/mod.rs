@@ -25,6 +25,8 @@ mod marks;
 pub(crate) mod operate;
 pub mod operation;
 mod outlet;
+#[doc(hidden)]
+pub mod raw;
 mod snapshot;
 mod transaction;
 #[cfg_attr(

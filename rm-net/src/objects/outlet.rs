@@ -2,21 +2,26 @@
 //!
 //! To wake a task takes longer than to write. So who has something to say writes it, as far as the socket takes it, and the task
 //! does the rest.
+//!
+//! **Bounds.** An item that holds a slot of a request lane is always accepted, so no answer is lost
+//! while the connection lasts. All other items share a limit in bytes.
 
+use std::fmt::Debug;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use tokio::sync::mpsc::error::TryRecvError;
-use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::wire::{self, Said};
+use super::wire::{Said, frame};
 use crate::transport::Stream;
 
-/// What may wait to be written.
-pub(crate) const OUTLET_MAX: usize = 8_192;
+/// Maximum memory of the queued items that hold no slot. Between servers, this is more than a
+/// million small messages. A server sends a message again if it did not fit.
+pub(crate) const OUTLET_MAX: usize = 512 << 20;
 /// So much is written at once, if there is more.
 const WRITE_BYTES: usize = 256 << 10;
 /// Where nothing is to be said for so long, that is said.
@@ -24,25 +29,42 @@ const PING: Duration = Duration::from_secs(3);
 /// So much as is written at once is read within so long, or never.
 const WRITING: Duration = Duration::from_secs(120);
 
-/// Something that is to be written.
+/// A guard that returns reserved memory when it is dropped.
+pub(crate) type Reservation = Box<dyn Debug + Send + Sync>;
+
+/// An entry of the send queue.
 #[derive(Debug)]
 pub(crate) struct OutletItem {
     pub(crate) said: Said,
-    /// The room that the request took which this answers: free when it is written.
-    pub(crate) room: Option<OwnedSemaphorePermit>,
+    /// The item's share of the queue. It is freed before the other side can receive the item, so a
+    /// client that has received an answer can rely on the capacity of its request being free.
+    pub(crate) slot: Option<OwnedSemaphorePermit>,
+    /// Memory that is freed after the item has been written.
+    pub(crate) reserved: Vec<Reservation>,
 }
 
 impl From<Said> for OutletItem {
     fn from(said: Said) -> Self {
-        Self { said, room: None }
+        Self {
+            said,
+            slot: None,
+            reserved: Vec::new(),
+        }
     }
+}
+
+/// Returns the memory that a queued item occupies.
+fn queued_bytes(said: &Said) -> usize {
+    size_of::<OutletItem>() + said.encoded_len()
 }
 
 /// The way to the other end of a connection. When the last clone is gone, the connection ends.
 #[derive(Clone, Debug)]
 pub(crate) struct Outlet {
     // Dropped before the word that there may be no other.
-    queue: mpsc::Sender<OutletItem>,
+    queue: mpsc::UnboundedSender<OutletItem>,
+    /// The free bytes for items that hold no slot.
+    capacity: Arc<Semaphore>,
     last_word: Arc<LastWord>,
 }
 
@@ -59,7 +81,7 @@ impl Drop for LastWord {
 /// The end of an [`Outlet`] that a connection takes over.
 #[derive(Debug)]
 pub(crate) struct Inlet {
-    queue: mpsc::Receiver<OutletItem>,
+    queue: mpsc::UnboundedReceiver<OutletItem>,
     writer: Arc<Writer>,
 }
 
@@ -73,9 +95,9 @@ struct Writer {
 #[derive(Debug)]
 struct OutletBuffer {
     stream: Arc<Stream>,
-    queue: mpsc::Receiver<OutletItem>,
+    queue: mpsc::UnboundedReceiver<OutletItem>,
     bytes: BytesMut,
-    rooms: Vec<OwnedSemaphorePermit>,
+    reserved: Vec<Reservation>,
     /// The bytes that were written so far.
     wrote: u64,
 }
@@ -90,12 +112,13 @@ enum OutletProgress {
     Over,
 }
 
-/// A way to another end, and what the connection takes over; up to `max` may wait.
+/// Creates a send queue in which items without a slot may occupy `max` bytes.
 pub(crate) fn outlet(max: usize) -> (Outlet, Inlet) {
-    let (sender, queue) = mpsc::channel(max);
+    let (sender, queue) = mpsc::unbounded_channel();
     let writer = Arc::<Writer>::default();
     let outlet = Outlet {
         queue: sender,
+        capacity: Arc::new(Semaphore::new(max)),
         last_word: Arc::new(LastWord(Arc::clone(&writer))),
     };
     (outlet, Inlet { queue, writer })
@@ -113,7 +136,13 @@ impl Outlet {
 
     /// Queues something: it is written when somebody [writes](Self::write), or [wakes](Self::wake) the task.
     pub(crate) fn put(&self, outgoing: impl Into<OutletItem>) -> bool {
-        self.queue.try_send(outgoing.into()).is_ok()
+        let mut item = outgoing.into();
+        if item.slot.is_none() {
+            let bytes = u32::try_from(queued_bytes(&item.said)).unwrap_or(u32::MAX);
+            let slot = Arc::clone(&self.capacity).try_acquire_many_owned(bytes);
+            item.slot = slot.ok();
+        }
+        item.slot.is_some() && self.queue.send(item).is_ok()
     }
 
     /// Writes what is queued, as far as the socket takes it; the task does the rest.
@@ -130,6 +159,12 @@ impl Outlet {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.queue.is_closed()
+    }
+
+    /// Completes when the connection has ended.
+    #[cfg(feature = "objects")]
+    pub(crate) async fn closed(&self) {
+        self.queue.closed().await;
     }
 
     /// Returns whether both lead to one connection.
@@ -178,7 +213,7 @@ impl OutletBuffer {
         loop {
             let is_over = self.fill();
             if self.bytes.is_empty() {
-                self.rooms.clear();
+                self.reserved.clear();
                 return match self.stream.try_flush() {
                     Ok(()) if is_over => Ok(OutletProgress::Over),
                     Ok(()) => Ok(OutletProgress::All),
@@ -193,7 +228,7 @@ impl OutletBuffer {
                 Err(error) => return blocked(error),
             }
             if self.bytes.is_empty() {
-                self.rooms.clear();
+                self.reserved.clear();
                 // What a large answer took is not kept for the small ones.
                 if self.bytes.capacity() > 2 * WRITE_BYTES {
                     self.bytes = BytesMut::new();
@@ -207,8 +242,8 @@ impl OutletBuffer {
         while self.bytes.len() < WRITE_BYTES {
             match self.queue.try_recv() {
                 Ok(next) => {
-                    wire::append(next.said, &mut self.bytes);
-                    self.rooms.extend(next.room);
+                    frame::append(next.said, &mut self.bytes);
+                    self.reserved.extend(next.reserved);
                 }
                 Err(TryRecvError::Empty) => return false,
                 Err(TryRecvError::Disconnected) => return true,
@@ -242,7 +277,7 @@ impl Inlet {
             stream: Arc::clone(&stream),
             queue,
             bytes: BytesMut::new(),
-            rooms: Vec::new(),
+            reserved: Vec::new(),
             wrote: 0,
         }));
         let _connected = Connected(&writer);
@@ -286,6 +321,7 @@ mod tests {
     use tokio::net::UnixStream;
 
     use super::*;
+    use crate::objects::wire::frame::ObjectFrame;
     use crate::objects::wire::pb;
 
     fn request(number: u64) -> Said {
@@ -302,8 +338,9 @@ mod tests {
 
     async fn next(far: &mut UnixStream, input: &mut BytesMut) -> u64 {
         loop {
-            match wire::next(input).expect("whole frames") {
-                Some(Said::Request(request)) => return request.number,
+            match frame::next(input).expect("whole frames") {
+                Some(ObjectFrame::Said(Said::Request(request))) => return request.number,
+                Some(ObjectFrame::Empty) => {}
                 Some(other) => panic!("{other:?}"),
                 None => {
                     let read = tokio::io::AsyncReadExt::read_buf(far, input).await;
@@ -348,7 +385,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_waits_for_a_connection_is_written_first_and_no_more_than_may() {
-        let (outlet, inlet, stream, mut far) = connected(2);
+        let (outlet, inlet, stream, mut far) = connected(2 * queued_bytes(&request(1)));
         assert!(outlet.say(request(1)) && outlet.say(request(2)));
         assert!(!outlet.say(request(3)), "that is too much");
         let task = tokio::spawn(inlet.run(stream));

@@ -22,9 +22,8 @@ use thiserror::Error;
 #[path = "generated.rs"]
 pub(crate) mod generated;
 
-mod frame;
+pub(crate) mod frame;
 
-pub(crate) use self::frame::{ROOM, append, next, weight, weight_of};
 pub(crate) use self::generated as pb;
 pub(crate) use self::generated::said::Body as Said;
 

@@ -20,8 +20,9 @@ use crate::transport::{Caller, Listeners};
 
 /// Connections without a session at once. Later ones wait to be accepted.
 const CALLERS_MAX: usize = 16_384;
-/// Connections of sessions at once: one for each, and some that are closing, or about to replace another.
-const CONNECTIONS_MAX: usize = 2 * SESSIONS_MAX + SESSIONS_MAX / 4;
+/// Maximum number of admitted connections: one for each session, as many object connections, and
+/// some that are closing or about to replace another.
+const CONNECTIONS_MAX: usize = 4 * SESSIONS_MAX + SESSIONS_MAX / 4;
 /// Where a process has no more descriptors, it tries again after so long.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 

@@ -23,6 +23,16 @@ use crate::peer::Peer;
 /// tree has settled with those below it that do not answer.
 const SETTLE_LEASES: u32 = 2;
 
+/// The role that the rules give a caller, as far as limits depend on it.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum CallerRole {
+    /// No rules apply, so operators cannot be told from clients.
+    Unrestricted,
+    /// The caller may inspect or operate something.
+    Operator,
+    Client,
+}
+
 impl Server {
     /// Returns whether there are any, and that is not this process.
     fn has_rules_for(&self, identity: &Identity) -> bool {
@@ -60,6 +70,18 @@ impl Server {
                 text: format!("not allowed: {why}"),
             }
         })
+    }
+
+    pub(super) fn role_of(&self, identity: &Identity) -> CallerRole {
+        let rules = self.context.rules.present();
+        let may = |action| rules.check_any(identity, action).is_ok();
+        if !self.has_rules_for(identity) {
+            CallerRole::Unrestricted
+        } else if may(Action::Inspect) || may(Action::Operate) {
+            CallerRole::Operator
+        } else {
+            CallerRole::Client
+        }
     }
 
     fn is_name_of_member(&self, node: NodeId) -> bool {
@@ -114,6 +136,10 @@ impl Server {
     /// The rules have changed. Debtors that may not have what they have are asked to give it back, and sessions end of those
     /// who may not come in any more, at once; of those who do not give it back, later. It looks at every resource.
     pub(crate) fn enforce(&self) {
+        #[cfg(feature = "objects")]
+        if let Some(objects) = self.context.objects.get() {
+            objects.enforce_rules();
+        }
         if let Some(domain) = self.context.domain() {
             domain.enforce();
             let patience = self.config.terms.length() * SETTLE_LEASES;

@@ -108,9 +108,13 @@ impl Server {
         mut pending: PendingConnection,
         permit: ConnectionPermit,
     ) {
-        let admitted = self.check_hello(packet, &pending.identity).await;
+        let (identity, open_files) = (&pending.identity, pending.stream.open_files());
+        let admitted = self.check_hello(packet, identity).await.and_then(|hello| {
+            self.check_files(&hello, identity, open_files)
+                .map_err(refuse)
+        });
         let answer = match (admitted, self.context.objects.get()) {
-            (Ok(_), Some(home)) => {
+            (Ok(()), Some(home)) => {
                 let welcome = Welcome {
                     version: WIRE_VERSION,
                     name: self.config.name.clone(),
@@ -122,7 +126,7 @@ impl Server {
                 pending.room = Some(permit.for_session());
                 return Arc::clone(home).serve(pending, welcome).await;
             }
-            (Ok(_), None) => Body::Refuse {
+            (Ok(()), None) => Body::Refuse {
                 code: RefuseCode::Denied,
                 text: "this server keeps no objects: name one that does with --endpoints or RM_ENDPOINTS, or start this one with --objects".into(),
             },
@@ -154,7 +158,8 @@ impl Server {
             let peer = self.context.peers.get(peer).ok_or_else(gone)?;
             return Ok(Admitted::Resumes(hello, peer));
         }
-        self.check_files(&hello, open_files).map_err(refuse)?;
+        self.check_files(&hello, identity, open_files)
+            .map_err(refuse)?;
         let party = Party {
             node: NodeId::of_name(&hello.name),
             boot: hello.boot,

@@ -1,6 +1,7 @@
 //! The files that the process may have open: most are for sessions, and some are kept for operators, who find out why there
 //! are no more.
 
+use rm_core::access::Identity;
 #[cfg(feature = "http")]
 use rm_core::inspect::HealthView;
 use rm_core::runtime::Host as _;
@@ -9,6 +10,7 @@ use rm_core::session::packet::{Hello, RefuseCode};
 use rustix::process::{Resource, getrlimit};
 
 use super::Server;
+use super::access::CallerRole;
 use crate::operator::is_operator;
 
 /// Files that no client gets; where few may be open, a quarter of them.
@@ -26,10 +28,17 @@ pub(crate) fn is_short(health: &HealthView) -> bool {
 }
 
 impl Server {
-    /// Refuses a client for which too few files are left. `open`: how many there are without it, at least.
-    pub(super) fn check_files(&self, hello: &Hello, open: u64) -> Result<(), Refusal> {
+    /// Refuses a caller for which too few file descriptors are left. `open` is a lower bound for
+    /// the number of open files without this connection.
+    pub(super) fn check_files(
+        &self,
+        hello: &Hello,
+        identity: &Identity,
+        open: u64,
+    ) -> Result<(), Refusal> {
         let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        if has_room(hello, open, most) {
+        let left = most.saturating_sub(open);
+        if open < for_clients(most) || has_reserve(&hello.name, self.role_of(identity), left) {
             return Ok(());
         }
         if let Some(suppressed) = self.crowded.note(self.context.now()) {
@@ -46,34 +55,49 @@ impl Server {
     }
 }
 
-fn has_room(hello: &Hello, open: u64, most: u64) -> bool {
-    is_operator(&hello.name) || open < for_clients(most)
+/// Returns `true` if a caller may take one of the `left` file descriptors of the reserve.
+#[cfg_attr(
+    not(feature = "objects"),
+    expect(unused_variables, reason = "only object connections need `left`")
+)]
+fn has_reserve(name: &[u8], role: CallerRole, left: u64) -> bool {
+    match role {
+        CallerRole::Client => false,
+        CallerRole::Unrestricted => is_operator(name),
+        // Object connections of operators and programs have the same name, so they get only the
+        // first half of the reserve.
+        #[cfg(feature = "objects")]
+        CallerRole::Operator if crate::objects::is_for_objects(name) => left > KEPT / 2,
+        CallerRole::Operator => is_operator(name),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use rm_core::id::Boot;
-    use rm_core::session::Ticket;
-    use rm_core::session::packet::WIRE_VERSION;
-
     use super::*;
 
     #[test]
     fn what_is_kept_from_clients_is_there_for_operators() {
-        let hello = |name: &str| Hello {
-            version: WIRE_VERSION,
-            name: name.into(),
-            boot: Boot(1),
-            ticket: Ticket([0; 16]),
-            session: 1,
-            reg: 0,
-            next_expected: 1,
-            capitals: Vec::new(),
-        };
         for (most, clients) in [(64, 48), (1_024, 960), (u64::MAX, u64::MAX - KEPT)] {
-            assert!(has_room(&hello("web-1/7"), clients - 1, most));
-            assert!(!has_room(&hello("web-1/7"), clients, most));
-            assert!(has_room(&hello("operator@web-1/7"), clients, most));
+            assert_eq!(for_clients(most), clients);
         }
+        for role in [CallerRole::Unrestricted, CallerRole::Operator] {
+            assert!(!has_reserve(b"web-1/7", role, KEPT));
+            assert!(has_reserve(b"operator@web-1/7", role, 1));
+        }
+    }
+
+    #[test]
+    fn an_operators_name_does_not_open_the_reserve_without_an_operators_rights() {
+        assert!(!has_reserve(b"operator@web-1/7", CallerRole::Client, KEPT));
+    }
+
+    #[test]
+    #[cfg(feature = "objects")]
+    fn object_connections_leave_operators_at_least_half_of_the_reserve() {
+        let name = b"objects@web-1/7";
+        assert!(!has_reserve(name, CallerRole::Unrestricted, KEPT));
+        assert!(has_reserve(name, CallerRole::Operator, KEPT));
+        assert!(!has_reserve(name, CallerRole::Operator, KEPT / 2));
     }
 }

@@ -13,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 
 /// The latest lines of the log about refusals.
 #[derive(Debug, Default)]
-pub(super) struct RefusalLog(Mutex<Period>);
+pub(crate) struct RefusalLog(Mutex<Period>);
 
 #[derive(Debug)]
 struct Period {
@@ -36,7 +36,7 @@ impl Default for Period {
 impl RefusalLog {
     /// One more. If it is to be logged: how many before it were not.
     #[must_use]
-    pub(super) fn note(&self, now: Time) -> Option<u64> {
+    pub(crate) fn note(&self, now: Time) -> Option<u64> {
         let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if now.since(period.since) >= PERIOD {
             period.since = now;

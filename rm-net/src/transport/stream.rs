@@ -16,6 +16,8 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::time::SystemTime;
 
 use bytes::BytesMut;
+#[cfg(feature = "objects")]
+use rm_core::access::Identity;
 use rm_process::ProcessBound;
 use rustix::net::{Shutdown, shutdown};
 use tokio::io::Interest;
@@ -95,6 +97,28 @@ impl Stream {
             #[cfg(feature = "tls")]
             StreamKind::Tls(stream) => stream.certificate(),
         }
+    }
+
+    /// Returns the identity that a dialed server has proved, by the same means as a caller.
+    #[cfg(feature = "objects")]
+    pub(crate) fn server_identity(&self) -> Identity {
+        match &*self.0 {
+            StreamKind::Tcp(_) => Identity::anonymous(),
+            StreamKind::Unix(stream) => super::unix::identity(stream).unwrap_or_default(),
+            #[cfg(feature = "tls")]
+            StreamKind::Tls(stream) => stream.identity().unwrap_or_default(),
+        }
+    }
+
+    /// Fails if the other side's certificate has expired, or if its CA is no longer trusted.
+    #[cfg(feature = "objects")]
+    pub(crate) fn check_certificate(&self, transport: &super::Transport) -> Result<(), String> {
+        #[cfg(feature = "tls")]
+        if let (StreamKind::Tls(stream), Some(config)) = (&*self.0, transport.tls_config()) {
+            return stream.check_certificate(config);
+        }
+        let _ = transport;
+        Ok(())
     }
 
     /// Waits until there may be something to read. Cancel safe.

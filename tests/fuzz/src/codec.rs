@@ -19,6 +19,7 @@ pub fn run(bytes: &[u8]) {
     };
     let whole = read(head, [stream]);
     let cut = stream.len() * usize::from(head >> 1) / 128;
+    crate::objects::run(stream, cut);
     let (first, second) = stream.split_at(cut);
     let pieces = read(head, [first, second]);
     assert_eq!(

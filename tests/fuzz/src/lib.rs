@@ -2,7 +2,7 @@
 //!
 //! | module | the bytes are | what must hold |
 //! |---|---|---|
-//! | [`codec`] | what comes over a connection | a packet, or an error; what was read says the same when it is written and read again |
+//! | [`codec`] | what comes over a lock session or an [object connection](objects) | a packet, or an error; what was read says the same when it is written and read again |
 //! | [`session`] | frames of a hostile debtor, and of a hostile creditor | no panic; trust never lasts beyond the lease; nothing is delivered twice or after the end |
 //! | [`engine`] | what honest nodes do, and the messages of a hostile debtor beside them | the books of the creditor are exact, honest holders never conflict, and all honest requests are served when the hostile one is gone |
 //! | [`texts`] | names, values of etcd | a value, or an error; what was read says the same when it is written and read again |
@@ -15,6 +15,7 @@
 
 pub mod codec;
 pub mod engine;
+pub mod objects;
 pub mod session;
 pub mod texts;
 

@@ -52,6 +52,8 @@ pub(super) enum HomeEvent {
     Place(HomeId, HomeAddress),
     /// Another home has called, or was reached.
     IsBack,
+    /// Queue capacity that is freed when the driver has handled all earlier events.
+    Release(tokio::sync::OwnedSemaphorePermit),
     /// End.
     Stop(oneshot::Sender<()>),
 }
@@ -206,6 +208,7 @@ impl HomeDriver {
             }
             HomeEvent::Place(home, place) => self.log.note_place(home, &place),
             HomeEvent::IsBack => self.hurry(),
+            HomeEvent::Release(capacity) => drop(capacity),
             // The loop has looked for it.
             HomeEvent::Stop(_) => {}
         }

@@ -20,7 +20,8 @@ use tokio_util::sync::CancellationToken;
 use self::driver::{HomeDriver, HomeEvent};
 use self::log::{HomeAddress, Log};
 use self::places::{Places, same_identity};
-use self::requests::Responder;
+use self::requests::ObjectCallers;
+use self::responder::Responder;
 use super::outlet::Outlet;
 use super::wire::{self, pb};
 use crate::access_rules::AccessRules;
@@ -30,12 +31,17 @@ use crate::error::StartError;
 use crate::executor::{AbortOnDrop, Executor};
 use crate::transport::Transport;
 
+mod budget;
 mod driver;
 mod log;
 mod participants;
+mod peers;
 mod places;
 mod requests;
+mod responder;
+mod rights;
 mod submission;
+mod submitters;
 
 use self::participants::Job;
 pub(crate) use self::participants::Participants;
@@ -59,6 +65,7 @@ pub(crate) struct ObjectHome {
     address: String,
     events: mpsc::Sender<HomeEvent>,
     places: Places,
+    callers: ObjectCallers,
     /// How many transactions are under way.
     pending: AtomicUsize,
     transport: Transport,
@@ -73,6 +80,10 @@ pub(crate) struct ObjectHome {
 impl ObjectService for ObjectHome {
     fn serve(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) -> BoxFuture<'static> {
         Box::pin(self.serve_connection(pending, welcome))
+    }
+
+    fn enforce_rules(&self) {
+        self.apply_new_rules();
     }
 
     fn stop(&self) -> BoxFuture<'_> {
@@ -131,6 +142,7 @@ impl ObjectHome {
             address: settings.address,
             events,
             places,
+            callers: ObjectCallers::default(),
             pending: AtomicUsize::new(0),
             transport,
             participants: settings.participants,

@@ -6,17 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rm_txn::HomeId;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::ObjectHome;
 use super::log::HomeAddress;
-use crate::objects::connection;
-use crate::objects::outlet::{Inlet, OUTLET_MAX, Outlet, outlet};
+use crate::objects::outlet::{OUTLET_MAX, Outlet, outlet};
 use crate::objects::wire::{self, Said, pb};
 
-/// A call takes no longer than this.
-const DIALLING: Duration = Duration::from_secs(3);
 /// A home that refuses this one is not called again for so long.
 const REFUSED: Duration = Duration::from_secs(5);
 /// A home that cannot be reached is called again after so long, while somebody waits for it; the pause doubles.
@@ -103,6 +100,13 @@ impl Places {
             .get(home)
             .is_some_and(|outlet| !outlet.is_closed());
         is_open.then_some(*home)
+    }
+
+    /// Records that the rules of either side forbid a connection to `node`.
+    pub(super) fn note_refusal(&self, node: String, why: String) {
+        let mut table = self.table();
+        table.present.remove(&node);
+        table.refusals.insert(node, (Instant::now(), why));
     }
 
     /// A home introduced itself. Returns what is news for the disk.
@@ -216,58 +220,6 @@ impl ObjectHome {
             home.call(&address, ends, |home| home == to).await;
         });
         Some(outlet)
-    }
-
-    /// Calls a home, and talks with it until the connection ends. `f` hears which home it is, and says whether it is the right one.
-    async fn call(
-        self: &Arc<Self>,
-        address: &str,
-        (outlet, inlet): (Outlet, Inlet),
-        f: impl FnOnce(HomeId) -> bool,
-    ) {
-        let dialling = connection::dial(&self.transport, address);
-        let opened = match tokio::time::timeout(DIALLING, dialling).await {
-            Ok(Ok(opened)) => opened,
-            Ok(Err(error)) => return tracing::debug!(address, %error, "cannot reach a home"),
-            Err(_) => return tracing::debug!(address, "a home does not answer"),
-        };
-        // First, before what waits in the queue.
-        let mut first = Some(f);
-        let room = Semaphore::new(wire::ROOM);
-        let introduction = Said::Introduction(self.introduction());
-        let mut bytes = bytes::BytesMut::new();
-        wire::append(introduction, &mut bytes);
-        if opened.stream.write_all(&bytes).await.is_err() {
-            return;
-        }
-        let mut node = String::new();
-        let why = connection::converse(opened, inlet, &room, |said| {
-            if let Said::Response(pb::Response {
-                answer: Some(pb::response::Answer::Failure(refused)),
-                ..
-            }) = &said
-            {
-                tracing::warn!("{}", refused.text);
-                let refusal = (Instant::now(), refused.text.clone());
-                let mut table = self.places.table();
-                table.present.remove(&node);
-                table.refusals.insert(std::mem::take(&mut node), refusal);
-                return Err("it refuses this home".into());
-            }
-            if let Said::Introduction(introduction) = &said {
-                let home = self.on_introduction(introduction, &outlet)?;
-                node.clone_from(&introduction.node);
-                if first.take().is_some_and(|is_right| !is_right(home)) {
-                    return Err("another home is there by now".into());
-                }
-            }
-            self.on_said_by_home(said)
-        });
-        let why = tokio::select! {
-            why = why => why,
-            () = self.ended.cancelled() => "this home has stopped".into(),
-        };
-        tracing::debug!(address, why, "connection to a home is over");
     }
 
     /// Sees to it that there is a connection to each home of these names: calls those that have none, until `deadline`.

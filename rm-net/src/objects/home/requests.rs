@@ -1,54 +1,70 @@
-//! Serves one connection: authorizes each request and passes it to the driver.
+//! Serves one accepted connection: admits and authorizes each request, and passes it to the driver.
+//!
+//! **Bounds.** Every event that a connection sends to the driver holds capacity of that connection,
+//! and large frames, requests and answers also count against the [server's budget](super::budget).
+//!
+//! **Order.** The connection never stops reading because transactions are waiting, since the
+//! withdrawals and confirmations that end them arrive on the same connection. A transaction that
+//! does not fit is refused, and a request that waits for memory for its answer waits in a task.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use rm_core::access::{Action, Forbidden, Identity, Target};
-use rm_core::session::packet::{Body, Welcome};
-use rm_txn::{Input, Operation, Part};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use rm_core::access::{Action, Identity, Target};
+use rm_core::session::packet::{Body, RefuseCode, Welcome};
+use rm_txn::{KEY_BYTES_MAX, Operation, Part, Step};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, timeout_at};
 
 use super::ObjectHome;
-use super::driver::{HomeEvent, Question};
+use super::budget::{PoolCharge, ServerBudget, SharedPool, acquire};
+use super::driver::{HomeEvent, Question, Submission};
+use super::peers::PeerLink;
+use super::responder::{ObjectCaller, RepeatableQuery, RequestPurpose, Responder};
+use super::rights::{Denial, not_allowed};
+use super::submitters::{ClientClaim, OwnedTransaction, OwnerEntry, TransactionOwners};
 use crate::connection::PendingConnection;
-use crate::objects::connection::{self, WelcomedConnection};
-use crate::objects::outlet::{OUTLET_MAX, Outlet, OutletItem, outlet};
+use crate::objects::connection::{self, FrameReader, WelcomedConnection};
+use crate::objects::outlet::{OUTLET_MAX, outlet};
+use crate::objects::wire::frame::weight::{self, RequestLane, RequestLanes, RequestWeight};
+use crate::objects::wire::frame::{ObjectFrame, SMALL_FRAME_BYTES};
+use crate::objects::wire::pb::failure::Code;
+use crate::objects::wire::pb::request::Question as WireQuestion;
 use crate::objects::wire::{self, Said, pb};
+use crate::server::RefusalLog;
 
-/// The way to answer one request.
-#[derive(Debug)]
-pub(super) struct Responder {
-    outlet: Outlet,
-    number: u64,
-    /// The room that the request takes, until its answer is written.
-    room: Option<OwnedSemaphorePermit>,
+/// How long a large frame may take to arrive once memory is reserved for it.
+const LARGE_FRAME_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum length of the reason that an operator gives for a settlement.
+const REASON_BYTES_MAX: usize = 1_024;
+
+/// The state that all connections of one server share.
+#[derive(Debug, Default)]
+pub(super) struct ObjectCallers {
+    budget: ServerBudget,
+    pub(super) owners: TransactionOwners,
+    pub(super) rules_changed: watch::Sender<()>,
+    pub(super) refusals: RefusalLog,
 }
 
-impl Responder {
-    pub(super) fn send(self, answer: pb::response::Answer) {
-        self.put(answer).write();
-    }
-
-    /// Queues the answer, and returns what is to be written.
-    pub(super) fn put(self, answer: pb::response::Answer) -> Outlet {
-        let response = pb::Response {
-            number: self.number,
-            answer: Some(answer),
-        };
-        // There is room for the answers of all requests. Whoever asked may be gone.
-        let said = Said::Response(response);
-        let room = self.room;
-        self.outlet.put(OutletItem { said, room });
-        self.outlet
-    }
-
-    pub(super) fn fail(self, code: pb::failure::Code, text: impl Into<String>) {
-        let failure = wire::failure(code, text);
-        self.send(pb::response::Answer::Failure(failure));
-    }
+/// The reading side of an accepted connection.
+struct RequestReader<'a> {
+    home: &'a Arc<ObjectHome>,
+    caller: Arc<ObjectCaller>,
+    lanes: RequestLanes,
+    /// The client number of the connection's first transaction.
+    claim: Option<ClientClaim>,
+    peer: PeerLink<'a>,
+    /// Set once the caller has introduced itself as an object server.
+    is_peer: &'a AtomicBool,
+    was_refused_as_peer: bool,
+    /// The generation of the rules before the current request was checked.
+    generation: u64,
 }
 
 impl ObjectHome {
-    /// Serves one connection, whose hello was admitted, to its end.
+    /// Serves a connection whose hello was admitted, until it ends.
     pub(super) async fn serve_connection(
         self: Arc<Self>,
         pending: PendingConnection,
@@ -61,155 +77,332 @@ impl ObjectHome {
             room: _room,
             ..
         } = pending;
-        if connection::say(&stream, Body::Welcome(welcome))
-            .await
-            .is_err()
-        {
+        let account = self.callers.budget.account(&identity);
+        let Some(_place) = account.try_charge(SharedPool::Connections, 1) else {
+            let text = format!("{identity} has too many object connections: close some");
+            self.audit(&identity, &text);
+            let code = RefuseCode::Limit;
+            let _ = connection::say(&stream, Body::Refuse { code, text }).await;
+            return;
+        };
+        let welcomed = connection::say(&stream, Body::Welcome(welcome)).await;
+        if welcomed.is_err() {
             return;
         }
         self.learn_members();
-        let (outlet, inlet) = outlet(2 * OUTLET_MAX);
+        let (outlet, inlet) = outlet(OUTLET_MAX);
         outlet.say(Said::Introduction(self.introduction()));
-        let room = Arc::new(Semaphore::new(wire::ROOM));
-        let mut is_home = false;
+        let is_peer = AtomicBool::new(false);
+        let requests = RequestReader {
+            home: &self,
+            peer: PeerLink::new(&self, outlet.clone()),
+            caller: Arc::new(ObjectCaller {
+                home: Arc::downgrade(&self),
+                identity: identity.clone(),
+                account,
+                outlet,
+                answers: Arc::new(Semaphore::new(weight::CAPACITY as usize)),
+            }),
+            lanes: RequestLanes::new(),
+            claim: None,
+            is_peer: &is_peer,
+            was_refused_as_peer: false,
+            generation: 0,
+        };
+        let revoked = self.until_revoked(&identity, || {
+            // Relaxed: this task also sets the flag.
+            match is_peer.load(Ordering::Relaxed) {
+                true => self.check(&identity, Action::Member, Target::Node),
+                false => self.check_admission(&identity),
+            }
+        });
         let opened = WelcomedConnection { stream, input };
-        let why = connection::converse(opened, inlet, &room, |said| match said {
-            Said::Introduction(introduction) => {
-                if !introduction.home.is_empty() {
-                    if let Err(why) = self.check(&identity, Action::Member, Target::Node) {
-                        let text = format!(
-                            "'{}' does not take '{}' for another home: {why}",
-                            self.node, introduction.node
-                        );
-                        tracing::warn!(target: "rm::audit", caller = %identity, "{text}");
-                        let failure = wire::failure(pb::failure::Code::NotAllowed, text);
-                        let response = pb::Response {
-                            number: 0,
-                            answer: Some(pb::response::Answer::Failure(failure)),
-                        };
-                        outlet.say(Said::Response(response));
-                        return Ok(());
-                    }
-                    is_home = true;
-                    self.on_introduction(&introduction, &outlet)?;
-                }
-                Ok(())
+        let why = connection::converse(opened, inlet, |reader| async {
+            tokio::select! {
+                biased;
+                why = revoked => Err(why),
+                ended = requests.run(reader) => ended,
             }
-            // Whoever is refused may have said more before it heard that.
-            Said::Message(_) if !is_home => Ok(()),
-            Said::Request(request) => {
-                let weight = wire::weight_of(&request);
-                let permit = Arc::clone(&room).try_acquire_many_owned(weight).ok();
-                let reply = Responder {
-                    outlet: outlet.clone(),
-                    number: request.number,
-                    room: permit,
-                };
-                if reply.room.is_none() {
-                    let text =
-                        "this program has too much under way at this home: wait for some of it";
-                    reply.fail(pb::failure::Code::TooMany, text);
-                    return Ok(());
-                }
-                self.on_request(&identity, request, reply);
-                Ok(())
-            }
-            said => self.on_said_by_home(said),
         });
         let why = why.await;
         tracing::debug!(%identity, why, "connection for objects is over");
     }
+}
 
-    pub(super) fn on_said_by_home(self: &Arc<Self>, said: Said) -> Result<(), String> {
-        let Said::Message(message) = said else {
-            return Ok(());
-        };
-        let from = wire::home_in(&message.from).map_err(|error| error.to_string())?;
-        let refused = wire::refusal_of(&message);
-        let message = match wire::message_in(message) {
-            Ok(message) => message,
-            // A later version may ask for what this one cannot do: then that transaction fails, and no other.
-            Err(error) => {
-                let said = refused(self.id, from, &error);
-                self.say_to(from, said.ok_or_else(|| error.to_string())?);
-                return Ok(());
+impl RequestReader<'_> {
+    async fn run(mut self, mut reader: FrameReader) -> Result<(), String> {
+        loop {
+            let (frame, _memory) = self.next_frame(&mut reader).await?;
+            let identity = &self.caller.identity;
+            let checked = reader.check_certificate(&self.home.transport);
+            checked.inspect_err(|why| self.home.audit(identity, why))?;
+            match frame {
+                ObjectFrame::Said(Said::Request(request)) => self.on_request(request).await,
+                ObjectFrame::Said(Said::Introduction(introduction)) => {
+                    self.on_introduction(&introduction).await?;
+                }
+                ObjectFrame::Said(Said::Message(message)) if self.peer.is_introduced() => {
+                    let checked = self.home.check(identity, Action::Member, Target::Node);
+                    checked.map_err(|why| why.to_string())?;
+                    self.peer.on_message(message).await?;
+                }
+                ObjectFrame::Oversized { number, why } => {
+                    self.refuse(number, (Code::Invalid, why)).await;
+                }
+                // A refused server may have sent messages before it received the refusal.
+                ObjectFrame::Said(Said::Message(_) | Said::Response(_)) | ObjectFrame::Empty => {}
             }
-        };
-        match message {
-            Some((to, message)) if to == self.id => {
-                self.tell(HomeEvent::Input(Input::Message { from, message }));
-            }
-            // Of a later version; or for a home that was here once, and is gone with its disk: nobody answers for that.
-            _ => {}
         }
+    }
+
+    /// Reads the next frame. A large frame of a client first waits for memory, which is returned
+    /// with the frame. Other servers do not wait, so that clients cannot delay a commit.
+    async fn next_frame(
+        &self,
+        reader: &mut FrameReader,
+    ) -> Result<(ObjectFrame, Option<PoolCharge>), String> {
+        loop {
+            if let Some(frame) = reader.try_next()? {
+                return Ok((frame, None));
+            }
+            match reader.announced() {
+                Some(bytes) if bytes > SMALL_FRAME_BYTES && !self.peer.is_introduced() => {
+                    let units = weight::units(bytes);
+                    let memory = self.caller.account.charge(SharedPool::Frames, units).await;
+                    let frame = timeout_at(Instant::now() + LARGE_FRAME_TIMEOUT, reader.next());
+                    let late = |_| format!("a frame took longer than {LARGE_FRAME_TIMEOUT:?}");
+                    return Ok((frame.await.map_err(late)??, Some(memory)));
+                }
+                _ => reader.fill().await?,
+            }
+        }
+    }
+
+    async fn on_introduction(&mut self, introduction: &pb::Introduction) -> Result<(), String> {
+        if introduction.home.is_empty() || self.was_refused_as_peer {
+            return Ok(());
+        }
+        let (home, identity) = (self.home, &self.caller.identity);
+        let Err(why) = home.check(identity, Action::Member, Target::Node) else {
+            // Relaxed: this task also reads the flag.
+            self.is_peer.store(true, Ordering::Relaxed);
+            return self.peer.on_introduction(introduction).await.map(drop);
+        };
+        let node = wire::cut(&introduction.node, KEY_BYTES_MAX).escape_debug();
+        let text = format!(
+            "'{}' does not take '{node}' for another home: {why}",
+            home.node
+        );
+        home.audit(identity, &text);
+        self.was_refused_as_peer = true;
+        self.refuse(0, (Code::NotAllowed, text)).await;
         Ok(())
     }
 
-    pub(super) fn check(
-        &self,
-        who: &Identity,
-        action: Action,
-        target: Target<'_>,
-    ) -> Result<(), Forbidden> {
-        if !self.rules.has_any() || who.is_own_process() {
-            return Ok(());
-        }
-        self.rules.present().check(who, action, target)
+    /// Refuses a request that has no capacity of its own.
+    async fn refuse(&self, number: u64, (code, text): Denial) {
+        let slot = acquire(self.lanes.of(RequestLane::Control), 1).await;
+        Responder::new(&self.caller, number, slot).fail(code, text);
     }
 
-    fn on_request(self: &Arc<Self>, who: &Identity, request: pb::Request, reply: Responder) {
-        use pb::failure::Code;
-        use pb::request::Question as In;
-        let invalid = |error: wire::BadFrame| (Code::Invalid, error.to_string());
-        let forbidden = |why: String| (Code::NotAllowed, why);
-        let on_node = |action| {
-            let checked = self.check(who, action, Target::Node);
-            checked.map_err(|why| (Code::NotAllowed, format!("not allowed: {why}")))
+    async fn on_request(&mut self, pb::Request { number, question }: pb::Request) {
+        let Some(question) = question else {
+            let text = "this version of rmd does not know the question".into();
+            return self.refuse(number, (Code::Invalid, text)).await;
         };
-        let question = match request.question {
-            Some(In::Run(run)) => match self.run_in(who, run) {
-                Ok(run) => Ok(Question::Run(run)),
-                Err(why) => Err(why),
-            },
-            Some(In::Withdraw(id)) => Ok(Question::Withdraw(wire::id_in(&id))),
-            Some(In::Outcome(id)) => Ok(Question::Outcome(wire::id_in(&id))),
-            Some(In::Read(keys)) => {
-                let keys = keys.keys.iter().map(|key| wire::key_in(key));
-                let keys = keys.collect::<Result<Vec<_>, _>>().map_err(invalid);
-                keys.and_then(|keys| {
-                    let step = |key: &rm_txn::Key| rm_txn::Step {
-                        key: key.clone(),
-                        operation: Operation::Read,
-                    };
-                    let part = Part {
-                        steps: keys.iter().map(step).collect(),
-                        label: Arc::default(),
-                    };
-                    self.check_part(who, &self.node, &part).map_err(forbidden)?;
-                    Ok(Question::Read(keys))
-                })
+        let weight = RequestWeight::of(&question);
+        let lane = self.lanes.of(weight.lane);
+        let slot = match weight.lane {
+            RequestLane::Transactions => lane.try_acquire_many_owned(weight.request).ok(),
+            RequestLane::Queries | RequestLane::Control => {
+                Some(acquire(lane, weight.request).await)
             }
-            // Whoever may look at everything: each object by itself is not asked about.
-            Some(In::Find(find)) => on_node(Action::Inspect).map(|()| Question::Find(find)),
-            Some(In::Confirm(confirmation)) => Ok(Question::Confirm(confirmation)),
-            Some(In::Marks(find)) => {
-                on_node(Action::Inspect).map(|()| Question::Marks(find, who.clone()))
-            }
-            Some(In::Maintenance(request)) => on_node(Action::Operate)
-                .and(on_node(Action::Inspect))
-                .map(|()| Question::Maintenance(request, who.clone())),
-            Some(In::Pending(_)) => on_node(Action::Inspect).map(|()| Question::Pending),
-            Some(In::Settle(settlement)) => {
-                on_node(Action::Operate).map(|()| Question::Settle(settlement))
-            }
-            None => Err((
-                Code::Invalid,
-                "this version of rmd does not know the question".into(),
-            )),
         };
-        match question {
-            Ok(question) => self.tell(HomeEvent::Asked(question, reply)),
+        let Some(slot) = slot else {
+            let text = "this connection has too many pending transactions: wait for some of them";
+            return self.refuse(number, (Code::TooMany, text.into())).await;
+        };
+        let mut reply = Responder::new(&self.caller, number, slot);
+        match self.admit(question, weight, &mut reply) {
+            Ok(question) => self.submit(question, weight.answer, reply),
             Err((code, text)) => reply.fail(code, text),
         }
     }
+
+    /// Validates and authorizes a request, and charges its memory to the server's budget.
+    fn admit(
+        &mut self,
+        question: WireQuestion,
+        weight: RequestWeight,
+        reply: &mut Responder,
+    ) -> Result<Question, Denial> {
+        self.generation = self.home.rules.generation();
+        let (question, purpose) = self.authorize(question)?;
+        if weight.lane != RequestLane::Control {
+            let account = &self.caller.account;
+            let charge = account.try_charge(SharedPool::Requests, weight.request);
+            let charge = charge.ok_or_else(|| too_busy(self.home))?;
+            match &purpose {
+                RequestPurpose::Run(entry) => add_charge(&entry.transaction, charge),
+                _ => reply.reserved.push(Box::new(charge)),
+            }
+        }
+        reply.purpose = purpose;
+        Ok(question)
+    }
+
+    fn authorize(&mut self, question: WireQuestion) -> Result<(Question, RequestPurpose), Denial> {
+        let (home, who) = (self.home, &self.caller.identity);
+        let on_node = |action| home.check(who, action, Target::Node).map_err(not_allowed);
+        let as_operator = || on_node(Action::Operate).inspect_err(|(_, why)| home.audit(who, why));
+        let query = |query: RepeatableQuery| (query.to_question(), RequestPurpose::Query(query));
+        Ok(match question {
+            WireQuestion::Run(run) => {
+                let run = home.run_in(who, run)?;
+                let entry = self.register(&run)?;
+                (Question::Run(run), RequestPurpose::Run(entry))
+            }
+            WireQuestion::Withdraw(id) => {
+                let id = wire::id_in(&id);
+                home.check_owner(who, id, Action::Operate)?;
+                (Question::Withdraw(id), RequestPurpose::Withdraw(id))
+            }
+            // The driver checks the ticket, which only the transaction's owner has received.
+            WireQuestion::Confirm(confirmation) => {
+                let id = wire::some_id(confirmation.id).map_err(invalid)?;
+                (Question::Confirm(confirmation), RequestPurpose::Confirm(id))
+            }
+            WireQuestion::Outcome(id) => {
+                let id = wire::id_in(&id);
+                home.check_owner(who, id, Action::Inspect)?;
+                (Question::Outcome(id), RequestPurpose::Other)
+            }
+            WireQuestion::Read(read) => query(RepeatableQuery::Read(keys_in(home, who, &read)?)),
+            WireQuestion::Find(find) => {
+                on_node(Action::Inspect)?;
+                query(RepeatableQuery::Find(find))
+            }
+            WireQuestion::Pending(_) => {
+                on_node(Action::Inspect)?;
+                query(RepeatableQuery::Pending)
+            }
+            WireQuestion::Marks(find) => {
+                on_node(Action::Inspect)?;
+                (Question::Marks(find, who.clone()), RequestPurpose::Other)
+            }
+            WireQuestion::Maintenance(request) => {
+                as_operator().and_then(|()| on_node(Action::Inspect))?;
+                let question = Question::Maintenance(request, who.clone());
+                (question, RequestPurpose::Other)
+            }
+            WireQuestion::Settle(mut settlement) => {
+                as_operator()?;
+                settlement.reason = wire::cut(&settlement.reason, REASON_BYTES_MAX).into();
+                (Question::Settle(settlement), RequestPurpose::Other)
+            }
+        })
+    }
+
+    /// Records the caller as the owner of a transaction.
+    fn register(&mut self, run: &Submission) -> Result<OwnerEntry, Denial> {
+        let (home, who) = (self.home, &self.caller.identity);
+        if let Some(node) = run.parts.keys().find(|node| node.len() > KEY_BYTES_MAX) {
+            let text = format!("a server name has {} bytes: check the name", node.len());
+            return Err((Code::Invalid, text));
+        }
+        // Rules are checked for each step, so a part without steps has passed no check.
+        let may_use_objects = || home.check_any_object(who).map_err(not_allowed);
+        if run.parts.values().any(|part| part.steps.is_empty()) {
+            may_use_objects()?;
+        }
+        let transaction = OwnedTransaction {
+            id: run.id,
+            owner: who.clone(),
+            parts: run.parts.clone(),
+            until: run.until,
+            charges: Mutex::default(),
+        };
+        let owners = &home.callers.owners;
+        let entry = owners.add(transaction, home.has_rules_for(who));
+        let entry = entry.ok_or_else(|| {
+            let text = format!("transaction {} belongs to another caller", run.id);
+            (Code::NotAllowed, text)
+        })?;
+        // Rules that changed since the first check have not seen this transaction in the table.
+        if home.rules.generation() != self.generation {
+            let checked = home.check_pending(&entry.transaction);
+            checked.map_err(|why| (Code::NotAllowed, why))?;
+        }
+        if self.claim.is_none() && may_use_objects().is_ok() {
+            self.claim = owners.claim(run.id.client, who);
+        }
+        Ok(entry)
+    }
+
+    /// Passes a request to the driver once memory is reserved for an answer of `units`.
+    fn submit(&self, question: Question, units: u32, mut reply: Responder) {
+        if units == 0 {
+            return self.home.tell(HomeEvent::Asked(question, reply));
+        }
+        let (home, caller) = (Arc::clone(self.home), Arc::clone(&self.caller));
+        // A transaction cannot be evaluated twice, so it reserves its largest answer in advance.
+        if let RequestPurpose::Run(entry) = &reply.purpose {
+            let transaction = Arc::clone(&entry.transaction);
+            self.home.executor.spawn(async move {
+                let charge = caller.account.charge(SharedPool::ReadSteps, units);
+                if let Ok(charge) = timeout_at(transaction.until, charge).await {
+                    add_charge(&transaction, charge);
+                    home.tell(HomeEvent::Asked(question, reply));
+                } else {
+                    let (code, text) = too_busy(&home);
+                    reply.fail(code, text);
+                }
+            });
+        } else if let Ok(permit) = Arc::clone(&caller.answers).try_acquire_many_owned(units) {
+            reply.reserved.push(Box::new(permit));
+            home.tell(HomeEvent::Asked(question, reply));
+        } else {
+            self.home.executor.spawn(async move {
+                let permit = acquire(Arc::clone(&caller.answers), units).await;
+                reply.reserved.push(Box::new(permit));
+                if !caller.outlet.is_closed() {
+                    home.tell(HomeEvent::Asked(question, reply));
+                }
+            });
+        }
+    }
+}
+
+/// Validates and authorizes the keys of a read.
+fn keys_in(home: &ObjectHome, who: &Identity, read: &pb::Keys) -> Result<Vec<rm_txn::Key>, Denial> {
+    let step = |key: &[u8]| {
+        let (key, operation) = (wire::key_in(key).map_err(invalid)?, Operation::Read);
+        Ok(Step { key, operation })
+    };
+    let steps = read.keys.iter().map(|key| step(key));
+    let part = Part {
+        steps: steps.collect::<Result<_, Denial>>()?,
+        label: Arc::default(),
+    };
+    if part.steps.is_empty() {
+        home.check_any_object(who).map_err(not_allowed)?;
+    }
+    let checked = home.check_part(who, &home.node, &part);
+    checked.map_err(|why| (Code::NotAllowed, why))?;
+    Ok(part.steps.into_iter().map(|step| step.key).collect())
+}
+
+fn add_charge(transaction: &OwnedTransaction, charge: PoolCharge) {
+    let charges = transaction.charges.lock();
+    charges.unwrap_or_else(PoisonError::into_inner).push(charge);
+}
+
+fn invalid(error: wire::BadFrame) -> Denial {
+    (Code::Invalid, error.to_string())
+}
+
+fn too_busy(home: &ObjectHome) -> Denial {
+    let node = &home.node;
+    let text = format!("'{node}' has no memory for more pending requests: try again later");
+    (Code::TooMany, text)
 }

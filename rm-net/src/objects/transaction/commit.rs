@@ -120,9 +120,12 @@ impl CommitProgress<'_> {
         question: Question,
         commits: bool,
     ) -> Result<Answer, CommitError> {
+        // A request that still waits for capacity has not been sent, and cannot commit.
+        let request = timeout_at(self.until, link.reserve(question)).await;
+        let request = request.ok().flatten().ok_or_else(|| self.no_answer())?;
         let was_in_doubt = self.may_commit;
         self.may_commit |= commits;
-        let answer = link.ask(question).await.ok_or_else(|| self.no_answer())?;
+        let answer = link.send(request).await.ok_or_else(|| self.no_answer())?;
         self.may_commit = was_in_doubt;
         Ok(answer)
     }

@@ -1,11 +1,36 @@
-//! Framing of the object protocol, and the memory that each request may take.
+//! Framing of the object protocol.
+//!
+//! A frame is checked in this order: its announced length, the lengths of its [`lists`], and only
+//! then its encoding. [`weight`] estimates the memory that a decoded frame occupies.
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use prost::Message as _;
 
-use super::{BadFrame, FRAME_BYTES_MAX, Said, VALUE_BYTES_MAX, pb};
+use super::{BadFrame, FRAME_BYTES_MAX, Said, pb};
+use crate::list_scan;
+use crate::wire::WireError;
+
+mod lists;
+pub(crate) mod weight;
 
 const HEAD_BYTES: usize = 4;
+/// The largest frame that a connection buffers without reserving memory for it.
+pub(crate) const SMALL_FRAME_BYTES: usize = 64 << 10;
+/// Maximum number of keys in one read.
+pub(crate) const KEYS_MAX: usize = 262_144;
+
+/// The content of one frame.
+#[derive(Debug, PartialEq)]
+pub(crate) enum ObjectFrame {
+    Said(Said),
+    /// A request with a list over its limit. Only its number was decoded.
+    Oversized {
+        number: u64,
+        why: String,
+    },
+    /// A ping, or a packet of a later version.
+    Empty,
+}
 
 /// Appends one frame.
 pub(crate) fn append(said: Said, out: &mut BytesMut) {
@@ -18,53 +43,72 @@ pub(crate) fn append(said: Said, out: &mut BytesMut) {
     packet.encode(out).expect("the buffer grows");
 }
 
-/// Takes the next frame out of `input`, if it is whole. Those of a later version are skipped.
-pub(crate) fn next(input: &mut BytesMut) -> Result<Option<Said>, BadFrame> {
-    while let Some(head) = input.first_chunk::<HEAD_BYTES>() {
-        let bytes = usize::try_from(u32::from_be_bytes(*head)).unwrap_or(usize::MAX);
-        if bytes > FRAME_BYTES_MAX {
-            return Err(BadFrame::TooLong(bytes));
-        }
-        if input.len() < HEAD_BYTES + bytes {
-            return Ok(None);
-        }
-        input.advance(HEAD_BYTES);
-        let packet = pb::Packet::decode(input.split_to(bytes).freeze())?;
-        if let Some(said) = packet.said.and_then(|said| said.body) {
-            return Ok(Some(said));
-        }
-    }
-    Ok(None)
+/// Returns `true` if a request or response of `bytes` fits into a frame with its envelope.
+pub(crate) const fn fits(bytes: usize) -> bool {
+    bytes <= FRAME_BYTES_MAX - 64
 }
 
-/// The room of one connection, in pieces of 1 KiB: for its requests that are under way, and the answers that are not written.
-pub(crate) const ROOM: usize = 65_536;
-const PIECE_BYTES: usize = 1 << 10;
-
-/// The room that there must be before something is read. Transactions may wait for long, and what withdraws them comes behind them: so
-/// they are refused where there is no room, and not left unread.
-pub(crate) fn weight(said: &Said) -> u32 {
-    match said {
-        Said::Request(pb::Request {
-            question: Some(pb::request::Question::Run(_)),
-            ..
-        }) => 0,
-        Said::Request(request) => weight_of(request),
-        Said::Introduction(_) | Said::Message(_) | Said::Response(_) => 0,
-    }
+/// Returns the announced length of the first frame in `input`, once its header is complete.
+pub(crate) fn announced(input: &[u8]) -> Option<usize> {
+    let head = input.first_chunk::<HEAD_BYTES>()?;
+    Some(usize::try_from(u32::from_be_bytes(*head)).unwrap_or(usize::MAX))
 }
 
-/// The room for a request, or for its answer, whichever is larger.
-pub(crate) fn weight_of(request: &pb::Request) -> u32 {
-    use pb::request::Question;
-    let bytes = match &request.question {
-        Some(Question::Read(keys)) => keys.keys.len().saturating_mul(VALUE_BYTES_MAX),
-        Some(Question::Find(_) | Question::Marks(_) | Question::Maintenance(_)) => {
-            PIECE_BYTES * 4_096
-        }
-        Some(Question::Withdraw(_) | Question::Confirm(_)) => return 0,
-        _ => request.encoded_len(),
+/// Removes the first frame from `input` and decodes it, if it is complete.
+pub(crate) fn next(input: &mut BytesMut) -> Result<Option<ObjectFrame>, BadFrame> {
+    let Some(bytes) = announced(input) else {
+        return Ok(None);
     };
-    let pieces = bytes.min(FRAME_BYTES_MAX) / PIECE_BYTES + 1;
-    u32::try_from(pieces).unwrap_or(u32::MAX)
+    if bytes > FRAME_BYTES_MAX {
+        return Err(BadFrame::TooLong(bytes));
+    }
+    let Some(packet) = input.get(HEAD_BYTES..HEAD_BYTES + bytes) else {
+        return Ok(None);
+    };
+    let frame = decode(packet)?;
+    input.advance(HEAD_BYTES + bytes);
+    if bytes > SMALL_FRAME_BYTES {
+        // Frees the large buffer.
+        *input = BytesMut::from(&input[..]);
+    }
+    Ok(Some(frame))
+}
+
+/// Decodes a packet. Its fields are copied, so that a queued request keeps no input buffer alive.
+fn decode(packet: &[u8]) -> Result<ObjectFrame, BadFrame> {
+    match list_scan::walk(packet, lists::PACKET) {
+        Ok(()) => {
+            let said = pb::Packet::decode(packet)?.said.and_then(|said| said.body);
+            Ok(said.map_or(ObjectFrame::Empty, ObjectFrame::Said))
+        }
+        Err(WireError::Count { field, max }) => {
+            let said = PacketOutline::decode(packet)?.said;
+            let request = said.and_then(|said| said.request);
+            let request = request.ok_or(BadFrame::Invalid("a list in a frame is too long"))?;
+            Ok(ObjectFrame::Oversized {
+                number: request.number,
+                why: format!("the request is too large: {field} may have at most {max} entries"),
+            })
+        }
+        Err(_) => Err(BadFrame::Invalid("a frame is malformed")),
+    }
+}
+
+/// The part of [`pb::Packet`] that leads to a request's number. Decoding it allocates nothing.
+#[derive(prost::Message)]
+struct PacketOutline {
+    #[prost(message, optional, tag = "35")]
+    said: Option<SaidOutline>,
+}
+
+#[derive(prost::Message)]
+struct SaidOutline {
+    #[prost(message, optional, tag = "2")]
+    request: Option<RequestOutline>,
+}
+
+#[derive(prost::Message)]
+struct RequestOutline {
+    #[prost(uint64, tag = "1")]
+    number: u64,
 }

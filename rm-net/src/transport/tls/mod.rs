@@ -3,6 +3,7 @@
 //! ```text
 //! files     what is in the files: certificates, keys, until when they are good, whom they name
 //! mend      what else is in them, and the command that makes of it what is wanted
+//! recheck   whether the certificate of an open connection is still accepted
 //! stream    one connection: records in, bytes out, from any thread
 //! words     what went wrong with whose certificate, and what to do
 //! ```
@@ -33,6 +34,8 @@ use super::DialError;
 mod diagnosis;
 mod files;
 mod mend;
+#[cfg(feature = "objects")]
+mod recheck;
 mod stream;
 
 pub use self::files::{CertificateRole, CertificateView};
@@ -112,6 +115,9 @@ struct TlsState {
 pub(crate) struct Loaded {
     client: Option<Arc<ClientConfig>>,
     server: Option<Arc<ServerConfig>>,
+    /// The CAs of servers and of clients.
+    #[cfg(feature = "objects")]
+    roots: [Option<rustls::RootCertStore>; 2],
     certificates: Vec<CertificateView>,
     files: TlsFiles,
     /// Its own certificate, and those that lead to its authority.
@@ -367,6 +373,8 @@ impl Loaded {
         };
         let ca = authorities(&files.ca, CertificateRole::Authority)?;
         let client_ca = authorities(&files.client_ca, CertificateRole::ClientAuthority)?;
+        #[cfg(feature = "objects")]
+        let roots = [ca.clone(), client_ca.clone()];
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let versions = &[&rustls::version::TLS13];
         let client = match ca {
@@ -413,6 +421,8 @@ impl Loaded {
         Ok(Self {
             client,
             server,
+            #[cfg(feature = "objects")]
+            roots,
             certificates,
             files: files.clone(),
             chain,

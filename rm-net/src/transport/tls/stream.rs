@@ -31,9 +31,11 @@ const READ_BYTES: usize = 64 << 10;
 pub(crate) struct TlsStream {
     socket: TcpStream,
     tls: Mutex<Connection>,
-    side: TlsSide,
+    pub(super) side: TlsSide,
     /// What the handshake was made with.
     loaded: Arc<Loaded>,
+    #[cfg(feature = "objects")]
+    pub(super) accepted: Mutex<Option<super::recheck::AcceptedCertificate>>,
 }
 
 /// The description of what is wrong with the connection, and what to do. An [`io::Error`] carries it.
@@ -53,6 +55,8 @@ impl TlsStream {
             tls: Mutex::new(tls),
             side,
             loaded,
+            #[cfg(feature = "objects")]
+            accepted: Mutex::new(None),
         }
     }
 
@@ -65,7 +69,7 @@ impl TlsStream {
         files::validity(self.tls().peer_certificates()?.first()?)
     }
 
-    fn tls(&self) -> MutexGuard<'_, Connection> {
+    pub(super) fn tls(&self) -> MutexGuard<'_, Connection> {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

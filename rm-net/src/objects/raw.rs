@@ -1,0 +1,54 @@
+//! The object protocol without a client, for tests and the fuzzer. Not part of the public API.
+
+use bytes::BytesMut;
+
+use super::wire::frame::weight::{self, RequestWeight};
+use super::wire::frame::{self, ObjectFrame};
+use super::wire::{self, Said};
+
+/// The messages of `proto/objects.proto`.
+pub mod pb {
+    pub use crate::objects::wire::generated::*;
+}
+
+/// Appends one frame to `out`.
+pub fn encode(said: Said, out: &mut BytesMut) {
+    frame::append(said, out);
+}
+
+/// Removes the next complete message from `input`. Skips pings and oversized requests.
+///
+/// # Errors
+/// Fails if the bytes would end a connection.
+pub fn decode(input: &mut BytesMut) -> Result<Option<Said>, String> {
+    while let Some(frame) = frame::next(input).map_err(|error| error.to_string())? {
+        if let ObjectFrame::Said(said) = frame {
+            return Ok(Some(said));
+        }
+    }
+    Ok(None)
+}
+
+/// Weighs and validates a message as a server does, and returns its canonical form if it is valid.
+#[must_use]
+pub fn validate(said: Said) -> Option<Said> {
+    match said {
+        Said::Message(message) => {
+            assert!(weight::of_message(&message) <= weight::CAPACITY);
+            let from = wire::home_in(&message.from).ok()?;
+            let (to, message) = wire::message_in(message).ok()??;
+            Some(wire::message_out((from, to), &message))
+        }
+        Said::Request(mut request) => {
+            let question = request.question.as_mut()?;
+            assert!(RequestWeight::of(question).request <= weight::CAPACITY);
+            if let pb::request::Question::Run(run) = question {
+                for part in run.parts.iter_mut().filter_map(|part| part.part.as_mut()) {
+                    *part = wire::part_out(&wire::part_in(std::mem::take(part)).ok()?);
+                }
+            }
+            Some(Said::Request(request))
+        }
+        Said::Introduction(_) | Said::Response(_) => Some(said),
+    }
+}
