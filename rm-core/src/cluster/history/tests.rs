@@ -245,3 +245,23 @@ fn a_view_that_says_it_is_older_than_its_cluster_is_no_young_one() {
     history.activate(at(1), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
     assert!(history.grace(at(1)) >= L);
 }
+
+#[test]
+fn a_view_without_a_root_does_not_account_for_the_resources_of_a_member_that_is_gone() {
+    let mut pseudo_debtors = PseudoDebtors::new();
+    let leaving = |name, reg| Member {
+        state: MemberState::Leaving,
+        ..member(name, reg)
+    };
+    let of = |epoch, members| Arc::new(View::new(epoch, L, members).unwrap());
+    let mut a = History::new(id("a", 1));
+    a.adopt(view(1, &[("a", 1), ("b", 2)]));
+    a.activate(at(0), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
+    a.adopt(of(2, vec![leaving("a", 1), leaving("b", 2)]));
+    let mut c = History::new(id("c", 3));
+    c.adopt(of(3, vec![leaving("a", 1), member("c", 3)]));
+    let told = vec![(id("a", 1), at(1), a.reported(at(1), &BTreeSet::new()))];
+    c.activate(at(1), told, Duration::ZERO, &mut pseudo_debtors);
+    let reported = c.reported(at(1), &BTreeSet::new());
+    assert!(reported[0].remaining >= Some(L), "{reported:?}");
+}
