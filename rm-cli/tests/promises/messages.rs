@@ -15,7 +15,7 @@ const LEASE: Duration = Duration::from_secs(60);
 
 /// The behavior of a scripted server.
 #[derive(Clone, Copy)]
-enum Script {
+enum ServerScript {
     /// Refuses every request without a reason, and reports this status counter.
     Refuse(&'static str),
     /// Answers queries, but never confirms a lease.
@@ -39,12 +39,12 @@ fn refusal(item: Item) -> Option<Item> {
     })
 }
 
-async fn serve(mut raw: Raw, script: Script) {
+async fn serve(mut raw: Raw, script: ServerScript) {
     let mut next = 1;
     while let Some(body) = raw.hear().await {
         let reply = match (body, script) {
             (Body::Hello(_), _) => welcome(LEASE),
-            (Body::Renew { sent, .. }, Script::Refuse(_)) => {
+            (Body::Renew { sent, .. }, ServerScript::Refuse(_)) => {
                 let length = LEASE;
                 Body::RenewAck { sent, length }
             }
@@ -57,7 +57,7 @@ async fn serve(mut raw: Raw, script: Script) {
             }
             (Body::Inspect { id, query }, _) => {
                 let answer = match (query, script) {
-                    (Query::Status, Script::Refuse(counter)) => Answer::Status(StatusView {
+                    (Query::Status, ServerScript::Refuse(counter)) => Answer::Status(StatusView {
                         name: "n1".into(),
                         counters: vec![(counter.into(), 0)],
                         ..StatusView::default()
@@ -74,7 +74,7 @@ async fn serve(mut raw: Raw, script: Script) {
 }
 
 /// Runs `rmctl` against a scripted server, and returns its exit code and error output.
-fn run_against(script: Script, args: &[&str]) -> (Option<i32>, String) {
+fn run_against(script: ServerScript, args: &[&str]) -> (Option<i32>, String) {
     let runtime = Runtime::new().expect("a runtime");
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"));
     let listener = listener.expect("a port");
@@ -96,7 +96,7 @@ fn a_server_that_is_too_old_for_a_command_is_not_reported_as_overloaded() {
         &["counter", "c", "--add", "1"][..],
         &["lock", "--mode", "pw", "m", "--", "true"],
     ] {
-        let (exit, text) = run_against(Script::Refuse("holds"), args);
+        let (exit, text) = run_against(ServerScript::Refuse("holds"), args);
         assert_eq!(exit, Some(76), "{text}");
         assert!(text.contains("upgrade rmd on n1"), "{text}");
     }
@@ -104,13 +104,19 @@ fn a_server_that_is_too_old_for_a_command_is_not_reported_as_overloaded() {
 
 #[test]
 fn a_refusal_by_a_current_server_invites_a_retry() {
-    let (exit, text) = run_against(Script::Refuse("grants"), &["counter", "c", "--add", "1"]);
+    let (exit, text) = run_against(
+        ServerScript::Refuse("grants"),
+        &["counter", "c", "--add", "1"],
+    );
     assert_eq!(exit, Some(75), "{text}");
 }
 
 #[test]
 fn a_server_that_opens_no_session_is_not_reported_as_absent() {
-    let (exit, text) = run_against(Script::WithholdLease, &["lock", "-n", "x", "--", "true"]);
+    let (exit, text) = run_against(
+        ServerScript::WithholdLease,
+        &["lock", "-n", "x", "--", "true"],
+    );
     assert_eq!(exit, Some(75), "{text}");
     assert!(text.contains("the server is running"), "{text}");
 }

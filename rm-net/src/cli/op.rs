@@ -12,7 +12,7 @@ use super::args::{OpArgs, OpCommand};
 use super::exit::{Exit, Failure};
 use super::output::{self, Output, span, table, tame};
 use super::txn::{locks_of_environment, object_client};
-use crate::objects::operation::journal::{EntityTokens, Journal};
+use crate::objects::operation::journal::{EntityTokens, OperationJournal};
 use crate::objects::operation::slot::{JOURNAL_PREFIX, JournalSlot};
 use crate::objects::wire::pb;
 use crate::objects::wire::pb::request::Question;
@@ -197,7 +197,7 @@ async fn phase(endpoints: &[String], name: &str) -> Result<Exit, Failure> {
         })?;
         slot.store(&entry.in_phase(name))
     };
-    let journal = Journal::new(object_client(endpoints).await?, &node, "phase");
+    let journal = OperationJournal::new(object_client(endpoints).await?, &node, "phase");
     journal.update(&slots, &tokens, set_phase).await?;
     Ok(Exit::OK)
 }
@@ -215,7 +215,8 @@ async fn end(
     for (node, slots) in listing.slots {
         let slots = slots.into_values();
         let slots: Vec<_> = slots.filter(|slot| slot.entry_of(id).is_some()).collect();
-        let journal = Journal::new(Arc::clone(&client), &node, &format!("op end: {reason}"));
+        let journal =
+            OperationJournal::new(Arc::clone(&client), &node, &format!("op end: {reason}"));
         journal.remove(&slots, &EntityTokens::new(), id).await?;
         removed += slots.len();
     }

@@ -14,7 +14,7 @@ use rm_rwlock::LockMode;
 use rm_rwlock::all::{LockAllError, Named};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-use super::journal::Journal;
+use super::journal::OperationJournal;
 use super::record::OperationRecord;
 use super::refusal::RefusedEntity;
 use super::slot::{JournalSlot, RESERVE_SUFFIX};
@@ -159,9 +159,13 @@ impl OperationRequest {
         Ok(PreparedOperation(operation))
     }
 
-    fn open_journal(&self) -> Option<Journal> {
+    fn open_journal(&self) -> Option<OperationJournal> {
         let objects = self.client.object_client();
-        Some(Journal::new(objects, self.journal.as_ref()?, &self.name))
+        Some(OperationJournal::new(
+            objects,
+            self.journal.as_ref()?,
+            &self.name,
+        ))
     }
 
     /// Validates the entities, and returns the slots of the exclusive and of the shared ones.

@@ -24,14 +24,14 @@ pub(crate) type EntityTokens = BTreeMap<Vec<u8>, u64>;
 
 /// The journal at one object server.
 #[derive(Clone, Debug)]
-pub(crate) struct Journal {
+pub(crate) struct OperationJournal {
     client: Arc<ObjectClient>,
     node: String,
     /// The label of the journal's transactions.
     label: String,
 }
 
-impl Journal {
+impl OperationJournal {
     pub(crate) fn new(client: Arc<ObjectClient>, node: &str, label: &str) -> Self {
         Self {
             client,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rm_txn::TransactionId;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::journal::{BATCH_MAX, EntityTokens, Journal};
+use super::journal::{BATCH_MAX, EntityTokens, OperationJournal};
 use super::slot::JournalSlot;
 use super::{JournalEntry, OperationId};
 use crate::objects::CommitError;
@@ -18,7 +18,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// An operation's part of a journal.
 #[derive(Clone, Debug)]
 pub(super) struct OperationRecord {
-    pub(super) journal: Journal,
+    pub(super) journal: OperationJournal,
     pub(super) id: OperationId,
     pub(super) entry: JournalEntry,
     /// The slots of the exclusive entities before the operation began, sorted by entity.

@@ -9,7 +9,7 @@ use rm_core::message::BlockerKind;
 use rm_core::runtime::{AcquireError, Holder};
 use rm_rwlock::all::{LockAllError, Named};
 
-use super::journal::Journal;
+use super::journal::OperationJournal;
 use super::slot::JournalSlot;
 use super::{BeginError, JournalEntry};
 use crate::Client;
@@ -23,7 +23,7 @@ pub(super) struct RefusedEntity<'a> {
     pub(super) client: &'a Client,
     pub(super) entity: &'a Named,
     /// The journal, and the entity's slot in it.
-    pub(super) journal: Option<(Journal, JournalSlot)>,
+    pub(super) journal: Option<(OperationJournal, JournalSlot)>,
 }
 
 impl RefusedEntity<'_> {
