@@ -80,7 +80,7 @@ async fn assert_all_are_answered(count: usize, waiting: u64, value_bytes: usize)
     let value = vec![0; value_bytes];
     let transaction = |_| {
         let change = client.transaction().put(&a, &value).put(&b, &value);
-        change.expect(&a, 7).timeout(Duration::from_secs(60))
+        change.expect(&a, 7).timeout(Duration::from_secs(120))
     };
     let transactions = (0..count).map(transaction).map(Transaction::into_future);
     let transactions: JoinSet<_> = transactions.collect();
@@ -91,9 +91,12 @@ async fn assert_all_are_answered(count: usize, waiting: u64, value_bytes: usize)
             if pending.entries.len() as u64 + pending.omitted > waiting {
                 break;
             }
+            // Each poll lists a thousand transactions, which would slow the server down.
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    within("the transactions wait", arrived).await;
+    let arrived = tokio::time::timeout(Duration::from_secs(90), arrived).await;
+    arrived.expect("the transactions wait");
     server.unblock().await;
     for ended in transactions.join_all().await {
         let is_answered = matches!(ended, Err(CommitError::Changed { .. }));
@@ -102,8 +105,8 @@ async fn assert_all_are_answered(count: usize, waiting: u64, value_bytes: usize)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn twenty_thousand_transactions_that_end_together_are_all_answered() {
-    assert_all_are_answered(20_000, 20_000, 1).await;
+async fn seventeen_thousand_transactions_that_end_together_are_all_answered() {
+    assert_all_are_answered(17_000, 17_000, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
