@@ -103,7 +103,22 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot write to its data directory, or soon cannot"
-          description: "Then it cannot note its epoch, and does not start again."
+          description: "The server may refuse new clients and transactions, and may not start again. rmctl doctor shows the cause."
+
+      - alert: RmdObjectsSuspended
+        expr: rmd_objects_suspended == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has started on a blank, outdated or foreign object database"
+          description: "Its objects cannot be read or changed. Start it on its own data directory, or use rmctl restore or rmctl objects accept."
+
+      - alert: RmdTransactionStuck
+        expr: rm_txn_oldest_pending_seconds > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "a transaction has been pending at {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+          description: "Its objects may be locked. rmctl txn ls shows which server it waits for. Start that server, or use rmctl txn settle if its disk is lost."
 
       # A clock is compared with that of Prometheus at the moment of its scrape: servers are not scraped at the same time.
       - alert: RmdClockWrong

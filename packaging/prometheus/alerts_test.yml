@@ -21,6 +21,8 @@ tests:
       - {series: 'rmd_sessions_max{job="rmd", instance="a"}', values: '32768x30'}
       - {series: 'process_open_fds{job="rmd", instance="a"}', values: '1000+10x30'}
       - {series: 'rmd_clients_max_fds{job="rmd", instance="a"}', values: '65472x30'}
+      - {series: 'rmd_objects_suspended{job="rmd", instance="a"}', values: '0x30'}
+      - {series: 'rm_txn_oldest_pending_seconds{job="rmd", instance="a"}', values: '0 90 2x28'}
       - {series: 'rmd_data_dir_usable{job="rmd", instance="a"}', values: '1x30'}
       - {series: 'rmd_data_dir_free_bytes{job="rmd", instance="a"}', values: '1000000000x30'}
       - {series: 'rmd_certificate_expiry_seconds{job="rmd", instance="a", file="a.pem", role="own"}', values: '7776000x30'}
@@ -56,6 +58,8 @@ tests:
       - {series: 'rmd_clients_max_fds{job="rmd", instance="few files"}', values: '48x10'}
       - {series: 'rmd_data_dir_usable{job="rmd", instance="read only"}', values: '0x10'}
       - {series: 'rmd_data_dir_free_bytes{job="rmd", instance="full disk"}', values: '4096x10'}
+      - {series: 'rmd_objects_suspended{job="rmd", instance="blank disk"}', values: '1x10'}
+      - {series: 'rm_txn_oldest_pending_seconds{job="rmd", instance="in doubt"}', values: '0+60x10'}
       - {series: 'rmd_clock_seconds{job="rmd", instance="slow clock"}', values: '0+54x10'}
       - {series: 'rmd_certificate_expiry_seconds{job="rmd", instance="old", file="a.pem", role="own"}', values: '864000x10'}
       - {series: 'process_start_time_seconds{job="rmd", instance="crashes"}', values: '0+60x10'}
@@ -77,6 +81,8 @@ tests:
           - {labels: '{alertname="RmdFilesNearLimit", instance="few files"}', value: 1}
           - {labels: '{alertname="RmdDataDirUnusable", instance="read only"}', value: 1}
           - {labels: '{alertname="RmdDataDirUnusable", instance="full disk"}', value: 1}
+          - {labels: '{alertname="RmdObjectsSuspended", instance="blank disk"}', value: 1}
+          - {labels: '{alertname="RmdTransactionStuck", instance="in doubt"}', value: 1}
           - {labels: '{alertname="RmdClockWrong", instance="slow clock"}', value: 1}
           - {labels: '{alertname="RmdCertificateExpiresSoon", instance="old"}', value: 1}
           - {labels: '{alertname="RmdRestartsOften", instance="crashes"}', value: 1}

@@ -2,6 +2,10 @@
 //! goes on.
 #![cfg(feature = "objects")]
 
+#[path = "cli_txn_faults/backups.rs"]
+mod backups;
+#[path = "cli_txn_faults/directories.rs"]
+mod directories;
 #[cfg(target_os = "linux")]
 #[path = "cli_txn_faults/failing_disk.rs"]
 mod failing_disk;
@@ -141,6 +145,16 @@ impl Servers {
             assert!(start.elapsed() < PATIENCE, "{}", stderr(&output));
             thread::sleep(AGAIN);
         }
+    }
+}
+
+/// Waits until `is_true` returns `true`.
+#[track_caller]
+fn until(mut is_true: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !is_true() {
+        assert!(start.elapsed() < PATIENCE, "the condition was never met");
+        thread::sleep(AGAIN);
     }
 }
 
@@ -285,6 +299,7 @@ fn a_server_whose_database_was_deleted_does_not_answer_for_the_former_one() {
         let output = servers.txn(0, &[&settle[..], &["--force", "--abort"]].concat());
         assert!(start.elapsed() < PATIENCE, "{}", stderr(&output));
     }
+    assert_eq!(code(&servers.run(&["objects", "accept", "n0"])), Some(0));
     assert_eq!(servers.values(&["n0:a", "n1:b"]), [None, Some("1".into())]);
 }
 
@@ -302,8 +317,9 @@ fn objects_are_free_as_soon_as_their_coordinator_is_back_however_long_it_was_awa
 
 #[test]
 fn a_transaction_that_waits_for_a_server_is_listed_and_comes_to_nothing_once_it_is_given_up() {
-    let mut servers = Servers::absent(2);
-    servers.start_again(0);
+    // A database that is newer than the transaction could not say that nothing was done.
+    let mut servers = Servers::start(2);
+    servers.all[1] = None;
     let runtime = Runtime::new().expect("a runtime");
     let client = runtime.block_on(Client::connect(&servers.address(0)));
     let client = client.expect("connected");

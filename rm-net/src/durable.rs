@@ -4,12 +4,16 @@
 //! without writing anything. A caller therefore never repeats only the sync: it stages the file
 //! again and renames it again.
 
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rm_process::Process;
 use rustix::fs::{FlockOperation, flock};
+
+/// The mode of a file that only its owner can use.
+pub(crate) const PRIVATE_MODE: u32 = 0o600;
 
 /// An exclusive `flock`, held until it is dropped in the process that took it.
 #[derive(Debug)]
@@ -53,9 +57,44 @@ impl Drop for ExclusiveFlock {
 
 /// Writes and syncs `bytes` under the [`staged`] name of `path`. Leaves `path` itself unchanged.
 pub(crate) fn stage(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::create(staged(path))?;
+    write_synced(File::create(staged(path))?, bytes)
+}
+
+/// Like [`stage`], for a file that only its owner can use.
+pub(crate) fn stage_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_synced(create_private(&staged(path))?, bytes)
+}
+
+fn write_synced(mut file: File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()
+}
+
+/// Creates or truncates a file. Only its owner can use a new one.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true);
+    options.mode(PRIVATE_MODE).open(path)
+}
+
+/// Creates a directory that only its owner can use, unless the directory exists. Missing parents
+/// get the default permissions.
+pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
+    dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
+/// Removes the permissions of other users from a file, if it exists. A failure is only logged,
+/// because the file may belong to another user, or be on a file system without permissions.
+pub(crate) fn make_private(path: &Path) {
+    let Ok(mode) = fs::metadata(path).map(|file| file.permissions().mode()) else {
+        return;
+    };
+    if mode & 0o077 != 0
+        && let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & 0o700))
+    {
+        tracing::warn!(%error, "cannot make {} private", path.display());
+    }
 }
 
 /// Returns the name under which the next content of `path` is prepared.
@@ -69,7 +108,7 @@ pub(crate) fn staged(path: &Path) -> PathBuf {
 ///
 /// After an error, `path` has the old or the new content, and a crash may change which.
 pub(crate) fn publish(path: &Path) -> io::Result<()> {
-    std::fs::rename(staged(path), path)?;
+    fs::rename(staged(path), path)?;
     path.parent().map_or(Ok(()), sync_dir)
 }
 

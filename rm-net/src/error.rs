@@ -63,7 +63,7 @@ pub enum StartError {
     )]
     NoDataDir,
     /// The data directory cannot be used.
-    #[error("cannot use the data directory {path}: {source}; make it writable for this user, or choose another with --data-dir", path = path.display())]
+    #[error("cannot use the data directory {path}: {source}; {}choose another with --data-dir", remedy(source), path = path.display())]
     DataDir {
         /// The path of the directory.
         path: PathBuf,
@@ -98,7 +98,7 @@ pub enum StartError {
         what: String,
     },
     /// The database of objects cannot be read.
-    #[error("the database of objects {path} is damaged: {what}; put a copy of it in its place, or, where there is none, move it away: then its objects are lost", path = path.display())]
+    #[error("the database of objects {path} is damaged: {what}; restore a backup with 'rmctl restore', or move the file away to start without its objects", path = path.display())]
     ObjectsDamaged {
         /// The file.
         path: PathBuf,
@@ -111,6 +111,15 @@ pub enum StartError {
     /// Something else of the system.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
+}
+
+/// Returns the first remedy for an unusable data directory. An error about the directory's
+/// contents names its own remedy.
+fn remedy(source: &io::Error) -> &'static str {
+    match source.kind() {
+        io::ErrorKind::InvalidData => "otherwise ",
+        _ => "make it writable for this user, or ",
+    }
 }
 
 /// The reason why a client did not connect.

@@ -327,6 +327,10 @@ impl Node {
             return;
         }
         self.context.rules.set(Arc::new(rules));
+        #[cfg(feature = "objects")]
+        if let Some(objects) = self.context.objects.get() {
+            objects.enforce_rules();
+        }
         #[cfg(feature = "etcd")]
         if let Some(registration) = self
             .member

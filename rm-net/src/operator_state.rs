@@ -2,12 +2,19 @@
 //!
 //! Nothing is decided by it but when the node is to go, and that by whoever runs it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use rm_core::inspect::CoordinatorView;
 use tokio::sync::watch;
+
+use crate::store::DataDirMonitor;
+
+/// The entry of a status that is 1 if the server keeps objects.
+pub(crate) const KEEPS_OBJECTS: &str = "keeps_objects";
+/// The entry of a status that is 1 while the server's objects are suspended.
+pub(crate) const OBJECTS_SUSPENDED: &str = "objects_suspended";
 
 /// The facts that only the node knows, its counters, and the order that was given. All parts of a node share them.
 #[derive(Debug, Default)]
@@ -24,6 +31,9 @@ pub(crate) struct OperatorState {
     forced_releases: AtomicU64,
     /// In what time the node is to hand over and go.
     drain: watch::Sender<Option<Duration>>,
+    pub(crate) data_dir: OnceLock<DataDirMonitor>,
+    keeps_objects: AtomicBool,
+    objects_suspended: AtomicBool,
 }
 
 impl OperatorState {
@@ -71,11 +81,23 @@ impl OperatorState {
         self.jeopardies.load(Ordering::Relaxed)
     }
 
+    /// Records that the node keeps objects, and whether they are suspended.
+    #[cfg(feature = "objects")]
+    pub(crate) fn set_objects(&self, are_suspended: bool) {
+        // Relaxed: both flags are only reported.
+        self.keeps_objects.store(true, Ordering::Relaxed);
+        self.objects_suspended
+            .store(are_suspended, Ordering::Relaxed);
+    }
+
     /// The counters, by name.
-    pub(crate) fn counters(&self) -> [(String, u64); 4] {
+    pub(crate) fn counters(&self) -> [(String, u64); 6] {
         // Relaxed: counts for people.
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        let flag = |flag: &AtomicBool| u64::from(flag.load(Ordering::Relaxed));
         [
+            (KEEPS_OBJECTS.into(), flag(&self.keeps_objects)),
+            (OBJECTS_SUSPENDED.into(), flag(&self.objects_suspended)),
             ("views_adopted".into(), read(&self.views)),
             ("jeopardies".into(), read(&self.jeopardies)),
             ("leases_lost".into(), read(&self.leases_lost)),

@@ -1,7 +1,6 @@
 //! The creditor's end of connections: its sessions, from their start to their end.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -120,7 +119,6 @@ pub(crate) struct Server {
     coordinator: String,
     /// Of a node in the middle of a tree, where its creditor is.
     creditor: Option<String>,
-    data_dir: Option<PathBuf>,
     /// Whoever admits a session, and whoever notes on disk that there is none, has this lock, so that the
     /// note on disk is there before the first session and goes only when there is none. It may be held
     /// while the disk is slow: so only blocking tasks take it, and before that of the sessions.
@@ -150,10 +148,8 @@ impl Server {
     ) -> Arc<Self> {
         let started = context.now();
         let mut creditor = None;
-        let mut data_dir = None;
         let (role, notes, lender, coordinator) = match place {
             TreePosition::Root { store, lender } => {
-                data_dir = Some(store.dir().to_owned());
                 let notes = LoanNotes::Disk(*store);
                 (
                     NodeRole::Standalone,
@@ -199,7 +195,6 @@ impl Server {
             role,
             coordinator,
             creditor,
-            data_dir,
             notes: Mutex::new(notes),
             sessions: Mutex::new(sessions),
             is_wound_up: AtomicBool::new(false),

@@ -19,6 +19,7 @@ mod borrowers;
 mod directory;
 mod ledgers;
 mod membership;
+mod monitor;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -34,11 +35,13 @@ use rm_process::FixedPath;
 use serde::{Deserialize, Serialize};
 
 use self::borrowers::BorrowerList;
-use self::directory::{LockIdentity, LockedDir};
+use self::directory::LockIdentity;
+pub(crate) use self::directory::{LockedDir, record_name};
 use self::ledgers::SavedBy;
 #[cfg(feature = "etcd")]
 pub(crate) use self::membership::{MemberDir, OriginValue};
-use crate::durable::{found, publish, stage};
+pub(crate) use self::monitor::DataDirMonitor;
+use crate::durable::{found, publish, stage_private};
 use crate::error::StartError;
 
 const FORMAT: u32 = 1;
@@ -202,11 +205,6 @@ impl Store {
         self.former_borrowers.as_ref()
     }
 
-    /// The path of the directory.
-    pub(crate) fn dir(&self) -> &Path {
-        self.dir.path()
-    }
-
     pub(crate) const fn epoch(&self) -> u32 {
         self.state.epoch
     }
@@ -249,7 +247,7 @@ impl Store {
         let path = self.dir.file(STATE);
         let mut text = serde_json::to_vec(&state)?;
         text.push(b'\n');
-        if let Err(error) = stage(&path, &text) {
+        if let Err(error) = stage_private(&path, &text) {
             // A full disk leaves the old file in place, so sessions that need no write still work.
             self.is_on_disk &= read(&path).is_ok_and(|there| there.as_ref() == Some(&self.state));
             return Err(error);

@@ -168,7 +168,8 @@ fn add_gauges(sum: &mut Totals, more: &Totals) {
     clippy::cast_precision_loss,
     reason = "a gauge is a float, here as at Prometheus"
 )]
-pub(crate) fn set_transactions(pending: usize) {
+pub(crate) fn set_transactions((pending, oldest): (usize, Duration)) {
+    gauge!(names::TXN_OLDEST_PENDING_SECONDS.name).set(oldest.as_secs_f64());
     gauge!(names::TXN_PENDING.name).set(pending as f64);
 }
 

@@ -9,6 +9,15 @@ use crate::support::{code, finish, rmctl, stderr};
 
 /// Starts server 0 under `failing_disk.c`, and returns the file whose existence breaks its disk.
 fn start_on_failing_disk(servers: &mut Servers, variables: &[&str]) -> PathBuf {
+    let mut command = servers.command(0);
+    let flag = preload_failing_disk(servers, &mut command);
+    command.envs(variables.iter().map(|name| (name, "1")));
+    servers.start_by(0, command);
+    flag
+}
+
+/// Makes `command` load `failing_disk.c` for server 0, and returns the file that breaks the disk.
+fn preload_failing_disk(servers: &Servers, command: &mut Command) -> PathBuf {
     let data = servers.data(0);
     let (library, flag) = (data.with_extension("so"), data.with_extension("fails"));
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
@@ -18,11 +27,8 @@ fn start_on_failing_disk(servers: &mut Servers, variables: &[&str]) -> PathBuf {
         .arg("-ldl");
     let built = cc.output().expect("a C compiler is installed");
     assert!(built.status.success(), "{}", stderr(&built));
-    let mut command = servers.command(0);
     command.env("LD_PRELOAD", library).env("FAILING_DIR", data);
     command.env("FAILING_FLAG", &flag);
-    command.envs(variables.iter().map(|name| (name, "1")));
-    servers.start_by(0, command);
     flag
 }
 
@@ -81,4 +87,36 @@ fn no_client_is_admitted_while_a_stale_borrower_list_cannot_be_removed() {
     }
     fs::remove_file(flag).expect("removed");
     assert_eq!(code(&lock("20")), Some(0));
+}
+
+#[cfg(all(feature = "etcd", feature = "http"))]
+#[test]
+fn a_member_reports_a_failing_disk_without_any_client_write() {
+    use crate::support::http::get;
+    let Some(etcd) = rm_net::testing::Etcd::start() else {
+        return;
+    };
+    let mut servers = Servers::absent(2);
+    let mut command = servers.command(0);
+    command.args(["--http", "127.0.0.1:0", "--lease", "15s", "--coordinator"]);
+    command.arg(format!("etcd={}", etcd.endpoint()));
+    let flag = preload_failing_disk(&servers, &mut command);
+    let server = crate::support::Running::start(command);
+    let mut lines = std::iter::from_fn(|| server.lines.next());
+    let page = lines.find_map(|line| {
+        let event: serde_json::Value = serde_json::from_str(&line).expect("an object");
+        (event["event"] == "page").then(|| event["address"].as_str().map(str::to_owned))?
+    });
+    let page = page.expect("the server prints the address of its page");
+    servers.all[0] = Some(server);
+    super::until(|| get(&page, "/readyz").status == 200);
+
+    fs::write(&flag, "").expect("written");
+    super::until(|| get(&page, "/readyz").body.contains("cannot be written"));
+    assert!(
+        get(&page, "/metrics")
+            .body
+            .contains("rmd_data_dir_usable 0\n")
+    );
+    assert_eq!(code(&servers.run(&["doctor", "--watch", "0"])), Some(1));
 }

@@ -4,6 +4,8 @@
 //! it is told. This command looks on, and is done when the server has gone: alone, when nobody answers any more; in a
 //! cluster, when no view has it.
 //!
+//! Objects are not handed over, so the command first reports those that become unreachable.
+//!
 //! JSON shape, stable: an [`DrainEvent`] a line.
 
 use std::time::{Duration, Instant};
@@ -17,19 +19,35 @@ use super::args::DrainArgs;
 use super::contact;
 use super::endpoints::addresses;
 use super::exit::{Exit, Failure};
-use super::output::{Output, tame};
+use super::objects;
+use super::output::{Output, readable, tame};
 use super::status::{standing, standing_in_words};
+use super::txn::object_client;
+use crate::objects::wire::pb::{self, maintenance::Request, maintenance_reply::Reply};
+use crate::operator_state::KEEPS_OBJECTS;
 
 /// How often is looked.
 const LOOK: Duration = Duration::from_millis(250);
 /// A server that has done all it can has so long to go.
 const LAST_STEPS: Duration = Duration::from_secs(10);
 
+/// Maximum number of unreachable objects that are named.
+const NAMES_SHOWN: u32 = 10;
+
 /// An event of `drain`.
 #[derive(JsonSchema, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[schemars(rename = "Event")]
 pub(super) enum DrainEvent {
+    /// The server keeps objects, which are unreachable until it runs again. Printed first.
+    ObjectsUnreachable {
+        /// The server, by its name.
+        node: String,
+        /// The number of its objects; null if the server does not report it.
+        objects: Option<u64>,
+        /// The readable names of up to 10 of them.
+        names: Vec<String>,
+    },
     /// It has begun. Printed anew when something changed.
     Draining(LocksLeft),
     /// It has gone. `clean`: everything had come back.
@@ -75,11 +93,16 @@ pub(crate) async fn run(
         node: args.node.clone(),
         within: args.timeout,
     };
+    // A server that has no locks stops immediately, and cannot be asked afterwards.
+    let unreachable = unreachable_objects(endpoints, &args.node).await;
     let began = Instant::now();
     let (outcome, address) = contact::order(&addresses, action, &args.reason).await?;
     let Outcome::Draining = outcome else {
         return Err(contact::not_understood());
     };
+    if let Some(event) = unreachable {
+        output.print(&event, || event.in_words())?;
+    }
     let mut others = addresses;
     others.retain(|other| *other != address);
     let mut last: Option<LocksLeft> = None;
@@ -108,6 +131,54 @@ pub(crate) async fn run(
         output.print(&event, || event.in_words())?;
     }
     Ok(Exit::NOT_DONE)
+}
+
+/// Returns the objects of the server `node`, unless it has none or cannot be asked.
+async fn unreachable_objects(endpoints: &[String], node: &str) -> Option<DrainEvent> {
+    let address = address_of(endpoints, node).await?;
+    let mut operator = contact::open(&address).await.ok()?;
+    let status = operator.ask(Query::Status).await;
+    operator.close().await;
+    let Ok(Answer::Status(status)) = status else {
+        return None;
+    };
+    let keeps_objects = status
+        .counters
+        .iter()
+        .find(|(name, _)| name == KEEPS_OBJECTS);
+    if keeps_objects.is_some_and(|(_, value)| *value == 0) {
+        return None;
+    }
+    let client = object_client(&[address]).await.ok()?;
+    let (objects, keys) = match objects::ask(&client, node, Request::Status(NAMES_SHOWN)).await {
+        Ok(Reply::Status(pb::ObjectsStatus { objects: 0, .. })) => return None,
+        Ok(Reply::Status(status)) => (Some(status.objects), status.keys),
+        // A server of an earlier version shows that it keeps objects only by its refusal.
+        Err(failure) if keeps_objects.is_none() && failure.exit != Exit::PROTOCOL => return None,
+        _ => (None, Vec::new()),
+    };
+    let names = keys.iter().map(|key| format!("{node}:{}", readable(key)));
+    Some(DrainEvent::ObjectsUnreachable {
+        node: node.into(),
+        objects,
+        names: names.collect(),
+    })
+}
+
+/// Returns the address of the server `node`, as the first endpoint that answers knows it.
+async fn address_of(endpoints: &[String], node: &str) -> Option<String> {
+    let (address, mut operator) = contact::open_first(&addresses(endpoints).ok()?)
+        .await
+        .ok()?;
+    let members = contact::members(&mut operator).await;
+    operator.close().await;
+    let members = members.ok()?;
+    if members.node == node {
+        return Some(address);
+    }
+    let view = members.view?;
+    let member = view.members().iter().find(|it| it.name == node.as_bytes());
+    member.map(|member| member.address.clone())
 }
 
 /// Looks at the server, and where it does not answer, at what others say of it; who they are, it says itself.
@@ -170,6 +241,22 @@ async fn ask(address: &str, node: &str) -> Option<(LocksLeft, MembersView)> {
 impl DrainEvent {
     fn in_words(&self) -> String {
         match self {
+            Self::ObjectsUnreachable {
+                node,
+                objects,
+                names,
+            } => {
+                let count = objects.map_or_else(String::new, |count| format!("{count} "));
+                let mut names = names.clone();
+                if objects.is_none_or(|count| count > names.len() as u64) {
+                    names.push(format!("all of {node}:*"));
+                }
+                tame(&format!(
+                    "{node}: its {count}objects are not handed over, and are unreachable until it \
+                     runs again on its data directory: {}",
+                    names.join(", ")
+                ))
+            }
             Self::Draining(progress) => progress.in_words(),
             Self::Drained { node, clean: true } => {
                 format!("{}: drained, everything had come back", tame(node))

@@ -16,6 +16,7 @@
 //! dlm      rmd --dlm and rmctl dlm: programs that were written for libdlm
 //! doctor   rmctl doctor: what is wrong, and what to change
 //! counter  rmctl counter: a number that all nodes count on
+//! backup   rmctl backup and restore; objects: the object databases of servers
 //! bench    rmctl bench
 //! demo     rmctl demo: a server and clients as processes, real work under locks, a verdict
 //! ```
@@ -40,6 +41,7 @@ use crate::types::TypeList;
 mod agent;
 mod args;
 mod asked;
+mod backup;
 mod bench;
 mod connect;
 mod contact;
@@ -60,6 +62,7 @@ mod lookout;
 mod manual;
 pub(crate) mod members;
 mod merge;
+mod objects;
 mod old_servers;
 mod op;
 pub(crate) mod output;
@@ -188,6 +191,12 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         RmctlCommand::Show(show) => one_thread()?.block_on(inspect::show(endpoints, &show, output)),
         RmctlCommand::Top(top) => one_thread()?.block_on(top::run(endpoints, top, output)),
         RmctlCommand::Tree(tree) => one_thread()?.block_on(tree::run(endpoints, tree, output)),
+        RmctlCommand::Backup(args) => one_thread()?.block_on(backup::run(endpoints, &args, output)),
+        #[cfg(feature = "objects")]
+        RmctlCommand::Restore(args) => backup::restore::run(&args, output),
+        RmctlCommand::Objects(args) => {
+            one_thread()?.block_on(objects::run(endpoints, args, output))
+        }
         RmctlCommand::Op(op) => one_thread()?.block_on(op::run(endpoints, op, output)),
         RmctlCommand::Txn(txn) => one_thread()?.block_on(txn::run(endpoints, txn, output)),
         RmctlCommand::Wait(wait) => one_thread()?.block_on(wait::run(endpoints, &wait, output)),

@@ -50,6 +50,12 @@ pub(crate) struct StatusLine {
     counters: BTreeMap<String, u64>,
 }
 
+/// Returns `true` if a status has a nonzero entry of that name.
+pub(super) fn is_set(status: &StatusView, name: &str) -> bool {
+    let mut counters = status.counters.iter();
+    counters.any(|(counter, value)| counter == name && *value > 0)
+}
+
 /// Asks all of them. One that does not answer is complained of, and makes the exit code 75.
 pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Failure> {
     let addresses = addresses(endpoints)?;

@@ -23,7 +23,10 @@ pub(crate) trait ObjectService: Send + Sync {
     /// Ends the home's thread, and closes the database. What is under way goes on at the next start.
     fn stop(&self) -> BoxFuture<'_>;
 
-    /// Returns how many transactions are under way here.
+    /// Returns why the database cannot be written now. Blocks.
+    fn disk_fault(&self) -> Option<String>;
+
+    /// Returns the number of pending transactions, and the age of the oldest.
     #[cfg(feature = "metrics")]
-    fn pending(&self) -> usize;
+    fn pending(&self) -> (usize, std::time::Duration);
 }

@@ -17,6 +17,7 @@ use rm_core::waits::Waits;
 use super::certificates::Expiry;
 use super::process::Usage;
 use crate::cli::status;
+use crate::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
 use crate::server::files::for_clients;
 use crate::telemetry;
 
@@ -83,7 +84,7 @@ const WAITS: ServerMetric = ServerMetric {
 };
 
 /// All metrics of this file.
-pub(crate) const ALL: [ServerMetric; 41] = [
+pub(crate) const ALL: [ServerMetric; 42] = [
     gauge_of(
         "rmd_info",
         "",
@@ -206,6 +207,11 @@ pub(crate) const ALL: [ServerMetric; 41] = [
         "rmd_data_dir_usable",
         "",
         "1 if the data directory can be written",
+    ),
+    gauge_of(
+        "rmd_objects_suspended",
+        "",
+        "1 while the server refuses to use a blank, outdated or foreign object database",
     ),
     counter_of("rmd_http_requests_total", "answers over HTTP, by status"),
     counter_of(
@@ -370,6 +376,9 @@ fn count(name: &str, value: u64) -> bool {
         "idle_returns" => counter!("rmd_idle_returns_total").absolute(value),
         "unknown" => counter!("rmd_unknown_messages_total").absolute(value),
         "views_adopted" => counter!("rmd_views_adopted_total").absolute(value),
+        OBJECTS_SUSPENDED => set("rmd_objects_suspended", value),
+        // Only `rmctl drain` needs this.
+        KEEPS_OBJECTS => {}
         "grants" => counter!("rmd_grants_total").absolute(value),
         "leases_lost" => counter!("rmd_leases_lost_total").absolute(value),
         "forced_releases" => counter!("rmd_forced_releases_total").absolute(value),

@@ -59,7 +59,7 @@ pub(super) fn of(
         && !dir.error.is_empty()
     {
         reasons.push(format!(
-            "its data directory {} cannot be written, so new clients may be refused: {}",
+            "its data directory {} cannot be written, so new clients or transactions may be refused: {}",
             dir.path, dir.error
         ));
     }

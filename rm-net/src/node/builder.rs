@@ -37,7 +37,7 @@ use crate::server::accept;
 use crate::server::{Server, ServerLimits, TreePosition};
 #[cfg(feature = "etcd")]
 use crate::store::MemberDir;
-use crate::store::Store;
+use crate::store::{DataDirMonitor, Store, record_name};
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
 use crate::transport::{Address, Listeners, SOCKET_MODE_DEFAULT, Transport};
@@ -211,6 +211,18 @@ impl NodeBuilder {
         self
     }
 
+    /// Allows the node to take over the objects that its data directory keeps under the name
+    /// `previous`, which turns `previous:KEY` into `NAME:KEY`.
+    ///
+    /// Without this, a node does not start on the objects of another name. The call has no effect
+    /// once the objects have been renamed. It implies [`objects`](Self::objects).
+    #[cfg(feature = "objects")]
+    #[must_use]
+    pub fn renamed_from(mut self, previous: impl Into<String>) -> Self {
+        self.objects.get_or_insert_default().renamed_from = Some(previous.into());
+        self
+    }
+
     /// Another node that keeps objects, and its address. A member of a cluster knows the other members without.
     #[cfg(feature = "objects")]
     #[must_use]
@@ -381,17 +393,24 @@ impl NodeBuilder {
     async fn start_on(mut self, executor: Executor) -> Result<Node, StartError> {
         let terms = self.check()?;
         let lease = terms.length();
-        let name = self.name.take().unwrap_or_else(host_name);
+        let name = self.name.clone().unwrap_or_else(host_name);
+        #[cfg(feature = "objects")]
+        {
+            let is_member = self.is_member();
+            if let Some(settings) = &mut self.objects {
+                settings.has_default_name = self.name.is_none();
+                settings.is_member = is_member;
+                settings.must_lock = !is_member && !self.creditors.is_empty();
+            }
+        }
         #[cfg(feature = "etcd")]
         if let Some(etcd) = self.etcd.take() {
             let listeners = self.bind().await?;
             let context = self.context(&name, executor);
             return self.start_member(context, terms, listeners, etcd).await;
         }
-        #[cfg(feature = "objects")]
-        let objects_dir = self.data_dir.clone();
         let is_root = self.creditors.is_empty();
-        let data_dir = self.data_dir.take().filter(|_| is_root);
+        let data_dir = self.data_dir.clone().filter(|_| is_root);
         // First, so that a start that fails here leaves the directory as it was.
         let listeners = self.bind().await?;
         let context = self.context(&name, executor);
@@ -403,26 +422,28 @@ impl NodeBuilder {
             None => None,
         };
         #[cfg(feature = "objects")]
-        self.keep_objects(&context, objects_dir, listeners.addresses())
-            .await?;
+        self.keep_objects(&context, listeners.addresses()).await?;
+        if is_root {
+            self.claim_data_dir(&context).await;
+        }
         match opened {
             Some((store, trusted)) => self.start_root(context, terms, listeners, store, trusted),
             None => self.start_middle(context, terms, listeners),
         }
     }
 
-    /// Opens the objects of the node, if it is to have any. Whoever calls has the lock of the directory.
+    /// Opens the objects of the node, if it is to have any. A relay locks the directory here,
+    /// and every other node has done so already.
     #[cfg(feature = "objects")]
     async fn keep_objects(
         &mut self,
         context: &Arc<NodeContext>,
-        dir: Option<FixedPath>,
         addresses: &[Address],
     ) -> Result<(), StartError> {
         let Some(mut settings) = self.objects.take() else {
             return Ok(());
         };
-        let dir = dir.ok_or(StartError::NoDataDir)?;
+        let dir = self.data_dir.clone().ok_or(StartError::NoDataDir)?;
         if context.name.contains(':') {
             let text =
                 "objects are called NODE:KEY, so a node that keeps some has no colon in its name";
@@ -431,12 +452,23 @@ impl NodeBuilder {
         settings.address = self.advertise.clone().unwrap_or_else(|| first(addresses));
         let (transport, context) = (self.transport.clone(), Arc::clone(context));
         let opened = tokio::task::spawn_blocking(move || {
-            let home = ObjectHome::open(&context, transport, dir.resolved(), settings)?;
+            let home = ObjectHome::open(&context, transport, &dir, settings)?;
+            let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
             // Before anybody can call.
             let _ = context.objects.set(home);
             Ok(())
         });
         opened.await.map_err(std::io::Error::other)?
+    }
+
+    /// Records the node's name in the locked data directory, and reports the directory's health
+    /// from now on.
+    async fn claim_data_dir(&self, context: &NodeContext) {
+        if let Some(dir) = self.data_dir.clone() {
+            let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
+            let name = context.name.clone();
+            let _ = tokio::task::spawn_blocking(move || record_name(dir.resolved(), &name)).await;
+        }
     }
 
     fn context(&self, name: &str, executor: Executor) -> Arc<NodeContext> {
@@ -543,10 +575,8 @@ impl NodeBuilder {
             None => None,
         };
         #[cfg(feature = "objects")]
-        {
-            let dir = self.data_dir.clone();
-            self.keep_objects(&context, dir, &addresses).await?;
-        }
+        self.keep_objects(&context, &addresses).await?;
+        self.claim_data_dir(&context).await;
         let settings = self.domain_limits.settings(&context);
         let domain = start(&context, settings, Role::Debtor, &self.types);
         let coordinator = format!("etcd at {}", etcd.endpoints().join(","));

@@ -44,6 +44,26 @@ pub struct Introduction {
     /// Whether the server honors `Transaction.needs_confirmation`.
     #[prost(bool, tag = "5")]
     pub confirms: bool,
+    /// The generation of the server's database. A restore or an acceptance raises it.
+    #[prost(uint64, optional, tag = "6")]
+    pub generation: ::core::option::Option<u64>,
+    /// The databases that the server knows under the names of other servers.
+    #[prost(message, repeated, tag = "7")]
+    pub owners: ::prost::alloc::vec::Vec<Owner>,
+}
+/// The database that a server name had when it was last seen.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Owner {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The identity of the database, 16 bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub home: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    /// A version that the database has reached.
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
 }
 /// Where a home is.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -125,11 +145,142 @@ pub struct Confirmation {
     #[prost(fixed64, tag = "3")]
     pub ticket: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Maintenance {
+    #[prost(oneof = "maintenance::Request", tags = "1, 2, 3, 4, 5")]
+    pub request: ::core::option::Option<maintenance::Request>,
+}
+/// Nested message and enum types in `Maintenance`.
+pub mod maintenance {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Request {
+        /// Asks for `status`, with at most this many keys (and at most 100).
+        #[prost(uint32, tag = "1")]
+        Status(u32),
+        /// Ends a suspension. The answer `done` is true if the objects were suspended.
+        #[prost(message, tag = "2")]
+        Accept(super::AcceptDatabase),
+        /// The answer `done` is true if the server was known.
+        #[prost(message, tag = "3")]
+        Forget(super::ForgetServer),
+        /// Pauses commits for at most 2 seconds and opens a snapshot. The answer is `paused`.
+        #[prost(bool, tag = "4")]
+        BeginBackup(bool),
+        #[prost(message, tag = "5")]
+        Backup(super::BackupStep),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptDatabase {
+    /// For the audit log.
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// Deletes the records of a scrapped server.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForgetServer {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// For the audit log.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupStep {
+    #[prost(fixed64, tag = "1")]
+    pub token: u64,
+    #[prost(enumeration = "backup_step::Kind", tag = "2")]
+    pub kind: i32,
+    /// The number of the chunk, from 1.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+}
+/// Nested message and enum types in `BackupStep`.
+pub mod backup_step {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[repr(i32)]
+    pub enum Kind {
+        Cancel = 0,
+        /// Ends the pause. The answer is `done` only if commits were paused until now.
+        Resume = 1,
+        /// Asks for the next chunk, or for the previous one again.
+        Read = 2,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Cancel => "CANCEL",
+                Self::Resume => "RESUME",
+                Self::Read => "READ",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CANCEL" => Some(Self::Cancel),
+                "RESUME" => Some(Self::Resume),
+                "READ" => Some(Self::Read),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MaintenanceReply {
+    #[prost(oneof = "maintenance_reply::Reply", tags = "1, 2, 3, 4")]
+    pub reply: ::core::option::Option<maintenance_reply::Reply>,
+}
+/// Nested message and enum types in `MaintenanceReply`.
+pub mod maintenance_reply {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Reply {
+        #[prost(message, tag = "1")]
+        Status(super::ObjectsStatus),
+        #[prost(bool, tag = "2")]
+        Done(bool),
+        #[prost(message, tag = "3")]
+        Paused(super::BackupPaused),
+        #[prost(message, tag = "4")]
+        Chunk(super::BackupChunk),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ObjectsStatus {
+    /// The identity of the database, 16 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub home: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub objects: u64,
+    /// Those of the first keys that the caller may inspect.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Why the objects are suspended; empty if they are not.
+    #[prost(string, tag = "4")]
+    pub suspended: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupPaused {
+    /// Identifies the backup in each `BackupStep`.
+    #[prost(fixed64, tag = "1")]
+    pub token: u64,
+    /// The identity of the database, 16 bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub home: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupChunk {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Rows of one table, in the format of backup files.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub rows: ::prost::bytes::Bytes,
+    /// Set in the last chunk, which has no rows: the number of objects in the backup.
+    #[prost(uint64, optional, tag = "3")]
+    pub objects: ::core::option::Option<u64>,
 }
 /// What is to be done, all or nothing.
 #[derive(Clone, PartialEq, ::prost::Message)]

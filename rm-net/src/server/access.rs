@@ -136,10 +136,6 @@ impl Server {
     /// The rules have changed. Debtors that may not have what they have are asked to give it back, and sessions end of those
     /// who may not come in any more, at once; of those who do not give it back, later. It looks at every resource.
     pub(crate) fn enforce(&self) {
-        #[cfg(feature = "objects")]
-        if let Some(objects) = self.context.objects.get() {
-            objects.enforce_rules();
-        }
         if let Some(domain) = self.context.domain() {
             domain.enforce();
             let patience = self.config.terms.length() * SETTLE_LEASES;

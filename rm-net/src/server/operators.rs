@@ -1,6 +1,6 @@
 //! The reports of a server to operators about its cluster and its machine.
 
-use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::cluster::Lender;
@@ -15,6 +15,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::{SESSIONS_MAX, Server};
 use crate::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
+use crate::context::NodeContext;
 
 impl Server {
     /// The cluster as this node sees it.
@@ -64,11 +65,9 @@ impl Server {
 
     /// Looks at the health of this node's own machine. The disk may be slow, so a blocking task looks.
     pub(super) async fn health(&self) -> HealthView {
-        let data_dir = self.data_dir.clone();
-        let looked = self.context.executor.spawn_blocking(move || {
-            let data_dir = data_dir.as_deref().map(look_at);
-            (data_dir, open_files())
-        });
+        let context = Arc::clone(&self.context);
+        let looked = (self.context.executor)
+            .spawn_blocking(move || (check_data_dir(&context), open_files()));
         let (data_dir, files) = looked.await.unwrap_or_default();
         let (rules, anonymous) = self.rules_in_words();
         HealthView {
@@ -109,31 +108,16 @@ fn name_in(view: Option<&View>, id: RootId) -> String {
     )
 }
 
-/// Looks at a directory as far as that can be done without writing to it.
-fn look_at(dir: &Path) -> DataDirView {
-    use rustix::fs::{Access, StatVfsMountFlags, access, statvfs};
-
-    let path = dir.display().to_string();
-    let refused = |error: String| DataDirView {
-        path: path.clone(),
-        free_bytes: 0,
-        error,
-    };
-    match statvfs(dir) {
-        Ok(volume) if volume.f_flag.contains(StatVfsMountFlags::RDONLY) => {
-            refused("the file system is mounted read-only".into())
-        }
-        Ok(volume) if volume.f_bavail == 0 || volume.f_favail == 0 && volume.f_files > 0 => {
-            refused("the disk is full".into())
-        }
-        Ok(volume) => DataDirView {
-            free_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
-            error: access(dir, Access::WRITE_OK)
-                .map_or_else(|why| why.to_string(), |()| String::new()),
-            path,
-        },
-        Err(why) => refused(why.to_string()),
+/// Checks the data directory and the object database, if the node has them. Blocks.
+fn check_data_dir(context: &NodeContext) -> Option<DataDirView> {
+    let view = context.operators.data_dir.get()?.check();
+    #[cfg(feature = "objects")]
+    if view.error.is_empty()
+        && let Some(error) = context.objects.get().and_then(|it| it.disk_fault())
+    {
+        return Some(DataDirView { error, ..view });
     }
+    Some(view)
 }
 
 /// The number of files and connections that this process has open; 0 where the system does not tell.

@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use rm_core::cluster::Borrowers;
 use rm_core::id::{Boot, NodeId, Party};
 
-use crate::durable::{found, staged};
+use crate::durable::{create_private, found, staged};
 
 const LIST: &str = "borrowers";
 
@@ -191,7 +191,7 @@ impl BorrowerList {
     fn replace(&self, text: &str) -> io::Result<File> {
         let path = self.dir.join(LIST);
         let fresh = staged(&path);
-        fs::write(&fresh, text)?;
+        create_private(&fresh)?.write_all(text.as_bytes())?;
         let file = OpenOptions::new().append(true).open(&fresh)?;
         fs::rename(&fresh, path)?;
         Ok(file)

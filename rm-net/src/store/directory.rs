@@ -8,10 +8,13 @@ use std::path::{Path, PathBuf};
 use rm_process::{FixedPath, Process};
 use serde::{Deserialize, Serialize};
 
-use crate::durable::{ExclusiveFlock, sync_dir};
+use crate::durable::{
+    ExclusiveFlock, create_private_dir, make_private, publish, stage_private, sync_dir,
+};
 use crate::error::StartError;
 
-const LOCK: &str = "lock";
+/// The file with the name of the server that last used the directory.
+const NAME: &str = "name";
 
 /// The file in which Linux provides a random ID for the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -45,7 +48,7 @@ impl LockIdentity {
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
-pub(super) struct LockedDir {
+pub(crate) struct LockedDir {
     path: FixedPath,
     pub(super) identity: LockIdentity,
     owner: Process,
@@ -53,20 +56,25 @@ pub(super) struct LockedDir {
 }
 
 impl LockedDir {
+    /// The name of the lock file.
+    pub(crate) const LOCK: &str = "lock";
+
     /// Creates the directory if necessary, and locks it.
-    pub(super) fn take(path: FixedPath) -> Result<Self, StartError> {
+    pub(crate) fn take(path: FixedPath) -> Result<Self, StartError> {
         let dir = path.resolved();
         let unusable = |source| StartError::DataDir {
             path: path.given().into(),
             source,
         };
-        if !dir.join(LOCK).exists() {
+        if !dir.join(Self::LOCK).exists() {
             create(dir).map_err(unusable)?;
         }
-        let Some(lock) = ExclusiveFlock::try_take(&dir.join(LOCK)).map_err(unusable)? else {
+        let Some(lock) = ExclusiveFlock::try_take(&dir.join(Self::LOCK)).map_err(unusable)? else {
             let path = path.given().into();
             return Err(StartError::DataDirInUse { path });
         };
+        // Any user who can open the file can lock it, and so keep the server from starting.
+        make_private(&dir.join(Self::LOCK));
         let file = lock.metadata().map_err(unusable)?;
         let identity = LockIdentity {
             boot_id: boot_id(),
@@ -82,12 +90,12 @@ impl LockedDir {
     }
 
     /// Returns the path of the directory, which does not depend on the working directory.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.path.resolved()
     }
 
     /// Returns the path of a file in the directory.
-    pub(super) fn file(&self, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.path().join(name)
     }
 
@@ -101,10 +109,31 @@ impl LockedDir {
     }
 }
 
-/// Creates a directory and syncs the entries that lead to it, so that it survives a power failure.
+/// Records the name of the server that has locked `dir`, and warns if it had another one.
+///
+/// Locks do not depend on the name, so a change is no error. Objects do, and their database has a
+/// record of its own.
+pub(crate) fn record_name(dir: &Path, name: &str) {
+    let path = dir.join(NAME);
+    match fs::read_to_string(&path) {
+        Ok(known) if known == name => return,
+        Ok(known) => tracing::warn!(
+            "the data directory {} was last used by the server {known:?}, and now belongs to \
+             {name:?}: unless that server was renamed, check --data-dir",
+            dir.display()
+        ),
+        Err(_) => {}
+    }
+    if let Err(error) = stage_private(&path, name.as_bytes()).and_then(|()| publish(&path)) {
+        tracing::warn!(%error, "cannot write {}", path.display());
+    }
+}
+
+/// Creates a private directory and syncs the entries that lead to it, so that it survives a power
+/// failure.
 fn create(dir: &Path) -> io::Result<()> {
     let missing = dir.ancestors().take_while(|it| !it.exists()).count();
-    fs::create_dir_all(dir)?;
+    create_private_dir(dir)?;
     // An existing directory may have been created just before the server started.
     for parent in dir.ancestors().skip(1).take(missing.max(1)) {
         use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use super::directory::{LockIdentity, LockedDir};
 use super::ledgers::{self, SavedBy};
 use super::{FORMAT, STATE, check_lease, damaged, millis, minutes_since_2020, read, read_file};
-use crate::durable::{found, publish, stage};
+use crate::durable::{found, publish, stage_private};
 use crate::error::StartError;
 
 const CLUSTER: &str = "cluster.json";
@@ -188,7 +188,7 @@ impl MemberDir {
                 path: given,
                 source,
             };
-            stage(&dir.file(CLUSTER), b"\n").map_err(unusable)?;
+            stage_private(&dir.file(CLUSTER), b"\n").map_err(unusable)?;
         }
         let standalone_epoch = standalone.map(|state| state.epoch);
         let ledgers = first_ledgers(&dir, standalone_epoch.filter(|_| remembered.is_none()));
@@ -258,7 +258,7 @@ impl MemberDir {
     fn write(&self, name: &str, content: &impl Serialize) -> io::Result<()> {
         self.dir.check_owner()?;
         let path = self.dir.file(name);
-        stage(&path, &serde_json::to_vec(content)?)?;
+        stage_private(&path, &serde_json::to_vec(content)?)?;
         publish(&path)
     }
 }

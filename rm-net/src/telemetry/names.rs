@@ -183,6 +183,14 @@ pub const TXN_PENDING: Metric = Metric {
     help: "Transactions over objects of this node that are under way",
 };
 
+/// The age of the oldest pending transaction.
+pub const TXN_OLDEST_PENDING_SECONDS: Metric = Metric {
+    name: "rm_txn_oldest_pending_seconds",
+    kind: Kind::Gauge,
+    labels: &[],
+    help: "Age of the oldest pending transaction at this node; 0 if there is none",
+};
+
 /// The ends of transactions.
 pub const TXN_OUTCOMES_TOTAL: Metric = Metric {
     name: "rm_txn_outcomes_total",
@@ -192,7 +200,7 @@ pub const TXN_OUTCOMES_TOTAL: Metric = Metric {
 };
 
 /// All of them.
-pub const ALL: [Metric; 19] = [
+pub const ALL: [Metric; 20] = [
     WAIT_SECONDS,
     HOLD_SECONDS,
     REQUESTS_TOTAL,
@@ -211,6 +219,7 @@ pub const ALL: [Metric; 19] = [
     LOANS,
     SESSIONS,
     TXN_PENDING,
+    TXN_OLDEST_PENDING_SECONDS,
     TXN_OUTCOMES_TOTAL,
 ];
 

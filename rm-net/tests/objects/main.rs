@@ -20,6 +20,7 @@ mod outcomes;
 #[path = "../common/proxy.rs"]
 mod proxy;
 mod trouble;
+mod write_ahead_log;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_at_two_homes_change_together_and_are_there_after_a_restart() {

@@ -17,7 +17,9 @@ async fn a_home_on_a_copy_of_anothers_directory_takes_part_in_nothing() {
         let copied = std::fs::copy(dir.join("n1").join(file), dir.join("n2").join(file));
         assert!(copied.is_ok() || file.ends_with("-wal"), "{copied:?}");
     }
-    homes.start_one("n2").await;
+    let copy = Node::builder().name("n2").listen(address(&dir, "n2"));
+    let copy = copy.data_dir(dir.join("n2")).renamed_from("n1");
+    let _copy = copy.start().await.expect("started");
     let client = homes.client().await;
     let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
     let both = client.transaction().put(&ann, b"1").put(&ben, b"2");
@@ -108,6 +110,7 @@ async fn a_home_answers_to_its_former_name_no_more() {
     let renamed = Node::builder().name("n9").listen(address(&dir, "n2"));
     let renamed = renamed
         .data_dir(dir.join("n2"))
+        .renamed_from("n2")
         .other_home("n1", address(&dir, "n1"));
     let _renamed = renamed.start().await.expect("started");
     let is_known = async || {

@@ -20,6 +20,9 @@ pub(crate) use self::look::{
     CompletionsArgs, ManArgs, SchemaArgs, SchemaFormat, Sort, TopArgs, TreeArgs, Until, WaitArgs,
     WatchArgs, WhyArgs,
 };
+#[cfg(feature = "objects")]
+pub(crate) use self::objects::RestoreArgs;
+pub(crate) use self::objects::{BackupArgs, ObjectsArgs, ObjectsCommand, ServerCommandArgs};
 pub(crate) use self::op::{OpArgs, OpCommand, RunArgs};
 pub(crate) use self::parse::{
     in_one_line, name_of, parse, refuse, type_in_words, variable_name, without_empty,
@@ -33,6 +36,7 @@ mod counter;
 #[cfg(target_os = "linux")]
 mod dlm;
 mod look;
+mod objects;
 mod op;
 mod parse;
 mod rmd;
@@ -103,6 +107,13 @@ pub(crate) enum RmctlCommand {
     Op(OpArgs),
     /// Change objects that servers keep, at several of them at once or not at all
     Txn(TxnArgs),
+    /// Show or maintain the object databases of servers
+    Objects(ObjectsArgs),
+    /// Write a consistent backup of the objects of all servers to a file
+    Backup(BackupArgs),
+    /// Restore a stopped server's objects from a backup
+    #[cfg(feature = "objects")]
+    Restore(RestoreArgs),
     /// Print the number of a counter, add to it, set it or raise it
     Counter(CounterArgs),
     /// Look for what is wrong with the servers, this machine, and what is between them

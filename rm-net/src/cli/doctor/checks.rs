@@ -46,7 +46,14 @@ pub(super) fn all(here: &MachineFacts, probes: &[Probe]) -> Vec<Finding> {
         findings.extend(clocks(address, seen));
         findings.extend(certificates::link(address, seen, here));
         let pending = seen.transactions.iter();
-        findings.extend(pending.map(|pending| transactions::all(address, pending)));
+        let pending = pending.map(|pending| transactions::all(address, pending));
+        match transactions::unusable(address, seen) {
+            Some(unusable) => {
+                findings.push(unusable);
+                findings.extend(pending.filter(|it| it.level != Severity::Ok));
+            }
+            None => findings.extend(pending),
+        }
         match &seen.health {
             Some(health) => {
                 findings.push(rules::all(address, health, &seen.members));
@@ -386,7 +393,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
                 "data dir",
                 address,
                 format!("{} cannot be written: {}", dir.path, dir.error),
-                "mend it: the server admits nobody whom it cannot note first",
+                "repair the disk or make room: until then, the server may refuse new clients and transactions",
             )
         } else if dir.free_bytes < ROOM_BYTES {
             Finding::bad(
@@ -508,7 +515,18 @@ fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
         let advice = "these are members of different clusters, or the coordinator was restored from a copy: stop all, and found the cluster anew";
         (Severity::Fail, advice)
     };
-    let text = format!("members go by different views: {epochs:?}");
+    let members = seen
+        .iter()
+        .filter(|(_, seen)| seen.members.role == NodeRole::Member);
+    let each = members.filter_map(|(_, seen)| {
+        let epoch = seen.members.view.as_ref()?.epoch();
+        Some(format!("{} has epoch {epoch}", seen.members.node))
+    });
+    let each = each.collect::<Vec<_>>().join(", ");
+    let text = match epochs.len() {
+        1 => format!("members have different views with the same epoch but other members: {each}"),
+        _ => format!("members have different views: {each}"),
+    };
     Some(Finding::bad(level, "view", ALL, text, advice))
 }
 

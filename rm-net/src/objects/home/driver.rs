@@ -32,7 +32,7 @@ mod batches;
 mod confirmation;
 mod failure;
 mod future_ids;
-mod maintenance;
+pub(super) mod maintenance;
 mod operator;
 
 /// What was not answered is said again after so long; the pause doubles each time.
@@ -54,6 +54,8 @@ pub(super) enum HomeEvent {
     IsBack,
     /// Queue capacity that is freed when the driver has handled all earlier events.
     Release(tokio::sync::OwnedSemaphorePermit),
+    /// An event about the database as a whole.
+    Upkeep(maintenance::Upkeep),
     /// End.
     Stop(oneshot::Sender<()>),
 }
@@ -188,6 +190,9 @@ impl HomeDriver {
     }
 
     fn take(&mut self, event: HomeEvent) {
+        let Some(event) = self.screen(event) else {
+            return;
+        };
         if let HomeEvent::Input(Input::Applied(id)) = &event {
             self.applying.remove(id);
         }
@@ -209,8 +214,8 @@ impl HomeDriver {
             HomeEvent::Place(home, place) => self.log.note_place(home, &place),
             HomeEvent::IsBack => self.hurry(),
             HomeEvent::Release(capacity) => drop(capacity),
-            // The loop has looked for it.
-            HomeEvent::Stop(_) => {}
+            // The loop and `screen` have handled these.
+            HomeEvent::Stop(_) | HomeEvent::Upkeep(_) => {}
         }
     }
 

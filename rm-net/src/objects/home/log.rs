@@ -1,5 +1,5 @@
-//! The database of a home: its objects, and the records of its transactions, in one SQLite file. This is the only file that knows
-//! SQLite.
+//! The database of a home: its objects, and the records of its transactions, in one SQLite file. Only this
+//! module knows SQLite.
 //!
 //! All that is written between [`Log::begin`] and [`Log::commit`] is one synced write: it is there whole after a crash, or not
 //! at all. The first error of the disk is kept, and `commit` reports it; until then the methods of [`Storage`] go on with what
@@ -18,12 +18,12 @@
 //! | `outcomes` | the last million transactions that were committed |
 //! | `over` | for each coordinator, the attempt below which all are over |
 //! | `places` | where other homes were seen last |
+//! | `owners` | which database each other server name has |
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -32,11 +32,18 @@ use rm_txn::{
     Attempt, CommitRecord, HomeId, InDoubt, Part, PartId, PartRecord, PartState, Records,
     TransactionId, Version,
 };
+use rusqlite::ffi::SQLITE_CANTOPEN;
 use rusqlite::types::FromSql;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params, Row, params};
 
+pub(super) use self::dump::DatabaseSnapshot;
+use self::files::Checkpoints;
+pub(super) use self::files::DatabaseFiles;
+use self::identity::Lineage;
+pub(super) use self::identity::{OwnerRecord, ServerName};
 use super::participants::{Job, Participants};
 use crate::objects::wire::{self, pb};
+use crate::store::LockedDir;
 
 /// The file in the data directory.
 pub(crate) const FILE: &str = "objects.db";
@@ -58,6 +65,8 @@ const SCHEMA: &str = "
     CREATE INDEX IF NOT EXISTS outcomes_by_id ON outcomes (stamp, client);
     CREATE TABLE IF NOT EXISTS over (coordinator BLOB PRIMARY KEY, run INTEGER NOT NULL, number INTEGER NOT NULL) WITHOUT ROWID;
     CREATE TABLE IF NOT EXISTS places (home BLOB PRIMARY KEY, node TEXT NOT NULL, address TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS owners (
+        node TEXT PRIMARY KEY, home BLOB NOT NULL, generation INTEGER NOT NULL, version INTEGER NOT NULL) WITHOUT ROWID;
 ";
 
 /// The version of a transaction that was refused: no committed one has it.
@@ -73,9 +82,9 @@ const APPLYING: i64 = 2;
 #[derive(Debug)]
 pub(crate) struct Log {
     database: Connection,
-    /// The file, and its number: what is written after that is gone is lost.
-    path: PathBuf,
-    inode: u64,
+    pub(super) files: Arc<DatabaseFiles>,
+    checkpoints: Checkpoints,
+    lineage: Lineage,
     id: HomeId,
     run: u64,
     /// The highest stamp of the outcomes that were forgotten.
@@ -93,6 +102,17 @@ pub(crate) struct Log {
     /// The transactions that this write commits.
     decided: Vec<TransactionId>,
     in_doubt: InDoubt,
+    /// The lock on the directory, unless the node holds it. Released after the database is closed.
+    pub(super) dir_lock: Option<LockedDir>,
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        if self.database.is_autocommit() {
+            self.refresh_witness();
+        }
+        self.prepare_to_close();
+    }
 }
 
 /// The place where another home was seen last.
@@ -137,16 +157,14 @@ impl Log {
         fresh: HomeId,
         participants: Participants,
     ) -> rusqlite::Result<Self> {
-        let database = Connection::open(dir.join(FILE))?;
-        database.busy_timeout(Duration::from_secs(5))?;
-        database.pragma_update(None, "journal_mode", "WAL")?;
-        database.pragma_update(None, "synchronous", "FULL")?;
-        database.set_prepared_statement_cache_capacity(64);
-        let path = dir.join(FILE);
+        let files = DatabaseFiles::prepare(dir).map_err(|error| failure(SQLITE_CANTOPEN, error))?;
+        let has_log = files.has_log();
         let mut log = Self {
-            database,
-            inode: inode(&path),
-            path,
+            database: files.connect()?,
+            files: Arc::new(files),
+            checkpoints: Checkpoints::default(),
+            lineage: Lineage::default(),
+            dir_lock: None,
             id: fresh,
             run: 0,
             horizon: 0,
@@ -159,11 +177,11 @@ impl Log {
             decided: Vec::new(),
             in_doubt: InDoubt::default(),
         };
-        log.load()?;
+        log.load(has_log)?;
         Ok(log)
     }
 
-    fn load(&mut self) -> rusqlite::Result<()> {
+    fn load(&mut self, has_log: bool) -> rusqlite::Result<()> {
         // After a failed sync, recovery may have read a commit that exists only in the page cache,
         // and syncing the log again would not write it. A checkpoint copies it and syncs the copy.
         let checkpoint = "PRAGMA wal_checkpoint(FULL)";
@@ -175,35 +193,41 @@ impl Log {
         let format = self.meta::<i64>("format")?;
         if let Some(later) = format.filter(|format| *format > FORMAT) {
             let what = format!("it has format {later}, of a later version of rmd: start that one");
-            return Err(rusqlite::Error::SqliteFailure(
-                rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_CANTOPEN),
-                Some(what),
-            ));
+            return Err(failure(SQLITE_CANTOPEN, what));
         }
-        if let Some(known) = self.meta::<Vec<u8>>("home")? {
-            self.id = home(&known);
+        if !has_log {
+            self.check_complete()?;
         }
+        self.load_identity(format.is_none())?;
         self.load_outcomes()?;
         self.next_run()?;
-        let id = self.id.0.to_be_bytes();
-        self.set_meta("format", FORMAT)?;
-        self.set_meta("home", id)
+        self.checkpoint();
+        Ok(())
     }
 
-    /// Begins another run, on disk.
+    /// Begins another run, on disk. Repairs the write-ahead log first, if necessary.
     pub(crate) fn next_run(&mut self) -> rusqlite::Result<()> {
+        let result = self.write_next_run();
+        self.files.note_write(&result);
+        result
+    }
+
+    fn write_next_run(&mut self) -> rusqlite::Result<()> {
         if !self.database.is_autocommit() {
             // The rollback of a failed write failed as well.
             self.database.execute_batch("ROLLBACK")?;
         }
+        let was_repaired = self.repair_files()?;
         let former = self.meta::<i64>("run")?.unwrap_or(0);
         // By the clock too: where an older copy of the database was restored, the runs that it does not know of are not used again.
-        let since_2020 = SystemTime::now().duration_since(UNIX_EPOCH + TO_2020);
-        let clock = since_2020.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(0));
+        let clock = i64::try_from(since_2020().as_millis()).unwrap_or(0);
         let run = clock.max(former + 1);
         self.set_meta("run", run)?;
         self.run = run.cast_unsigned();
         self.in_doubt.on_synced_write();
+        if was_repaired {
+            self.checkpoint();
+        }
         Ok(())
     }
 
@@ -232,6 +256,30 @@ impl Log {
             .database
             .prepare_cached("INSERT OR REPLACE INTO meta VALUES (?, ?)")?;
         statement.execute(params![name, value]).map(drop)
+    }
+
+    /// Returns a number from `meta`, or 0 if there is none.
+    fn meta_number(&self, name: &str) -> rusqlite::Result<u64> {
+        Ok(self.meta::<i64>(name)?.unwrap_or(0).cast_unsigned())
+    }
+
+    fn delete_meta(&self, name: &str) -> rusqlite::Result<()> {
+        let sql = "DELETE FROM meta WHERE name = ?";
+        self.database.execute(sql, [name]).map(drop)
+    }
+
+    /// Runs `f` as one synced write, between two batches.
+    fn atomically(
+        &mut self,
+        f: impl FnOnce(&mut Self) -> rusqlite::Result<()>,
+    ) -> rusqlite::Result<()> {
+        self.files.check()?;
+        self.database.execute_batch("BEGIN IMMEDIATE")?;
+        let result = f(self).and_then(|()| self.database.execute_batch("COMMIT"));
+        if !self.database.is_autocommit() {
+            let _ = self.database.execute_batch("ROLLBACK");
+        }
+        result
     }
 
     /// Returns what a home needs to know when it starts.
@@ -312,20 +360,8 @@ impl Log {
         let is_writing = std::mem::take(&mut self.is_writing);
         let decided = std::mem::take(&mut self.decided);
         let mut result = self.failed.take().map_or(Ok(()), Err);
-        if is_writing && result.is_ok() && inode(&self.path) != self.inode {
-            result = Err(rusqlite::Error::SqliteFailure(
-                rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_CANTOPEN),
-                Some(format!(
-                    "the file {} is gone, or another one",
-                    self.path.display()
-                )),
-            ));
-        }
         if is_writing && result.is_ok() {
-            result = self.database.execute_batch("COMMIT");
-            if result.as_ref().is_err_and(|error| !is_out_of_space(error)) {
-                self.in_doubt.on_failed_write(decided);
-            }
+            result = self.commit_checked(decided);
         }
         if result.is_err() {
             self.jobs.clear();
@@ -335,6 +371,17 @@ impl Log {
             let _ = self.database.execute_batch("ROLLBACK");
         }
         result
+    }
+
+    fn commit_checked(&mut self, decided: Vec<TransactionId>) -> rusqlite::Result<()> {
+        let log = self.files.check()?;
+        let exclusive = self.files.pause_commits();
+        let result = self.database.execute_batch("COMMIT");
+        if result.as_ref().is_err_and(|error| !is_out_of_space(error)) {
+            self.in_doubt.on_failed_write(decided);
+        }
+        drop(exclusive);
+        result.inspect(|()| self.checkpoint_if_due(log.bytes))
     }
 
     fn note<T: Default>(&self, result: rusqlite::Result<T>) -> T {
@@ -409,9 +456,22 @@ fn is_out_of_space(error: &rusqlite::Error) -> bool {
     })
 }
 
-/// The number of a file; 0: there is none.
-fn inode(path: &Path) -> u64 {
-    std::fs::metadata(path).map_or(0, |file| file.ino())
+/// Returns an error that is handled like one of SQLite with that code.
+fn failure(code: std::ffi::c_int, text: impl ToString) -> rusqlite::Error {
+    rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(code), Some(text.to_string()))
+}
+
+/// Returns the time since 2020, or zero if the clock is set to an earlier year.
+fn since_2020() -> Duration {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH + TO_2020);
+    since.unwrap_or_default()
+}
+
+/// Returns a random identity for a new database.
+pub(super) fn fresh_id() -> io::Result<HomeId> {
+    let mut random = [0; 16];
+    getrandom::fill(&mut random).map_err(io::Error::other)?;
+    Ok(HomeId(u128::from_be_bytes(random)))
 }
 
 fn part_of(bytes: &[u8]) -> rusqlite::Result<Part> {
@@ -426,7 +486,12 @@ fn homes_out(homes: &BTreeSet<HomeId>) -> Vec<u8> {
     homes.iter().flat_map(|home| home.0.to_be_bytes()).collect()
 }
 
+mod dump;
+mod files;
 mod find;
+mod identity;
+#[cfg(feature = "cli")]
+pub(crate) mod offline;
 mod outcomes;
 mod storage;
 #[cfg(test)]

@@ -6,19 +6,24 @@
 //! log           the database: one synced write for each batch           log
 //! ```
 
-use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use rm_core::session::packet::Welcome;
+use rm_process::FixedPath;
 use rm_txn::{HomeId, TransactionId};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use self::driver::{HomeDriver, HomeEvent};
-use self::log::{HomeAddress, Log};
+use self::backups::{DatabaseReader, DatabaseReaders};
+use self::driver::maintenance::Upkeep;
+use self::driver::{HomeDriver, HomeEvent, Question};
+use self::log::{DatabaseFiles, HomeAddress, Log, OwnerRecord, ServerName};
+use self::owners::DatabaseOwners;
 use self::places::{Places, same_identity};
 use self::requests::ObjectCallers;
 use self::responder::Responder;
@@ -29,11 +34,14 @@ use crate::connection::PendingConnection;
 use crate::context::{BoxFuture, NodeContext, ObjectService};
 use crate::error::StartError;
 use crate::executor::{AbortOnDrop, Executor};
+use crate::store::LockedDir;
 use crate::transport::Transport;
 
+mod backups;
 mod budget;
 mod driver;
 mod log;
+mod owners;
 mod participants;
 mod peers;
 mod places;
@@ -43,9 +51,14 @@ mod rights;
 mod submission;
 mod submitters;
 
+#[cfg(feature = "cli")]
+pub(crate) use self::log::offline;
 use self::participants::Job;
 pub(crate) use self::participants::Participants;
 pub use self::participants::{Change, Participant, Rejected};
+
+/// How often the driver checks its files and the age of its transactions.
+const TICK: Duration = Duration::from_secs(1);
 
 /// The settings of a home.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +68,14 @@ pub(crate) struct HomeSettings {
     /// Other homes, by name, and where they are.
     pub(crate) homes: Vec<(String, String)>,
     pub(crate) participants: Participants,
+    /// The name under which the data directory may have kept objects before.
+    pub(crate) renamed_from: Option<String>,
+    /// Whether the server's name is the host name.
+    pub(crate) has_default_name: bool,
+    /// Whether the server learns its peers from a cluster.
+    pub(crate) is_member: bool,
+    /// Whether the node has not locked the data directory.
+    pub(crate) must_lock: bool,
 }
 
 /// The face of a home to its connections.
@@ -68,6 +89,13 @@ pub(crate) struct ObjectHome {
     callers: ObjectCallers,
     /// How many transactions are under way.
     pending: AtomicUsize,
+    /// The stamp of the oldest of them at the last tick, or `u64::MAX`.
+    oldest_stamp: AtomicU64,
+    /// Whether the driver has yet to handle the last tick.
+    is_tick_queued: AtomicBool,
+    files: Arc<DatabaseFiles>,
+    owners: DatabaseOwners,
+    readers: DatabaseReaders,
     transport: Transport,
     participants: Participants,
     executor: Executor,
@@ -88,17 +116,69 @@ impl ObjectService for ObjectHome {
 
     fn stop(&self) -> BoxFuture<'_> {
         Box::pin(async {
+            self.readers.cancel_all();
             let (done, ended) = oneshot::channel();
             let _ = self.events.send(HomeEvent::Stop(done));
             let _ = ended.await;
         })
     }
 
-    #[cfg(feature = "metrics")]
-    fn pending(&self) -> usize {
-        // Relaxed: a number for people.
-        self.pending.load(Ordering::Relaxed)
+    fn disk_fault(&self) -> Option<String> {
+        self.files.fault()
     }
+
+    #[cfg(feature = "metrics")]
+    fn pending(&self) -> (usize, Duration) {
+        // Relaxed: both numbers are only reported.
+        let oldest = self.oldest_stamp.load(Ordering::Relaxed);
+        let age = crate::clock::stamp_now().as_nanos().saturating_sub(oldest);
+        (
+            self.pending.load(Ordering::Relaxed),
+            Duration::from_nanos(age),
+        )
+    }
+}
+
+/// Converts an error of the database in `dir` into the reason why the node does not start.
+fn start_error(dir: &FixedPath, error: rusqlite::Error) -> StartError {
+    use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
+    let path = dir.resolved().join(log::FILE);
+    match error.sqlite_error_code() {
+        Some(DatabaseCorrupt | NotADatabase) => StartError::ObjectsDamaged {
+            path,
+            what: error.to_string(),
+        },
+        _ => StartError::DataDir {
+            path,
+            source: io::Error::other(error),
+        },
+    }
+}
+
+/// Opens the database, unless it belongs to another server name.
+fn open_log(dir: &FixedPath, name: &str, settings: &HomeSettings) -> Result<Log, StartError> {
+    let unusable = |error| start_error(dir, error);
+    let lock = settings.must_lock.then(|| LockedDir::take(dir.clone()));
+    let (lock, participants) = (lock.transpose()?, settings.participants.clone());
+    let mut log = Log::open(dir.resolved(), log::fresh_id()?, participants).map_err(unusable)?;
+    log.dir_lock = lock;
+    let server = ServerName {
+        name,
+        is_default: settings.has_default_name,
+        renamed_from: settings.renamed_from.as_deref(),
+    };
+    if let Some(owner) = log.other_owner(server).map_err(unusable)? {
+        let text = format!(
+            "its objects belong to the server '{owner}', not to '{name}': start with --name \
+             {owner}, or rename them with 'rmctl objects rename {owner} {name} --data-dir DIR'"
+        );
+        return Err(StartError::DataDir {
+            path: dir.given().into(),
+            source: io::Error::new(io::ErrorKind::InvalidData, text),
+        });
+    }
+    log.claim(server).map_err(unusable)?;
+    Ok(log)
 }
 
 impl ObjectHome {
@@ -106,27 +186,12 @@ impl ObjectHome {
     pub(crate) fn open(
         context: &Arc<NodeContext>,
         transport: Transport,
-        dir: &Path,
+        dir: &FixedPath,
         settings: HomeSettings,
     ) -> Result<Arc<Self>, StartError> {
-        let unusable = |error: rusqlite::Error| {
-            use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
-            let path = dir.join(log::FILE);
-            match error.sqlite_error_code() {
-                Some(DatabaseCorrupt | NotADatabase) => StartError::ObjectsDamaged {
-                    path,
-                    what: error.to_string(),
-                },
-                _ => StartError::DataDir {
-                    path,
-                    source: std::io::Error::other(error),
-                },
-            }
-        };
-        let mut random = [0; 16];
-        getrandom::fill(&mut random).map_err(std::io::Error::other)?;
-        let id = HomeId(u128::from_be_bytes(random));
-        let log = Log::open(dir, id, settings.participants.clone()).map_err(unusable)?;
+        let unusable = |error| start_error(dir, error);
+        let log = open_log(dir, &context.name, &settings)?;
+        let suspension = log.suspension().map_err(unusable)?;
         let places = Places::default();
         places.remember(log.places().map_err(unusable)?);
         let own = HomeAddress {
@@ -144,6 +209,11 @@ impl ObjectHome {
             places,
             callers: ObjectCallers::default(),
             pending: AtomicUsize::new(0),
+            oldest_stamp: AtomicU64::new(u64::MAX),
+            is_tick_queued: AtomicBool::new(false),
+            files: Arc::clone(&log.files),
+            owners: DatabaseOwners::new(log.generation(), log.owners().map_err(unusable)?),
+            readers: DatabaseReaders::default(),
             transport,
             participants: settings.participants,
             executor: context.executor.clone(),
@@ -151,18 +221,35 @@ impl ObjectHome {
             ended: context.ended.clone(),
             context: Arc::downgrade(context),
         });
-        let driver = HomeDriver::new(log, Arc::downgrade(&home)).map_err(unusable)?;
+        let mut driver = HomeDriver::new(log, Arc::downgrade(&home)).map_err(unusable)?;
+        driver.set_suspension(suspension.as_deref());
         thread::Builder::new()
             .name("rm-objects".into())
             .spawn(move || driver.run(&inbox))
             .map_err(StartError::NoThread)?;
         home.greet();
-        let (ended, stopped) = (context.ended.clone(), Arc::clone(&home));
-        context.executor.spawn(async move {
-            ended.cancelled().await;
-            stopped.stop().await;
-        });
+        let executor = &context.executor;
+        executor.spawn(Arc::clone(&home).meet_peers(settings.is_member));
+        executor.spawn(Arc::clone(&home).tick_until_stopped());
         Ok(home)
+    }
+
+    async fn tick_until_stopped(self: Arc<Self>) {
+        while timeout(TICK, self.ended.cancelled()).await.is_err() {
+            // Relaxed: the flag only keeps ticks from piling up while the disk hangs.
+            if !self.is_tick_queued.swap(true, Ordering::Relaxed) {
+                self.tell(HomeEvent::Upkeep(Upkeep::Tick));
+            }
+        }
+        self.stop().await;
+    }
+
+    /// Publishes the generation of the database, and why its objects are suspended.
+    fn set_suspension(&self, generation: u64, message: Option<String>) {
+        if let Some(context) = self.context.upgrade() {
+            context.operators.set_objects(message.is_some());
+        }
+        self.owners.set_own_state(generation, message);
     }
 
     fn note_pending(&self, count: usize) {
@@ -170,9 +257,25 @@ impl ObjectHome {
         self.pending.store(count, Ordering::Relaxed);
     }
 
+    /// Passes an event to the driver. Backups bypass the driver, which waits while one pauses it.
     fn tell(&self, event: HomeEvent) {
-        // After the thread has ended there is nobody to tell: the connection ends soon.
-        let _ = self.events.send(event);
+        use pb::maintenance::Request;
+        let HomeEvent::Asked(Question::Maintenance(request, who), reply) = event else {
+            // After the thread has ended, the connection ends soon too.
+            return drop(self.events.send(event));
+        };
+        let Some(home) = reply.caller.home.upgrade() else {
+            return;
+        };
+        match request.request {
+            Some(Request::Status(keys)) => DatabaseReader::spawn(home, who, Some(keys), reply),
+            Some(Request::BeginBackup(_)) => DatabaseReader::spawn(home, who, None, reply),
+            Some(Request::Backup(step)) => self.readers.forward(step, reply),
+            _ => {
+                let question = Question::Maintenance(request, who);
+                let _ = self.events.send(HomeEvent::Asked(question, reply));
+            }
+        }
     }
 
     fn start_job(&self, job: Job) {
@@ -180,17 +283,19 @@ impl ObjectHome {
         self.participants.start(job, &self.executor, events);
     }
 
-    /// Takes over what the cluster knows of its members.
-    fn learn_members(&self) {
+    /// Learns the addresses of the cluster's members. Returns `false` if there is no view.
+    fn learn_members(&self) -> bool {
         let domain = self.context.upgrade().and_then(|context| context.domain());
-        if let Some(view) = domain.and_then(|domain| domain.view()) {
-            let members = view.members().iter();
-            let members = members.filter(|member| member.name != self.node.as_bytes());
-            self.places.tell(members.map(|member| {
-                let name = String::from_utf8_lossy(&member.name).into_owned();
-                (name, member.address.clone())
-            }));
-        }
+        let Some(view) = domain.and_then(|domain| domain.view()) else {
+            return false;
+        };
+        let members = view.members().iter();
+        let members = members.filter(|member| member.name != self.node.as_bytes());
+        self.places.tell(members.map(|member| {
+            let name = String::from_utf8_lossy(&member.name).into_owned();
+            (name, member.address.clone())
+        }));
+        true
     }
 
     /// Another home says who it is. Returns that.
@@ -212,6 +317,20 @@ impl ObjectHome {
         for (home, place) in introduced.inspect_err(|why| tracing::error!("{why}"))? {
             self.tell(HomeEvent::Place(home, place));
         }
+        let expected = introduction.owners.iter().find(|it| it.node == self.node);
+        let expected = expected.and_then(|owner| {
+            Some(OwnerRecord {
+                home: wire::home_in(&owner.home).ok()?,
+                generation: owner.generation,
+                version: owner.version,
+            })
+        });
+        self.tell(HomeEvent::Upkeep(Upkeep::Introduced {
+            node: introduction.node.clone(),
+            home,
+            generation: introduction.generation,
+            expected,
+        }));
         self.tell(HomeEvent::IsBack);
         Ok(home)
     }

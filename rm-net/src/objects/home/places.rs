@@ -58,6 +58,17 @@ impl Places {
         self.table().told.extend(nodes);
     }
 
+    /// Removes all records of a server. Returns `true` if there were any.
+    pub(super) fn forget(&self, node: &str) -> bool {
+        let mut table = self.table();
+        let seen = table.seen.extract_if(|_, place| place.node == node);
+        let seen: Vec<_> = seen.map(|(home, _)| home).collect();
+        table.outlets.retain(|home, _| !seen.contains(home));
+        table.present.remove(node);
+        table.refusals.remove(node);
+        table.told.remove(node).is_some() || !seen.is_empty()
+    }
+
     /// All names, and where they are.
     pub(super) fn all(&self) -> BTreeMap<String, String> {
         let table = self.table();
@@ -284,7 +295,11 @@ impl ObjectHome {
     }
 
     /// Calls that name, unless somebody else does already: of many who want it one calls.
-    fn call_once(self: &Arc<Self>, node: &str, address: &str) -> watch::Receiver<Option<HomeId>> {
+    pub(super) fn call_once(
+        self: &Arc<Self>,
+        node: &str,
+        address: &str,
+    ) -> watch::Receiver<Option<HomeId>> {
         let (tell, told) = watch::channel(None);
         match self.places.table().calls.entry(node.into()) {
             Entry::Occupied(known) => return known.get().clone(),
@@ -309,7 +324,10 @@ impl ObjectHome {
     /// Returns what this home says of itself, and of others.
     pub(super) fn introduction(&self) -> pb::Introduction {
         let places = self.places.all().into_iter();
+        let (generation, owners) = self.owners.announce();
         pb::Introduction {
+            generation: Some(generation),
+            owners,
             confirms: true,
             home: wire::home_out(self.id),
             node: self.node.clone(),

@@ -1,16 +1,38 @@
-//! The check of transactions that have been under way for long: they keep their objects from others.
+//! The checks of an object server: its database, and transactions that keep objects locked.
 
 use std::time::Duration;
 
 use super::super::finding::{Finding, Severity};
+use super::super::probe::ServerFacts;
 use crate::cli::output::span;
+use crate::cli::status::is_set;
 use crate::objects::wire::id_in;
 use crate::objects::wire::pb::pending_entry::Role;
 use crate::objects::wire::pb::{PendingEntry, PendingList};
+use crate::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
 
 const CHECK: &str = "objects";
 /// Whatever takes longer waits for somebody who is away.
 const LONG: Duration = Duration::from_secs(60);
+
+/// Returns a finding if the server keeps objects and cannot serve them.
+pub(super) fn unusable(address: &str, seen: &ServerFacts) -> Option<Finding> {
+    let fail =
+        |text: &str, advice: &str| Finding::bad(Severity::Fail, CHECK, address, text, advice);
+    if is_set(&seen.status, OBJECTS_SUSPENDED) {
+        let advice = format!(
+            "start the server on its own data directory, restore a backup, or accept the loss \
+             with 'rmctl objects accept {}'",
+            seen.status.name
+        );
+        let text = "the objects are suspended: the database is blank, outdated or another one";
+        return Some(fail(text, &advice));
+    }
+    let dir = seen.health.as_ref()?.data_dir.as_ref()?;
+    let text = format!("objects cannot be changed: {}", dir.error);
+    let advice = "repair the disk; if objects.db is lost, stop the server and use 'rmctl restore'";
+    (is_set(&seen.status, KEEPS_OBJECTS) && !dir.error.is_empty()).then(|| fail(&text, advice))
+}
 
 /// Returns what of the transactions at one server is worth a word.
 pub(super) fn all(address: &str, pending: &PendingList) -> Finding {

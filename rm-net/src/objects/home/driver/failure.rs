@@ -88,7 +88,7 @@ impl HomeDriver {
     /// Tells the clients of a transaction that it was refused, unless it was committed before the
     /// disk failed. While its outcome is unknown the clients keep waiting, and a client that times
     /// out reports an unknown outcome.
-    fn fail(&mut self, id: TransactionId, replies: Vec<Responder>, why: &str) {
+    pub(super) fn fail(&mut self, id: TransactionId, replies: Vec<Responder>, why: &str) {
         use pb::response::Answer;
         if replies.is_empty() {
             return;

@@ -16,7 +16,10 @@ const SAID: &[Field] = &[
     Field::new("Said.response", 3, 1, RESPONSE),
     Field::new("Said.message", 4, 1, MESSAGE),
 ];
-const INTRODUCTION: &[Field] = &[Field::new("Introduction.places", 4, PLACES_MAX, &[])];
+const INTRODUCTION: &[Field] = &[
+    Field::new("Introduction.places", 4, PLACES_MAX, &[]),
+    Field::new("Introduction.owners", 7, PLACES_MAX, &[]),
+];
 const REQUEST: &[Field] = &[
     Field::new("Request.run", 2, 1, TRANSACTION),
     Field::new("Request.read", 4, 1, KEYS),
@@ -29,7 +32,10 @@ const RESPONSE: &[Field] = &[
     Field::new("Response.values", 3, 1, VALUES),
     Field::new("Response.pending", 5, 1, PENDING),
     Field::new("Response.sums", 8, 1, SUMS),
+    Field::new("Response.maintenance", 9, 1, MAINTENANCE),
 ];
+const MAINTENANCE: &[Field] = &[Field::new("MaintenanceReply.status", 1, 1, STATUS)];
+const STATUS: &[Field] = &[Field::new("ObjectsStatus.keys", 3, KEYS_MAX, &[])];
 const VALUES: &[Field] = &[Field::new("Values.values", 1, KEYS_MAX, &[])];
 const SUMS: &[Field] = &[Field::new("Sums.values", 2, HOMES_MAX * STEPS_MAX, &[])];
 const PENDING: &[Field] = &[Field::new("PendingList.entries", 1, PENDING_MAX, ENTRY)];

@@ -1,0 +1,156 @@
+//! Remembers which database each server name has, and tells the other servers.
+//!
+//! A server on a blank or outdated data directory cannot know that by itself. It learns it from
+//! the introductions of its peers, and then suspends its objects. So that this happens before the
+//! first write, a server with an empty database contacts all known peers when it starts.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rm_txn::{HomeId, Version};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::ObjectHome;
+use super::driver::HomeEvent;
+use super::driver::maintenance::Upkeep;
+use super::log::OwnerRecord;
+use crate::objects::wire::{self, pb};
+
+/// How long a server with an empty database waits for its peers before it serves requests.
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a starting cluster member checks whether it knows the other members.
+const VIEW_POLL: Duration = Duration::from_millis(20);
+
+/// What this server knows about the databases of all servers, including its own.
+#[derive(Debug)]
+pub(super) struct DatabaseOwners(Mutex<OwnerTable>);
+
+#[derive(Debug)]
+struct OwnerTable {
+    generation: u64,
+    /// The message for clients while this server's objects are suspended.
+    suspension: Option<String>,
+    peers: BTreeMap<String, OwnerRecord>,
+    /// The peers whose version has risen since it was last saved.
+    unsaved: BTreeMap<String, OwnerRecord>,
+}
+
+impl DatabaseOwners {
+    pub(super) fn new(generation: u64, peers: BTreeMap<String, OwnerRecord>) -> Self {
+        Self(Mutex::new(OwnerTable {
+            generation,
+            suspension: None,
+            peers,
+            unsaved: BTreeMap::new(),
+        }))
+    }
+
+    fn table(&self) -> MutexGuard<'_, OwnerTable> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns why this server's objects are suspended, and what to do.
+    pub(super) fn suspension(&self) -> Option<String> {
+        self.table().suspension.clone()
+    }
+
+    pub(super) fn set_own_state(&self, generation: u64, suspension: Option<String>) {
+        let mut table = self.table();
+        (table.generation, table.suspension) = (generation, suspension);
+    }
+
+    /// Returns this server's generation and the records of its peers, for an introduction.
+    pub(super) fn announce(&self) -> (u64, Vec<pb::Owner>) {
+        let table = self.table();
+        let owners = table.peers.iter().map(|(node, record)| pb::Owner {
+            node: node.clone(),
+            home: wire::home_out(record.home),
+            generation: record.generation,
+            version: record.version,
+        });
+        (table.generation, owners.collect())
+    }
+
+    /// Records a peer's introduction. Returns the record to save, if it has changed.
+    ///
+    /// A peer of an earlier version sends no generation and cannot be accepted, so its new
+    /// database is only reported.
+    pub(super) fn on_introduction(
+        &self,
+        node: &str,
+        home: HomeId,
+        generation: Option<u64>,
+    ) -> Option<OwnerRecord> {
+        let mut table = self.table();
+        if let Some(known) = table.peers.get(node) {
+            let is_newer = generation.is_some_and(|it| it > known.generation);
+            if known.home == home && !is_newer {
+                return None;
+            }
+            if generation.is_some() && !is_newer {
+                tracing::error!(
+                    "the server '{node}' has started on another data directory, and its objects \
+                     are suspended: see 'rmctl objects status'"
+                );
+                return None;
+            }
+            tracing::warn!(
+                "the object database of '{node}' was restored or replaced: that server may have \
+                 lost its part of transactions that are committed here"
+            );
+        }
+        let record = OwnerRecord {
+            home,
+            generation: generation.unwrap_or(0),
+            version: 0,
+        };
+        table.peers.retain(|_, other| other.home != home);
+        table
+            .unsaved
+            .retain(|name, other| name != node && other.home != home);
+        table.peers.insert(node.into(), record);
+        Some(record)
+    }
+
+    /// Records that the database `home` has `version` on disk.
+    pub(super) fn on_version(&self, home: HomeId, version: Version) {
+        let OwnerTable { peers, unsaved, .. } = &mut *self.table();
+        let peer = peers.iter_mut().find(|(_, record)| record.home == home);
+        if let Some((node, record)) = peer.filter(|(_, record)| record.version < version) {
+            record.version = version;
+            unsaved.insert(node.clone(), *record);
+        }
+    }
+
+    pub(super) fn take_unsaved(&self) -> BTreeMap<String, OwnerRecord> {
+        std::mem::take(&mut self.table().unsaved)
+    }
+
+    pub(super) fn forget(&self, node: &str) {
+        let mut table = self.table();
+        table.peers.remove(node);
+        table.unsaved.remove(node);
+    }
+}
+
+impl ObjectHome {
+    /// Exchanges introductions with the peers that this database has never met.
+    pub(super) async fn meet_peers(self: Arc<Self>, is_member: bool) {
+        while is_member && !self.learn_members() {
+            if self.ended.is_cancelled() {
+                return;
+            }
+            sleep(VIEW_POLL).await;
+        }
+        let met: Vec<_> = self.places.names().into_values().collect();
+        let peers = self.places.all().into_iter();
+        let peers = peers.filter(|(node, _)| !met.contains(node));
+        let calls = peers.map(|(node, address)| self.call_once(&node, &address));
+        let deadline = Instant::now() + PEER_TIMEOUT;
+        for mut call in calls.collect::<Vec<_>>() {
+            let _ = timeout_at(deadline, call.wait_for(Option::is_some)).await;
+        }
+        self.tell(HomeEvent::Upkeep(Upkeep::PeersMet));
+    }
+}
