@@ -2,6 +2,8 @@
 //! their disks in between.
 #![cfg(feature = "objects")]
 
+#[path = "cli_txn/fences.rs"]
+mod fences;
 #[path = "cli_txn/scripts.rs"]
 mod scripts;
 mod support;

@@ -147,3 +147,17 @@ fn without_the_flag_arguments_are_taken_byte_for_byte() {
     get.arg(OsStr::from_bytes(b"n1:-k@1\xff\\n"));
     assert_eq!(finish(get).stdout, b"-v=@\xfe\\n");
 }
+
+#[test]
+fn a_put_that_is_interrupted_before_it_has_a_connection_says_that_nothing_was_done() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("silent.sock");
+    let server = std::os::unix::net::UnixListener::bind(&path).expect("bound");
+    let endpoint = format!("unix:{}", path.display());
+    let put = ["--endpoints", &endpoint, "txn", "put", "-w", "60", "n1:a=1"];
+    let mut put = Running::start(crate::support::rmctl(&put));
+    let _connection = server.accept().expect("the command connects");
+    put.signal(Signal::TERM);
+    assert!(put.errors.find("nothing was done").is_some());
+    assert_eq!(put.end().code(), Some(143));
+}

@@ -25,12 +25,14 @@ pub(crate) use self::objects::RestoreArgs;
 pub(crate) use self::objects::{BackupArgs, ObjectsArgs, ObjectsCommand, ServerCommandArgs};
 pub(crate) use self::op::{OpArgs, OpCommand, RunArgs};
 pub(crate) use self::parse::{
-    in_one_line, name_of, parse, refuse, type_in_words, variable_name, without_empty,
+    in_one_line, name_of, parse, parse_type, refuse, type_in_words, variable_name, without_empty,
 };
-use self::parse::{parse_address, parse_reason, parse_span, parse_type};
+use self::parse::{parse_address, parse_reason, parse_span};
 pub(crate) use self::rmd::{LogFormat, Rmd};
 pub(crate) use self::tls::TlsArgs;
-pub(crate) use self::txn::{GetArgs, PutArgs, SettleArgs, TxnArgs, TxnCommand};
+pub(crate) use self::txn::{
+    GetArgs, MarkArgs, MarkCommand, PutArgs, SettleArgs, TxnArgs, TxnCommand,
+};
 
 mod counter;
 #[cfg(target_os = "linux")]
@@ -214,6 +216,7 @@ The command finds in its environment:
   RM_LOCK   the name of the lock
   RM_MODE   read or write; with --mode its two letters, such as PW
   RM_FENCE  the fencing token: pass it to the store, which must refuse smaller ones
+  RM_HOLDS  the locks of this and all enclosing calls, for 'rmctl txn put --fenced'
 With several locks, RM_LOCK and RM_FENCE have a line for each, in the same order (sorted by name).
 
 Exit codes: the command's own; 128+n if signal n ended it; 1 (or -E) somebody else has the lock;

@@ -110,7 +110,7 @@ const TYPES: [(TypeId, &str); 4] = [
 ];
 
 /// A type, by name or number.
-pub(super) fn parse_type(text: &str) -> Result<TypeId, &'static str> {
+pub(crate) fn parse_type(text: &str) -> Result<TypeId, &'static str> {
     let named = TYPES.iter().find(|(_, name)| *name == text);
     let number = || text.parse().ok().map(TypeId);
     let found = named.map(|(id, _)| *id).or_else(number);

@@ -3,10 +3,14 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand};
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::resource::ResourceType as _;
+use rm_rwlock::RwLockType;
 use rm_txn::TransactionId;
 
-use super::parse::{parse_reason, parse_span};
+use super::parse::{name_of, parse_reason, parse_span, parse_type};
 
 #[derive(Args, Debug)]
 pub(crate) struct TxnArgs {
@@ -35,6 +39,9 @@ pub(crate) enum TxnCommand {
     /// End a transaction whose coordinator, or one of whose participants, is gone for good
     #[command(after_help = SETTLE_HELP)]
     Settle(SettleArgs),
+    /// List, reset or raise fencing marks: the highest token that a server has seen for each lock
+    #[command(after_help = MARK_HELP)]
+    Mark(MarkArgs),
 }
 
 #[derive(Args, Debug)]
@@ -48,6 +55,9 @@ pub(crate) struct PutArgs {
     /// Set this object to the contents of a file; '-' is standard input
     #[arg(long, value_name = "NODE:KEY=FILE")]
     pub(crate) file: Vec<OsString>,
+    /// Add N, which may be negative, to this object and print the result. An absent object is 0
+    #[arg(long, value_name = "NODE:KEY=N")]
+    pub(crate) add: Vec<OsString>,
     /// Decode \xNN, \n, \r, \t and \\ in keys and values
     #[arg(long)]
     pub(crate) escaped: bool,
@@ -64,7 +74,7 @@ pub(crate) struct PutArgs {
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) label: String,
     /// The objects and their new values
-    #[arg(value_name = "NODE:KEY=VALUE", required_unless_present_any = ["delete", "file"])]
+    #[arg(value_name = "NODE:KEY=VALUE", required_unless_present_any = ["add", "delete", "file"])]
     pub(crate) changes: Vec<OsString>,
 }
 
@@ -106,14 +116,59 @@ pub(crate) struct SettleArgs {
     pub(crate) reason: String,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct MarkArgs {
+    /// Object servers to act on [default: all that are known]
+    #[arg(long, global = true, value_name = "NODE,..", value_delimiter = ',')]
+    pub(crate) at: Vec<String>,
+    #[command(subcommand)]
+    pub(crate) command: MarkCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MarkCommand {
+    /// List the marks
+    Ls,
+    /// Delete the mark of a lock, so that the server accepts lower tokens again
+    Reset {
+        /// Confirm that the mark no longer protects against earlier holders (required)
+        #[arg(long, required = true)]
+        force: bool,
+        /// Reason to record in the audit log
+        #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
+        reason: String,
+        /// Resource type: rw-lock, dlm, byte-range, semaphore or a numeric type ID
+        #[arg(long = "type", value_name = "TYPE", default_value = RwLockType::NAME, value_parser = parse_type)]
+        type_id: TypeId,
+        /// Name of the lock
+        #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
+        name: ResourceKey,
+    },
+    /// Raise the marks to the tokens of every enclosing 'rmctl lock' and 'rmctl op run'
+    Raise,
+}
+
+const MARK_HELP: &str = "\
+  rmctl lock volumes/42 -- rmctl txn mark raise --at n1,n2
+  rmctl txn mark reset --force --reason 'new lock service' volumes/42
+
+Each server is handled separately, and all three commands are safe to repeat.
+
+Exit status:
+  0   done at every server      77   permission denied
+  1   a transaction blocks it   113  a lock was lost
+  64  invalid arguments         114  the outcome at a server is unknown
+  75  a server is unavailable";
+
 const PUT_HELP: &str = "\
   rmctl txn put n1:accounts/ann=70 n2:accounts/ben=130 --if n1:accounts/ann@12
+  number=$(rmctl txn put --add n1:orders/last=1)
 
 A key ends at the first '='. With --escaped, write \\x3d for a '=' in a key and \\x00 for NUL.
 
 Exit status:
   0      committed
-  1      an object has another version, or another transaction blocks it
+  1      an object has another version, is blocked, or cannot be added to
   64     invalid arguments
   75     a server is unavailable
   77     permission denied

@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::environment;
 use super::exec::{self, StartReport};
 use super::take::Taken;
 use super::terminal::Terminal;
@@ -174,37 +175,9 @@ fn start(
     let program = &command[0];
     let mut command = exec::tied(command, report, output);
     command.process_group(0);
-    for (name, value) in environment(taken) {
-        command.env(name, value);
-    }
+    environment::export(taken, &mut command);
     let child = Command::from(command).kill_on_drop(true).spawn();
     child.map_err(|error| exec::cannot_run(program, &error))
-}
-
-/// The environment of the command: the names, the mode and the fencing tokens, where there are any.
-fn environment(taken: &Taken) -> impl Iterator<Item = (&'static str, OsString)> {
-    use std::os::unix::ffi::OsStringExt as _;
-
-    let (names, fences): (Vec<_>, Vec<_>) = taken
-        .fences()
-        .into_iter()
-        .map(|(name, fence)| (name, fence.to_string()))
-        .unzip();
-    let fences = ("RM_FENCE", fences.join("\n").into());
-    let both = [
-        ("RM_LOCK", OsString::from_vec(names.join(&b'\n'))),
-        ("RM_MODE", taken.mode().into()),
-    ];
-    let operation = taken.operation().into_iter().flat_map(|working| {
-        let id = ("RM_OP", working.operation.id().to_string().into());
-        let journal = working
-            .journal
-            .as_ref()
-            .map(|node| ("RM_JOURNAL", node.into()));
-        [Some(id), journal].into_iter().flatten()
-    });
-    let fences = taken.is_fenced().then_some(fences);
-    both.into_iter().chain(fences).chain(operation)
 }
 
 fn send(group: Pid, signal: Signal) {

@@ -10,6 +10,7 @@
 //! watchdog  kills what is left of the command when rmctl is gone
 //! watch     when to warn, end or kill the command: a decision, without a clock
 //! terminal  who has the terminal, so that Ctrl-C and Ctrl-Z mean the command
+//! environment  the variables of the command
 //! child     runs the command: signals, the lease, the exit code
 //! ```
 
@@ -29,6 +30,7 @@ use crate::Client;
 
 mod causes;
 pub(in crate::cli) mod child;
+pub(in crate::cli) mod environment;
 mod exec;
 mod files;
 mod six_modes;

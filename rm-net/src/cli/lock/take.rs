@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::id::ResourceKey;
+use rm_core::id::{ResourceKey, TypeId};
 use rm_core::message::BlockerKind;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::Domain;
@@ -18,7 +18,7 @@ use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LostLock, Named};
 use rm_rwlock::{AcquireError, LockMode, RwLockType};
 
 use super::causes::{self, Awaited, Cause, Sought};
-use super::{files, six_modes};
+use super::{environment, files, six_modes};
 use crate::Client;
 use crate::cli::args::ModeArgs;
 use crate::cli::exit::{Exit, Failure};
@@ -31,6 +31,8 @@ pub(crate) struct Taken {
     guards: Guards,
     /// It knows why something was taken away. Files have none.
     domain: Option<Domain>,
+    /// The addresses of the lock service.
+    issuer: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -126,7 +128,13 @@ pub(crate) async fn take(
         Err(error) => return Err(Failure::new(Exit::USAGE, error)),
     };
     let domain = Some(client.domain().clone());
-    let taken = Taken { guards, domain };
+    let issuer = Vec::new();
+    let taken = Taken {
+        guards,
+        domain,
+        issuer,
+    }
+    .issued_by(endpoints);
     // An earlier lock can be lost during the wait for a later one.
     if let Some(LostLock { name, why }) = taken.current_loss() {
         let why = AcquireError::SessionLost(why);
@@ -169,6 +177,7 @@ impl From<files::FileGuards> for Taken {
         Self {
             guards: Guards::Files(guards),
             domain: None,
+            issuer: Vec::new(),
         }
     }
 }
@@ -178,11 +187,31 @@ impl From<Working> for Taken {
         Self {
             guards: Guards::Operation(Box::new(working)),
             domain: None,
+            issuer: Vec::new(),
         }
     }
 }
 
 impl Taken {
+    /// Records that the locks come from the lock service at `endpoints`.
+    pub(crate) fn issued_by(mut self, endpoints: &[String]) -> Self {
+        self.issuer = environment::portable_addresses(endpoints);
+        self
+    }
+
+    /// Returns the addresses of the lock service, if they were recorded.
+    pub(crate) fn issuer(&self) -> &[String] {
+        &self.issuer
+    }
+
+    /// Returns the resource type of the locks.
+    pub(crate) const fn type_id(&self) -> TypeId {
+        match self.guards {
+            Guards::ReadWrite(..) | Guards::Files(_) | Guards::Operation(_) => RwLockType::ID,
+            Guards::SixModes(..) => DlmType::ID,
+        }
+    }
+
     /// The operation, if it is one.
     pub(crate) fn operation(&self) -> Option<&Working> {
         match &self.guards {
@@ -279,10 +308,7 @@ impl Taken {
     fn in_words(&self, lost: &LostLock) -> String {
         let key = ResourceKey::new(&lost.name).ok();
         let reason = key.filter(|_| lost.why == LostReason::Revoked);
-        let type_id = match self.guards {
-            Guards::ReadWrite(..) | Guards::Files(_) | Guards::Operation(_) => RwLockType::ID,
-            Guards::SixModes(..) => DlmType::ID,
-        };
+        let type_id = self.type_id();
         let reason = reason.and_then(|key| self.domain.as_ref()?.release_reason(type_id, &key));
         match reason {
             Some(reason) => format!("{lost}: {}", output::tame(&reason)),

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+pub(super) use self::fences::locks_of_environment;
 pub(super) use self::get::ObjectLine;
 pub(super) use self::list::TransactionLine;
+pub(super) use self::mark::MarkLine;
 pub(super) use self::put::CommittedLine;
 pub(super) use self::show::FateLine;
 use super::args::{TxnArgs, TxnCommand};
@@ -14,8 +16,10 @@ use super::servers::past_agent;
 use crate::executor::{Executor, Threads};
 use crate::objects::{CommitError, ObjectClient};
 
+mod fences;
 mod get;
 mod list;
+mod mark;
 mod names;
 mod put;
 mod settle;
@@ -31,6 +35,7 @@ pub(crate) async fn run(
         TxnCommand::Put(args) => put::run(endpoints, &args, output).await,
         TxnCommand::Get(args) => get::run(endpoints, &args, output).await,
         TxnCommand::Ls => list::print(&list::pending(&client.await?).await?, None, output),
+        TxnCommand::Mark(args) => mark::run(endpoints, &args, output).await,
         TxnCommand::Show { id, at } => show::run(&client.await?, id, at.as_deref(), output).await,
         TxnCommand::Settle(args) => settle::run(&client.await?, &args, output).await,
     }
@@ -59,27 +64,4 @@ impl From<CommitError> for Failure {
         };
         Self::new(exit, tame(&error.to_string()))
     }
-}
-
-/// The locks that `rmctl lock` holds for this process, with their tokens.
-pub(super) fn locks_of_environment() -> Result<Vec<(String, u64)>, Failure> {
-    let missing = || {
-        Failure::new(
-            Exit::USAGE,
-            "--fenced finds no lock: RM_LOCK and RM_FENCE are not set",
-        )
-        .hint("run it by 'rmctl lock NAME -- rmctl txn put --fenced ..'")
-    };
-    let variable = |name| std::env::var(name).map_err(|_| missing());
-    let (locks, tokens) = (variable("RM_LOCK")?, variable("RM_FENCE")?);
-    if locks.split('\n').count() != tokens.split('\n').count() {
-        let error = "the name of a lock with a line break in it cannot be told apart from two: --fenced needs another name";
-        return Err(Failure::new(Exit::USAGE, error));
-    }
-    let pairs: Option<Vec<_>> = locks
-        .lines()
-        .zip(tokens.lines())
-        .map(|(lock, token)| Some((lock.to_owned(), token.parse().ok()?)))
-        .collect();
-    pairs.filter(|pairs| !pairs.is_empty()).ok_or_else(missing)
 }

@@ -45,6 +45,12 @@ impl ArgumentSyntax {
         self.number(argument, b'@', "say NODE:KEY@VERSION", why)
     }
 
+    /// Parses `NODE:KEY=N`.
+    pub(super) fn amount(self, argument: &OsStr) -> Result<(Object, i64), Failure> {
+        let why = "is not a signed 64-bit integer";
+        self.number(argument, b'=', "say NODE:KEY=N", why)
+    }
+
     /// Splits at the first `=` after the node's name.
     fn assignment<'a>(
         self,

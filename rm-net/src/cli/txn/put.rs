@@ -17,8 +17,9 @@ use rm_txn::TransactionId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::fences::InheritedFences;
 use super::names::{ArgumentSyntax, display};
-use super::{locks_of_environment, object_client};
+use super::object_client;
 use crate::cli::args::PutArgs;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, tame};
@@ -39,12 +40,37 @@ pub(in crate::cli) struct CommittedLine {
     id: String,
     /// The new version of every object that the transaction changed.
     version: u64,
+    /// The results of `--add`, in the order of the arguments.
+    sums: Vec<SumEntry>,
+}
+
+/// The result of one `--add`.
+#[derive(JsonSchema, Serialize)]
+struct SumEntry {
+    /// The object's name, with backslash escapes as `--escaped` reads them.
+    name: String,
+    /// The object's new value.
+    value: i64,
+    /// The same value as a string, for readers whose numbers have only 53 bits.
+    value_text: String,
+}
+
+impl CommittedLine {
+    /// Returns the sums, one per line, or the version if there are none.
+    fn text(&self) -> String {
+        if self.sums.is_empty() {
+            return format!("done: version {}", self.version);
+        }
+        let sums = self.sums.iter().map(|sum| sum.value.to_string());
+        sums.collect::<Vec<_>>().join("\n")
+    }
 }
 
 /// The changes and conditions on the command line.
 struct PutSteps {
     values: Vec<(Object, Vec<u8>)>,
     deletions: Vec<Object>,
+    additions: Vec<(Object, i64)>,
     expected: Vec<(Object, u64)>,
 }
 
@@ -57,6 +83,7 @@ impl PutSteps {
         let mut steps = Self {
             values: parse_all(&args.changes, |it| syntax.value(it))?,
             deletions: parse_all(&args.delete, |it| syntax.object(it))?,
+            additions: parse_all(&args.add, |it| syntax.amount(it))?,
             expected: parse_all(&args.expected, |it| syntax.version(it))?,
         };
         let files: Vec<(Object, PathBuf)> = parse_all(&args.file, |it| syntax.file(it))?;
@@ -88,7 +115,8 @@ impl PutSteps {
     /// Returns the objects to change. The server of the first one coordinates the transaction.
     fn changed(&self) -> impl Iterator<Item = &Object> {
         let written = self.values.iter().map(|(object, _)| object);
-        written.chain(&self.deletions)
+        let added = self.additions.iter().map(|(object, _)| object);
+        written.chain(&self.deletions).chain(added)
     }
 
     fn add_to(&self, mut transaction: Transaction) -> Transaction {
@@ -97,6 +125,9 @@ impl PutSteps {
         }
         for object in &self.deletions {
             transaction = transaction.delete(object);
+        }
+        for (object, amount) in &self.additions {
+            transaction = transaction.add(object, *amount);
         }
         for (object, version) in &self.expected {
             transaction = transaction.expect(object, *version);
@@ -118,6 +149,32 @@ pub(super) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let steps = PutSteps::of(args)?;
+    let fences = match args.fenced {
+        true => InheritedFences::connect(endpoints).await?,
+        false => InheritedFences::default(),
+    };
+    let result = commit(endpoints, args, &steps, &fences).await;
+    if let Ok(line) = &result
+        && let Err(failure) = output.print(line, || line.text())
+    {
+        // An error code would make a script repeat the transaction.
+        let (id, text) = (&line.id, line.text().replace('\n', ", "));
+        let notice = format!(
+            "{}, but transaction {id} is committed ({text})",
+            failure.error
+        );
+        output.notice("rmctl", &notice);
+    }
+    fences.close().await;
+    result.map(|_| Exit::OK)
+}
+
+async fn commit(
+    endpoints: &[String],
+    args: &PutArgs,
+    steps: &PutSteps,
+    fences: &InheritedFences,
+) -> Result<CommittedLine, Failure> {
     let first = steps
         .changed()
         .next()
@@ -128,30 +185,28 @@ pub(super) async fn run(
         .coordinator(first)
         .label(&args.label)
         .timeout(args.wait);
-    if args.fenced {
-        for (lock, token) in locks_of_environment()? {
-            transaction = transaction.under(&lock, token);
-        }
+    for hold in &fences.holds {
+        transaction = transaction.under_hold(hold.clone());
     }
     if args.nonblock {
         transaction = transaction.no_wait();
     }
     let id = transaction.id();
-    let committed = interruptible(transaction.into_future(), &client, first.node(), id).await?;
-    let line = CommittedLine {
+    let commit = transaction.commit_with_sums();
+    let (committed, sums) = interruptible(commit, &client, first.node(), id).await?;
+    let sums = steps.additions.iter().filter_map(|(object, _)| {
+        let (name, value) = (display(object), *sums.get(object)?);
+        Some(SumEntry {
+            name,
+            value,
+            value_text: value.to_string(),
+        })
+    });
+    Ok(CommittedLine {
         id: id.to_string(),
         version: committed.version,
-    };
-    let text = format!("done: version {}", line.version);
-    if let Err(failure) = output.print(&line, || text.clone()) {
-        // An error code would make a script repeat the transaction.
-        let notice = format!(
-            "{}, but transaction {id} is committed ({text})",
-            failure.error
-        );
-        output.notice("rmctl", &notice);
-    }
-    Ok(Exit::OK)
+        sums: sums.collect(),
+    })
 }
 
 /// Waits for `commit`. After a signal, withdraws the transaction and waits briefly for its outcome.
@@ -169,6 +224,14 @@ async fn interruptible<T>(
         result = &mut commit => return Ok(result?),
         signal = signals.next() => signal,
     };
+    let aborted = || {
+        let error = format!("interrupted: transaction {id} was aborted, and nothing was done");
+        Failure::new(Exit::signalled(signal.as_raw()), error)
+    };
+    if !client.has_connected(coordinator) {
+        // The runtime has one thread, so the transaction cannot be sent before it is dropped here.
+        return Err(aborted());
+    }
     let unknown = || CommitError::Unknown {
         id,
         node: coordinator.into(),
@@ -185,10 +248,7 @@ async fn interruptible<T>(
             let failure = Failure::from(error);
             Failure::new(failure.exit, format_args!("interrupted: {}", failure.error))
         }
-        _ => Failure::new(
-            Exit::signalled(signal.as_raw()),
-            format_args!("interrupted: transaction {id} was aborted, and nothing was done"),
-        ),
+        _ => aborted(),
     })
 }
 

@@ -1,0 +1,103 @@
+//! The holds that fence a transaction of `rmctl`, with the clients that confirm them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rm_core::resource::ResourceType as _;
+use rm_rwlock::RwLockType;
+
+use crate::Client;
+use crate::cli::connect::connect_as;
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::lock::environment::{CallHolds, innermost_locks};
+use crate::objects::Hold;
+use crate::process_identity::host_name;
+
+/// The holds in the environment of this process.
+#[derive(Default)]
+pub(in crate::cli) struct InheritedFences {
+    pub(in crate::cli) holds: Vec<Hold>,
+    /// One client for each lock service, by its endpoints.
+    issuers: BTreeMap<Vec<String>, Client>,
+}
+
+impl InheritedFences {
+    /// Reads the holds and connects to their lock services.
+    ///
+    /// All holds of `RM_HOLDS` count. So do locks that a script has put into `RM_LOCK` and
+    /// `RM_FENCE` itself, for which the service at `endpoints` is asked.
+    pub(in crate::cli) async fn connect(endpoints: &[String]) -> Result<Self, Failure> {
+        let calls = CallHolds::inherited()?;
+        let held: BTreeSet<_> = calls.iter().flat_map(|call| &call.locks).collect();
+        let mut manual = innermost_locks()?;
+        manual.retain(|lock| !held.contains(lock));
+        if held.is_empty() && manual.is_empty() {
+            let error = "no fencing token: neither RM_HOLDS nor RM_LOCK and RM_FENCE are set";
+            return Err(Failure::new(Exit::USAGE, error).hint(
+                "run the command under a lock, as in 'rmctl lock NAME -- rmctl txn put --fenced ..'; \
+                 a lock with --file has no token",
+            ));
+        }
+        let mut fences = Self::default();
+        for call in &calls {
+            let service = if call.endpoints.is_empty() {
+                endpoints
+            } else {
+                &call.endpoints
+            };
+            let issuer = fences.issuer(service).await?;
+            let hold = |(name, token): &(_, _)| Hold::new(call.type_id, name, *token);
+            let holds = call.locks.iter().map(|lock| hold(lock).issued_by(&issuer));
+            fences.holds.extend(holds);
+        }
+        for (name, token) in manual {
+            let hold = Hold::new(RwLockType::ID, name, token).of_unknown_origin();
+            let issuer = fences.issuer(endpoints).await?;
+            fences.holds.push(hold.issued_by(&issuer));
+        }
+        Ok(fences)
+    }
+
+    async fn issuer(&mut self, endpoints: &[String]) -> Result<Client, Failure> {
+        if let Some(client) = self.issuers.get(endpoints) {
+            return Ok(client.clone());
+        }
+        let client = lock_client(endpoints).await.map_err(|failure| Failure {
+            error: format!("cannot confirm that the locks are held: {}", failure.error),
+            ..failure
+        })?;
+        self.issuers.insert(endpoints.to_vec(), client.clone());
+        Ok(client)
+    }
+
+    /// Ends the sessions, which would otherwise remain at the servers until their leases expire.
+    pub(in crate::cli) async fn close(self) {
+        for client in self.issuers.into_values() {
+            client.close().await;
+        }
+    }
+}
+
+/// Opens a lock session for this process.
+pub(super) async fn lock_client(endpoints: &[String]) -> Result<Client, Failure> {
+    let name = format!("rmctl@{}/{}", host_name(), std::process::id());
+    connect_as(endpoints, name).await
+}
+
+/// Returns the entities of the operation `RM_OP`, even from inside a nested `rmctl lock`.
+pub(in crate::cli) fn locks_of_environment() -> Result<Vec<(String, u64)>, Failure> {
+    let id = std::env::var("RM_OP").ok();
+    let mut calls = CallHolds::inherited()?.into_iter();
+    let locks = match calls.find(|call| id.is_some() && call.operation == id) {
+        Some(call) => call.locks,
+        None => innermost_locks()?,
+    };
+    let named = |(name, token)| Some((String::from_utf8(name).ok()?, token));
+    let locks: Option<Vec<_>> = locks.into_iter().map(named).collect();
+    locks.filter(|locks| !locks.is_empty()).ok_or_else(|| {
+        Failure::new(
+            Exit::USAGE,
+            "the environment has no entities of an operation",
+        )
+        .hint("run the command under 'rmctl op run'")
+    })
+}
