@@ -58,6 +58,7 @@ pub(super) async fn run(
         signal = until_ending(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
     };
     let mut run = OperationRun {
+        endpoints,
         client: &client,
         args,
         signals,
@@ -70,6 +71,8 @@ pub(super) async fn run(
 
 /// One invocation of `rmctl op run`.
 struct OperationRun<'a> {
+    /// The addresses of the lock service.
+    endpoints: &'a [String],
     client: &'a Client,
     args: &'a RunArgs,
     signals: Signals,
@@ -133,7 +136,8 @@ impl OperationRun<'_> {
             operation,
             tokens,
             journal: self.args.journal.clone(),
-        });
+        })
+        .issued_by(self.endpoints);
         // If the connection has just broken, only the rest of the lease is known.
         let lease = self.client.lease().or(taken.valid_for());
         let watch = LeaseWatch::for_operation(lease.unwrap_or_default(), self.args.limit);
