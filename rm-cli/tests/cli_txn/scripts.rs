@@ -5,17 +5,23 @@ use std::fs::File;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Stdio;
 
-use rustix::process::Signal;
+use rustix::process::{Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::Value;
 
-use crate::support::{Running, code, finish, objects, stderr};
+use crate::support::{Daemon, Running, code, finish, objects, pid, stderr};
 use crate::{Homes, failed, ok, text};
+
+/// Stops a server, and waits until all of its threads have stopped.
+fn stop(server: &Daemon) {
+    server.signal(Signal::STOP);
+    waitid(WaitId::Pid(pid(&server.child)), WaitIdOptions::STOPPED).expect("it stops");
+}
 
 /// Starts a transaction that `n1` coordinates and that waits for the stopped `n2`. Returns its ID.
 ///
 /// Only a refusal names the transaction without waiting for the stopped server.
 fn blocked_put(homes: &Homes) -> (String, Running) {
-    homes.server(2).signal(Signal::STOP);
+    stop(homes.server(2));
     let put = homes.put(&["n1:a=new", "n2:a=new"]);
     let start = std::time::Instant::now();
     loop {
@@ -46,7 +52,7 @@ fn an_interrupted_put_that_is_aborted_says_that_nothing_was_done() {
 fn an_interrupted_put_whose_coordinator_is_silent_reports_an_unknown_outcome() {
     let homes = Homes::start(2);
     let (id, mut put) = blocked_put(&homes);
-    homes.server(1).signal(Signal::STOP);
+    stop(homes.server(1));
     put.signal(Signal::TERM);
     let line = put.errors.find(&id).expect("the ID is printed");
     assert!(line.contains(&format!("txn show {id} --at n1")), "{line}");
