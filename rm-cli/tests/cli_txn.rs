@@ -290,7 +290,8 @@ fn what_became_of_a_transaction_is_told_by_its_identity() {
         shown.trim(),
         format!("committed: version {}", put["version"])
     );
-    let never = "1".repeat(32);
+    // The ID has a recent timestamp: a server cannot vouch for the time before its database.
+    let never = format!("{}{}", &text(&put["id"])[..16], "1".repeat(16));
     let shown = ok(&homes.run(&["txn", "show", &never]));
     assert_eq!(shown.trim(), "nothing was done");
 }

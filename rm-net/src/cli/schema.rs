@@ -63,11 +63,11 @@ fn shapes() -> Vec<Shape> {
             "txn show",
             "one, and then those of `txn ls` for that transaction",
         ),
+        shape::<txn::MarkLine>("txn mark ls", "one for each mark at each server"),
         shape::<super::objects::DatabaseLine>("objects status", "one for each server"),
         shape::<super::backup::BackupLine>("backup", "one for each server, at the end"),
         #[cfg(feature = "objects")]
         shape::<super::backup::restore::RestoreLine>("restore", "one"),
-        shape::<txn::MarkLine>("txn mark ls", "one for each mark at each server"),
         shape::<counter::CounterLine>("counter", "one"),
         shape::<doctor::finding::Finding>("doctor", "one for each thing that was looked at"),
         shape::<bench::BenchReport>("bench", "one"),
