@@ -163,7 +163,7 @@ fn doubt(last: Option<u128>) -> String {
         Some(last) => {
             format!("the counter was at {last}, but later changes may have been lost in a crash")
         }
-        None => "after a crash, the server cannot tell whether this counter was ever used".into(),
+        None => "after a crash, upgrade or restore, the server cannot tell whether this counter was ever used".into(),
     }
 }
 

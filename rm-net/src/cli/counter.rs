@@ -96,7 +96,7 @@ fn failure(name: &[u8], error: &CounterError) -> Failure {
         CounterError::Acquire(error) => Failure::not_had(&name, error, Exit::NOT_DONE),
         CounterError::Doubtful { last } => {
             let known = last.map_or_else(
-                || "after a crash, the server cannot tell whether it was ever used".into(),
+                || "after a crash, upgrade or restore, the server cannot tell whether it was ever used".into(),
                 |last| format!("it was at {last}, but later changes may have been lost in a crash"),
             );
             Failure::new(Exit::NOT_DONE, format_args!("{name} is in doubt: {known}")).hint(

@@ -10,7 +10,7 @@
 //! The format is one line of JSON, the length-delimited `Book` messages of `rm.proto`, and a
 //! little-endian XXH3 checksum of all that.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::directory::LockedDir;
 use super::{FORMAT, millis};
-use crate::durable::{found, publish, stage, sync_dir};
+use crate::durable::{create_private, found, publish, stage_private, sync_dir};
 use crate::wire::{append_book, take_book};
 
 const LEDGERS: &str = "ledgers";
@@ -107,7 +107,7 @@ pub(super) fn of_standalone(
 
 fn write(dir: &LockedDir, saved_by: SavedBy, saved: &SavedLedgers) -> io::Result<()> {
     let seal = dir.file(SEAL);
-    stage(&seal, b"")?;
+    stage_private(&seal, b"")?;
     publish(&seal)?;
     let header = LedgersHeader {
         format: FORMAT,
@@ -128,7 +128,7 @@ fn write(dir: &LockedDir, saved_by: SavedBy, saved: &SavedLedgers) -> io::Result
     }
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
     let path = dir.file(LEDGERS);
-    stage(&path, &bytes)?;
+    stage_private(&path, &bytes)?;
     publish(&path)
 }
 
@@ -139,7 +139,7 @@ fn read_and_remove(dir: &LockedDir) -> io::Result<Option<(SavedBy, SavedLedgers)
     };
     let seal = found(SealIdentity::of(&dir.file(SEAL)))?;
     // Truncating also empties a backup that consists of hard links.
-    File::create(&path)?.sync_all()?;
+    create_private(&path)?.sync_all()?;
     fs::remove_file(&path)?;
     found(fs::remove_file(dir.file(SEAL)))?;
     sync_dir(dir.path())?;
