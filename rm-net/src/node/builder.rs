@@ -566,14 +566,10 @@ impl NodeBuilder {
     ) -> Result<Node, StartError> {
         let addresses = listeners.addresses().to_vec();
         let address = listeners.tcp();
-        let dir = match self.data_dir.clone() {
-            Some(dir) => {
-                let opened =
-                    tokio::task::spawn_blocking(move || MemberDir::open(dir, terms.length())).await;
-                Some(Arc::new(opened.map_err(std::io::Error::other)??))
-            }
-            None => None,
-        };
+        let (dir, lease) = (self.data_dir.clone(), terms.length());
+        let open = move || dir.map(|dir| MemberDir::open(dir, lease)).transpose();
+        let opened = tokio::task::spawn_blocking(open).await;
+        let dir = opened.map_err(std::io::Error::other)??.map(Arc::new);
         #[cfg(feature = "objects")]
         self.keep_objects(&context, &addresses).await?;
         self.claim_data_dir(&context).await;

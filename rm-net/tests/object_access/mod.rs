@@ -22,6 +22,7 @@ use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use crate::common::{hello, within};
 
+mod backups;
 mod limits;
 mod rights;
 

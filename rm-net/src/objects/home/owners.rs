@@ -24,10 +24,10 @@ const VIEW_POLL: Duration = Duration::from_millis(20);
 
 /// What this server knows about the databases of all servers, including its own.
 #[derive(Debug)]
-pub(super) struct DatabaseOwners(Mutex<OwnerTable>);
+pub(super) struct DatabaseOwners(Mutex<KnownDatabases>);
 
 #[derive(Debug)]
-struct OwnerTable {
+struct KnownDatabases {
     generation: u64,
     /// The message for clients while this server's objects are suspended.
     suspension: Option<String>,
@@ -38,7 +38,7 @@ struct OwnerTable {
 
 impl DatabaseOwners {
     pub(super) fn new(generation: u64, peers: BTreeMap<String, OwnerRecord>) -> Self {
-        Self(Mutex::new(OwnerTable {
+        Self(Mutex::new(KnownDatabases {
             generation,
             suspension: None,
             peers,
@@ -46,7 +46,7 @@ impl DatabaseOwners {
         }))
     }
 
-    fn table(&self) -> MutexGuard<'_, OwnerTable> {
+    fn table(&self) -> MutexGuard<'_, KnownDatabases> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -115,7 +115,7 @@ impl DatabaseOwners {
 
     /// Records that the database `home` has `version` on disk.
     pub(super) fn on_version(&self, home: HomeId, version: Version) {
-        let OwnerTable { peers, unsaved, .. } = &mut *self.table();
+        let KnownDatabases { peers, unsaved, .. } = &mut *self.table();
         let peer = peers.iter_mut().find(|(_, record)| record.home == home);
         if let Some((node, record)) = peer.filter(|(_, record)| record.version < version) {
             record.version = version;
