@@ -1,5 +1,6 @@
 //! The state machine of one home: the coordinator of its own transactions, and a participant in those of others.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -44,6 +45,8 @@ pub struct Home {
     /// For each coordinator, the attempt below which all are over here.
     over: BTreeMap<HomeId, Attempt>,
     refusals: Refusals,
+    /// The owners that have all of their locks and have not used them yet.
+    granted: Vec<Locker>,
 }
 
 /// The limits of a home.
@@ -100,6 +103,8 @@ pub enum Input {
     /// The client did not confirm an attempt in time. The objects are unlocked, and the client may
     /// submit the transaction again.
     Unconfirmed(TransactionId, Attempt),
+    /// Continues after [`Home::has_backlog`] returned `true`.
+    Resume,
     /// A client reads objects, all at one moment. The answer is [`Effect::Values`].
     Read {
         /// A number by which the answer is known.
@@ -163,8 +168,8 @@ struct HomeTransition<'a, S> {
     home: &'a mut Home,
     storage: &'a mut S,
     effects: &'a mut Vec<Effect>,
-    /// Those who got their last lock in this turn, and have yet to use it.
-    granted: Vec<Locker>,
+    /// The total size of the values that this input has loaded.
+    loaded: Cell<usize>,
 }
 
 impl Home {
@@ -191,6 +196,7 @@ impl Home {
             done: BTreeSet::new(),
             over: records.over.into_iter().collect(),
             refusals: Refusals::new(limits.refusals_max),
+            granted: Vec::new(),
         };
         let mut reminders = Vec::new();
         for record in records.parts {
@@ -256,19 +262,26 @@ impl Home {
         self.id
     }
 
+    /// Returns `true` if reads were postponed to limit the memory that one input takes.
+    #[must_use]
+    pub const fn has_backlog(&self) -> bool {
+        !self.granted.is_empty()
+    }
+
     /// Takes one input. What is written for it goes to `storage`, and what is to be done after that to `effects`.
     pub fn input<S: Storage>(&mut self, input: Input, storage: &mut S, effects: &mut Vec<Effect>) {
         let mut turn = HomeTransition {
             home: self,
             storage,
             effects,
-            granted: Vec::new(),
+            loaded: Cell::new(0),
         };
         match input {
             Input::Run(request) => turn.run(request),
             Input::Withdraw(transaction) => turn.withdraw(transaction),
             Input::Confirm(transaction, attempt) => turn.confirm((transaction, attempt)),
             Input::Unconfirmed(transaction, attempt) => turn.unconfirmed((transaction, attempt)),
+            Input::Resume => {}
             Input::Read { token, keys } => turn.read(token, &keys),
             Input::Unread(token) => turn.release(Locker::Read(token)),
             Input::Message { from, message } => turn.on_message(from, message),
@@ -336,18 +349,21 @@ impl<S: Storage> HomeTransition<'_, S> {
 
     fn ask(&mut self, owner: Locker, wanted: Wanted) {
         if self.home.locks.ask(owner, wanted) {
-            self.granted.push(owner);
+            self.home.granted.push(owner);
         }
     }
 
     fn release(&mut self, owner: Locker) {
-        self.granted.retain(|other| *other != owner);
-        self.granted.extend(self.home.locks.release(owner));
+        self.home.granted.retain(|other| *other != owner);
+        let granted = self.home.locks.release(owner);
+        self.home.granted.extend(granted);
     }
 
-    /// Lets everybody go on who has all of its locks now.
+    /// Continues the owners that have all of their locks, until the values loaded exceed the limit.
     fn use_locks(&mut self) {
-        while let Some(owner) = self.granted.pop() {
+        while self.loaded.get() <= self.home.limits.read_bytes_max
+            && let Some(owner) = self.home.granted.pop()
+        {
             match owner {
                 Locker::Read(token) => {
                     let wanted = self.home.locks.wanted_by(owner).cloned();
@@ -385,6 +401,7 @@ impl<S: Storage> HomeTransition<'_, S> {
                 value: self.storage.value(key),
             };
             bytes += seen.bytes();
+            self.loaded.set(self.loaded.get() + seen.bytes());
             self.home.limits.check_read(bytes).map(|()| seen)
         })
         .collect()

@@ -558,3 +558,19 @@ fn the_read_limit_applies_to_all_servers_of_a_transaction_together() {
         "{end:?}"
     );
 }
+
+#[test]
+fn one_input_stops_loading_for_waiting_reads_at_the_limit() {
+    let mut homes = with_one_byte_reads();
+    homes.away = Some(B);
+    homes.run(transaction(2, [(A, "x", put()), (B, "x", put())]));
+    for token in 0..3 {
+        let keys = vec![key("x")];
+        homes.input(A, Input::Read { token, keys });
+    }
+    homes.withdraw(2);
+    assert_eq!(homes.values.len(), 2);
+    assert!(homes.nodes[&A].0.has_backlog());
+    homes.input(A, Input::Resume);
+    assert_eq!(homes.values.len(), 3);
+}

@@ -208,6 +208,18 @@ impl<T: ResourceType> Owner<T> {
         walk.ask(self, &asking, |keep| miss.draw(keep));
     }
 
+    /// Denies a waiting request. Returns `None`, because the request no longer waits.
+    fn dismiss(
+        &mut self,
+        item: &Waiting<T::Level>,
+        refusal: Refusal,
+        fx: &mut Effects<T>,
+    ) -> Option<Box<Waiting<T::Level>>> {
+        self.deny(item, refusal, fx);
+        self.waiting.note_gone(item);
+        None
+    }
+
     /// A waiting request. Returns it if it still waits.
     fn visit(
         &mut self,
@@ -226,9 +238,7 @@ impl<T: ResourceType> Owner<T> {
             && let Some(answer) = self.answer_to_read(&walk.free)
         {
             item.blockers.insert(0, answer);
-            self.deny(&item, Refusal::Busy, fx);
-            self.waiting.note_gone(&item);
-            return None;
+            return self.dismiss(&item, Refusal::Busy, fx);
         }
         let wide = self.widened_then(walk, &item);
         let level = wide.as_ref().unwrap_or(&item.level);
@@ -279,15 +289,11 @@ impl<T: ResourceType> Owner<T> {
             }
         }
         if self.is_deadlocked(walk, &item) {
-            self.deny(&item, Refusal::Deadlock, fx);
-            self.waiting.note_gone(&item);
-            return None;
+            return self.dismiss(&item, Refusal::Deadlock, fx);
         }
         let have = need.draw(&walk.free);
         if item.try_only && self.is_hopeless(walk, &item, &have, &need) {
-            self.deny(&item, Refusal::Busy, fx);
-            self.waiting.note_gone(&item);
-            return None;
+            return self.dismiss(&item, Refusal::Busy, fx);
         }
         self.reserve_and_ask(walk, &item, &have, &need);
         item.busy.retain(|peer| self.debtors.contains(*peer));

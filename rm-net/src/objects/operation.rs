@@ -124,6 +124,8 @@ impl Operation {
             let mut is_open = watch::Receiver::clone(&self.is_open);
             // The sender is only dropped when the operation is over.
             let _ = is_open.wait_for(|is_open| !is_open).await;
+            // Waits until the watching task has released the entities.
+            drop(self.locks());
         };
         self.client.executor().process().confine(over).await;
     }
@@ -169,12 +171,13 @@ impl Operation {
                 () = tokio::time::sleep(limit.unwrap_or_default()), if limit.is_some() => {}
                 () = is_open.closed() => return,
             }
+            let Some(locks) = locks.upgrade() else {
+                return;
+            };
+            let mut locks = locks.lock().unwrap_or_else(PoisonError::into_inner);
             // The holder is notified before another client can get a lock.
             is_open.send_replace(false);
-            if let Some(locks) = locks.upgrade() {
-                let taken = locks.lock().unwrap_or_else(PoisonError::into_inner).take();
-                drop(taken);
-            }
+            *locks = None;
         });
     }
 

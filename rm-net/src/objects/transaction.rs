@@ -136,10 +136,6 @@ impl Transaction {
     /// for each other, so they need no retry loop. The transaction fails with
     /// [`CommitError::Rejected`] if the value is not a number or the sum overflows. Use
     /// [`commit_with_sums`](Self::commit_with_sums) to get the result.
-    #[expect(
-        clippy::should_implement_trait,
-        reason = "the method adds a step to a builder"
-    )]
     pub fn add(self, object: &Object, amount: i64) -> Self {
         self.step(object, Operation::Add(amount))
     }

@@ -109,10 +109,12 @@ impl Server {
         permit: ConnectionPermit,
     ) {
         let (identity, open_files) = (&pending.identity, pending.stream.open_files());
-        let admitted = self.check_hello(packet, identity).await.and_then(|hello| {
-            self.check_files(&hello, identity, open_files)
-                .map_err(refuse)
-        });
+        let admitted = match self.check_hello(packet, identity).await {
+            Ok(hello) => self
+                .check_files(&hello, identity, open_files)
+                .map_err(refuse),
+            Err(refusal) => Err(refusal),
+        };
         let answer = match (admitted, self.context.objects.get()) {
             (Ok(()), Some(home)) => {
                 let welcome = Welcome {

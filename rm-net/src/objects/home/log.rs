@@ -93,6 +93,8 @@ pub(crate) struct Log {
     outcomes: i64,
     /// An upper bound for the versions of all deletions.
     last_deletion: Version,
+    /// The total size of the values that the current batch has loaded.
+    loaded: std::cell::Cell<usize>,
     /// The first error since the last [`begin`](Self::begin).
     failed: RefCell<Option<rusqlite::Error>>,
     is_writing: bool,
@@ -170,6 +172,7 @@ impl Log {
             horizon: 0,
             outcomes: 0,
             last_deletion: 0,
+            loaded: std::cell::Cell::new(0),
             failed: RefCell::default(),
             is_writing: false,
             participants,
@@ -329,6 +332,7 @@ impl Log {
 
     /// Begins a write. It costs nothing where nothing is written.
     pub(crate) fn begin(&mut self) {
+        self.loaded.set(0);
         self.failed.take();
     }
 

@@ -21,6 +21,10 @@ pub(crate) const KEYS_MAX: usize = 262_144;
 
 /// The content of one frame.
 #[derive(Debug, PartialEq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every frame is the large variant"
+)]
 pub(crate) enum ObjectFrame {
     Said(Said),
     /// A request with a list over its limit. Only its number was decoded.

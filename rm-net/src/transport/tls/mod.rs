@@ -354,6 +354,9 @@ impl TlsConfig {
     }
 }
 
+/// The accepted versions of TLS.
+const VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
+
 impl Loaded {
     fn read(files: &TlsFiles) -> Result<Self, TlsError> {
         if files.all().next().is_none() {
@@ -363,10 +366,8 @@ impl Loaded {
             return Err(TlsError::NoIdentity);
         }
         let mut certificates = Vec::new();
-        let own = match &files.identity {
-            Some((cert, key)) => Some(files::own(cert, key, &mut certificates)?),
-            None => None,
-        };
+        let load = |(cert, key): &(_, _)| files::own(cert, key, &mut certificates);
+        let own = files.identity.as_ref().map(load).transpose()?;
         let mut authorities = |file: &Option<FixedPath>, role| match file {
             Some(file) => files::authorities(file, role, &mut certificates).map(Some),
             None => Ok(None),
@@ -376,12 +377,11 @@ impl Loaded {
         #[cfg(feature = "objects")]
         let roots = [ca.clone(), client_ca.clone()];
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let versions = &[&rustls::version::TLS13];
         let client = match ca {
             None => None,
             Some(ca) => {
                 let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
-                let builder = builder.with_protocol_versions(versions).map_err(unusable)?;
+                let builder = builder.with_protocol_versions(VERSIONS).map_err(unusable)?;
                 let builder = builder.with_root_certificates(ca);
                 let mut config = match &own {
                     Some(own) => builder
@@ -399,7 +399,7 @@ impl Loaded {
             None => None,
             Some(own) => {
                 let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
-                let builder = builder.with_protocol_versions(versions).map_err(unusable)?;
+                let builder = builder.with_protocol_versions(VERSIONS).map_err(unusable)?;
                 let builder = match client_ca {
                     None => builder.with_no_client_auth(),
                     Some(ca) => {

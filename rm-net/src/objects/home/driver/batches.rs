@@ -22,14 +22,23 @@ impl HomeDriver {
             };
             let mut stopped = None;
             self.log.begin();
-            for event in first.into_iter().chain(inbox.try_iter().take(BATCH_MAX)) {
+            // First, so that no read times out after it has been evaluated.
+            self.ring();
+            let rest = if self.home.has_backlog() {
+                0
+            } else {
+                BATCH_MAX
+            };
+            for event in first.into_iter().chain(inbox.try_iter().take(rest)) {
                 if let HomeEvent::Stop(done) = event {
                     stopped = Some(done);
                     break;
                 }
                 self.take(event);
+                if self.log.is_batch_full() {
+                    break;
+                }
             }
-            self.ring();
             match self.log.commit() {
                 Ok(()) => self.carry_out(),
                 Err(error) => self.on_failure(&error),
@@ -48,6 +57,9 @@ impl HomeDriver {
     }
 
     fn next(&self, inbox: &Receiver<HomeEvent>) -> Result<HomeEvent, RecvTimeoutError> {
+        if self.home.has_backlog() && self.broken.is_none() {
+            return Ok(HomeEvent::Input(rm_txn::Input::Resume));
+        }
         let alarm = self.alarms.peek().map(|Reverse((at, _))| *at);
         let due = match &self.broken {
             Some(broken) => Some(broken.until),

@@ -33,6 +33,7 @@ impl Log {
                     });
                 }
             }
+            self.loaded.set(self.loaded.get() + bytes);
             Ok(all)
         });
         self.note(found)

@@ -33,7 +33,9 @@ impl Storage for Log {
         let value = self.one(sql, [key.as_bytes()], |row| {
             row.get::<_, Option<Vec<u8>>>(0)
         });
-        value.flatten().map(Value::from)
+        let value = value.flatten()?;
+        self.loaded.set(self.loaded.get() + value.len());
+        Some(value.into())
     }
 
     fn check(&mut self, id: PartId, attempt: Attempt, part: &Part) -> Checked {
@@ -160,7 +162,12 @@ impl Storage for Log {
 }
 
 impl Log {
-    fn change(&mut self, part: &Part, version: Version) {
+    /// Returns `true` if the current batch has loaded so many bytes that it should end.
+    pub(crate) fn is_batch_full(&self) -> bool {
+        self.loaded.get() >= wire::READ_BYTES_MAX
+    }
+
+    pub(super) fn change(&mut self, part: &Part, version: Version) {
         let put = "INSERT OR REPLACE INTO objects VALUES (?, ?, ?)";
         for step in part.steps.iter().filter(|step| step.operation.is_write()) {
             let key = step.key.as_bytes();

@@ -1,6 +1,6 @@
 //! Tests of the database of a home: what is there after a crash, and after an error.
 
-use rm_txn::{Key, Known, Operation, Storage as _};
+use rm_txn::{Key, Known, Operation, Storage};
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn what_was_written_is_there_at_the_next_opening_and_the_run_is_a_later_one() {
     };
     log.begin();
     log.prepare(part, attempt, &put(b"first"));
-    let _ = Storage::commit(&mut log, &record, &put(b"second"));
+    let _ = Storage::commit(&mut log, &record, &put(b"second"), &[]);
     log.commit().expect("written");
     let run = log.run();
     drop(log);
@@ -55,7 +55,7 @@ fn what_was_written_is_there_at_the_next_opening_and_the_run_is_a_later_one() {
         state,
     };
     assert_eq!(records.parts, [prepared]);
-    assert_eq!(log.outcome(id(2)), Known::Committed(9));
+    assert_eq!(log.outcome(id(2)), Known::Committed(9, Vec::new()));
     assert_eq!(
         log.value(&Key::new(b"k").expect("a key")).as_deref(),
         Some(&b"second"[..])
