@@ -42,7 +42,7 @@ pub struct HoldQuery {
     pub token: u64,
 }
 
-/// What a node and its debtors know about a hold.
+/// The state of a hold at a node and its debtors.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "the wire carries it")]

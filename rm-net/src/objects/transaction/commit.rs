@@ -49,7 +49,7 @@ pub(super) async fn commit(transaction: Transaction) -> Result<TransactionEnd, C
 /// The final result, or the error of a try that is worth repeating.
 type TryResult = Result<Result<TransactionEnd, CommitError>, CommitError>;
 
-/// What the client knows about its earlier requests.
+/// The state of the requests that the client has sent.
 struct CommitProgress<'a> {
     transaction: &'a Transaction,
     node: Arc<str>,
