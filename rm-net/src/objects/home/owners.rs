@@ -22,7 +22,7 @@ pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a starting cluster member checks whether it knows the other members.
 const VIEW_POLL: Duration = Duration::from_millis(20);
 
-/// What this server knows about the databases of all servers, including its own.
+/// The known databases of all servers, including this one.
 #[derive(Debug)]
 pub(super) struct DatabaseOwners(Mutex<KnownDatabases>);
 
