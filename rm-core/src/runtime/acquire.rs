@@ -486,6 +486,12 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     }
 }
 
+impl<T: ResourceType, R: ResourceRef<T>> super::hold_check::Fenced for Held<T, R> {
+    fn fencing(&self) -> (crate::id::TypeId, &crate::id::ResourceKey, u64) {
+        (T::ID, self.resource().key(), self.fence())
+    }
+}
+
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Held<T, R> {
     #[inline]
     fn drop(&mut self) {

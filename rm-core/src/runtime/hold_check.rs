@@ -5,22 +5,12 @@
 
 use std::sync::Arc;
 
-use super::acquire::Held;
-use super::domain::Domain;
-use super::resource::ResourceRef;
-use crate::id::{PeerId, ResourceKey, TypeId};
-use crate::resource::ResourceType;
+use crate::id::{ResourceKey, TypeId};
 
 /// A guard that can fence writes to other systems.
 pub trait Fenced {
     /// Returns the resource type's ID, the resource's name and the guard's fencing token.
     fn fencing(&self) -> (TypeId, &ResourceKey, u64);
-}
-
-impl<T: ResourceType, R: ResourceRef<T>> Fenced for Held<T, R> {
-    fn fencing(&self) -> (TypeId, &ResourceKey, u64) {
-        (T::ID, self.resource().key(), self.fence())
-    }
 }
 
 impl<G: Fenced + ?Sized> Fenced for Arc<G> {
@@ -84,18 +74,6 @@ impl HoldState {
             Self::Live => (3, 0),
         };
         core::cmp::max_by_key(self, other, rank)
-    }
-}
-
-impl Domain {
-    /// Returns the state of a hold at this node, and the debtors that must be asked as well.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn check_hold(&self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
-        let table = self.table(query.type_id).filter(|_| !self.is_inherited());
-        table.map_or((HoldState::NotHeld, Vec::new()), |table| {
-            table.check_hold(&query.key, query.token)
-        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::any::{AnyInspect, AnyTable, Longest, PeerNames, Visible};
 use super::context::DomainContext;
 use super::domain::Domain;
-use super::hold_check::HoldState;
+use super::hold_check::{HoldQuery, HoldState};
 use super::resource::Resource;
 use super::shard::ShardEntry;
 use super::table::Table;
@@ -24,6 +24,16 @@ use crate::time::Time;
 use crate::waits::Waits;
 
 impl Domain {
+    /// Returns the state of a hold at this node, and the debtors that must be asked as well.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_hold(&self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
+        let table = self.table(query.type_id).filter(|_| !self.is_inherited());
+        table.map_or((HoldState::NotHeld, Vec::new()), |table| {
+            table.check_hold(&query.key, query.token)
+        })
+    }
+
     /// Answers a question from what this node knows, about resources that whoever asks may know of. What is asked of the
     /// node as a whole is its own to answer.
     #[must_use]
