@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Output;
+use std::process::{Command, Output};
 
 use rm_net::Client;
 use rustix::process::Signal;
@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use super::directories::{assert_fails, mode};
 use super::{Servers, in_state};
 use crate::support::schema::{check, schemas};
-use crate::support::{PATIENCE, code, objects, rmctl, stderr, stdout};
+use crate::support::{PATIENCE, RMCTL, code, objects, rmctl, stderr, stdout};
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
@@ -181,6 +181,64 @@ fn a_truncated_or_damaged_backup_changes_nothing() {
         assert_fails(&servers.restore(&file, 0), 64, "incomplete or damaged");
     }
     servers.start_again(0);
+    assert_eq!(servers.values(&["n0:a"]), [Some("newer".into())]);
+}
+
+#[test]
+fn a_restore_refuses_the_directory_of_another_server() {
+    let mut servers = Servers::start(2);
+    servers.put(&["n0:a=1", "n1:b=1"]);
+    let file = servers.back_up("backup", &[]);
+    // A crash leaves a log, and a clean stop does not.
+    for stop in [
+        |it: &mut Servers| it.all[1] = None,
+        |it: &mut Servers| it.stop(1),
+    ] {
+        stop(&mut servers);
+        let dir = servers.data(1);
+        let flags = ["--name", "n0", "--force", "--data-dir", text(&dir)];
+        let output = servers.run(&[&["restore", text(&file)], &flags[..]].concat());
+        assert_fails(&output, 73, "belong to the server 'n1'");
+        servers.start_again(1);
+    }
+    assert_eq!(servers.values(&["n1:b"]), [Some("1".into())]);
+}
+
+#[test]
+fn an_interrupted_restore_keeps_the_previous_database_with_its_log() {
+    let strace = || {
+        let mut command = Command::new("strace");
+        command.args(["-f", "-o", "/dev/null", "-e", "trace=/^rename"]);
+        command.args(["-e", "inject=/^rename:error=EIO:when=2"]);
+        command
+    };
+    if !(strace().arg("true").output()).is_ok_and(|it| it.status.success()) {
+        return eprintln!("skipped: this test needs strace, and the right to use it");
+    }
+    let mut servers = Servers::absent(2);
+    servers.start_again(0);
+    let file = servers.back_up("backup", &["--servers", "n0"]);
+    servers.put(&["n0:a=newer"]);
+    servers.all[0] = None;
+    let (mut command, dir) = (strace(), servers.data(0));
+    command.args([
+        RMCTL.as_str(),
+        "restore",
+        text(&file),
+        "--name",
+        "n0",
+        "--force",
+    ]);
+    command.args(["--data-dir", text(&dir)]);
+    let output = crate::support::finish(command);
+    assert_fails(&output, 73, "the previous database is now in");
+    servers.start_again(0);
+    servers.all[0] = None;
+
+    let entries = fs::read_dir(&dir).expect("listed");
+    let mut copies = entries.map(|entry| entry.expect("listed").path().join("objects.db"));
+    let previous = copies.find(|path| path.exists()).expect("it was kept");
+    servers.restore_all(&previous, 1);
     assert_eq!(servers.values(&["n0:a"]), [Some("newer".into())]);
 }
 

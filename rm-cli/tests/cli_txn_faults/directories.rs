@@ -194,6 +194,62 @@ fn a_peer_recognizes_an_outdated_copy_of_a_whole_directory() {
     assert_fails(&both, 75, "'n0' remembers a newer state");
 }
 
+/// Kills `n1`, and replaces its directory with a copy that lacks the last transaction, in which
+/// `n1` was a participant.
+fn with_outdated_participant() -> Servers {
+    let mut servers = Servers::start(2);
+    let copy = servers.dir.path().join("copy");
+    servers.put(&["n0:a=1", "n1:b=1"]);
+    servers.until_idle();
+    copy_dir(&servers.data(1), &copy);
+    servers.put(&["n0:a=2", "n1:b=2"]);
+    servers.until_idle();
+    servers.all[1] = None;
+    fs::remove_dir_all(servers.data(1)).expect("removed");
+    fs::rename(copy, servers.data(1)).expect("moved");
+    servers
+}
+
+#[test]
+fn a_participant_that_lacks_one_transaction_is_suspended() {
+    let mut servers = with_outdated_participant();
+    servers.start_again(1);
+    let both = servers.txn(0, &["put", "-w", "60", "n0:a=3", "n1:b=3"]);
+    assert_fails(&both, 75, "'n0' remembers a newer state");
+}
+
+#[test]
+fn an_outdated_copy_is_suspended_although_it_restarted_without_its_peer() {
+    let mut servers = with_outdated_participant();
+    servers.running(0).signal(Signal::STOP);
+    servers.start_again(1);
+    servers.all[1] = None;
+    servers.start_again(1);
+    servers.running(0).signal(Signal::CONT);
+    until(|| servers.failed_checks(1).contains("suspended"));
+}
+
+#[test]
+fn a_directory_that_was_moved_with_a_prepared_part_is_not_suspended() {
+    let mut servers = Servers::start(3);
+    let (_client, _) = servers.leave_in_doubt();
+    servers.until_listed(|lines| {
+        let is_last = |line: &serde_json::Value| line["waits_for"] == serde_json::json!(["n2"]);
+        lines.iter().any(is_last).then_some(())
+    });
+    servers.all[1] = None;
+    servers.running(2).signal(Signal::CONT);
+    servers.until_listed(|lines| in_state(lines, "committed", "n0"));
+    let original = servers.dir.path().join("original");
+    fs::rename(servers.data(1), &original).expect("moved");
+    copy_dir(&original, &servers.data(1));
+    servers.start_again(1);
+    servers.until_idle();
+    servers.all[1] = None;
+    servers.start_again(1);
+    servers.put(&["n0:a=3", "n1:b=3"]);
+}
+
 #[test]
 fn a_copy_of_a_directory_repeats_no_version_of_the_original() {
     let mut servers = Servers::absent(2);

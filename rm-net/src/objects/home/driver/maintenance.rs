@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rm_core::access::Identity;
-use rm_txn::{HomeId, Input, Refusal, Say, TransactionId};
+use rm_txn::{HomeId, Input, Message, Refusal, Say, TransactionId};
 
 use super::{Broken, HomeDriver, HomeEvent, Question};
 use crate::objects::home::log::OwnerRecord;
@@ -108,16 +108,30 @@ impl HomeDriver {
             }
             event if state.suspension.is_some() => return self.screen_suspended(event),
             event => {
-                if let HomeEvent::Input(Input::Message { from, message }) = &event
-                    && let Say::Locked { version, .. } | Say::Commit { version } = &message.say
-                    && let Some(face) = self.face.upgrade()
-                {
-                    face.owners.on_version(*from, *version);
+                if let HomeEvent::Input(Input::Message { from, message }) = &event {
+                    self.witness(*from, message);
                 }
                 return Some(event);
             }
         }
         None
+    }
+
+    /// Records the version that a message proves its sender to have on disk.
+    fn witness(&mut self, from: HomeId, message: &Message) {
+        let is_writable = self.broken.is_none();
+        let version = match message.say {
+            Say::Commit { version } if is_writable => {
+                self.log.note_acknowledged(version);
+                Some(version)
+            }
+            Say::Locked { version, .. } | Say::Commit { version } => Some(version),
+            Say::Done if is_writable => self.log.owed_version(from, message.attempt),
+            _ => None,
+        };
+        if let Some((version, face)) = version.zip(self.face.upgrade()) {
+            face.owners.on_version(from, version);
+        }
     }
 
     fn screen_suspended(&mut self, event: HomeEvent) -> Option<HomeEvent> {

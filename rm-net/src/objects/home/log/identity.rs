@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, UNIX_EPOCH};
 
-use rm_txn::{HomeId, TransactionId, Version};
+use rm_txn::{Attempt, HomeId, TransactionId, Version};
 use rusqlite::params;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +28,10 @@ use crate::durable::{publish, stage_private};
 const WITNESS: &str = "objects.json";
 /// How far versions skip if the clock is behind them.
 const VERSIONS_SKIPPED: Version = 1_000_000_000;
+/// The entry of `meta` with the versions that were skipped because the database is a copy.
+const SKIPPED: &str = "skipped";
+/// Maximum number of ranges in [`SKIPPED`]. Each copy adds one, and the oldest is dropped.
+const SKIPPED_RANGES_MAX: usize = 16;
 /// How far a client's clock may be ahead for its lost transactions to be reported as unknown.
 const CLOCK_MARGIN: Duration = Duration::from_secs(10);
 
@@ -64,8 +68,6 @@ pub(super) struct Lineage {
     generation: u64,
     /// Transactions with an earlier stamp may have been committed by another database.
     complete_since: u64,
-    /// The versions that this process skipped because the database is a copy.
-    skipped: Range<Version>,
     /// The record that this process last wrote to [`WITNESS`].
     witnessed: Option<OwnerRecord>,
 }
@@ -127,7 +129,10 @@ impl Log {
                     "the object database is a copy, and lacks any changes that the original has \
                      made since; versions skip ahead so that none repeats"
                 );
-                log.lineage.skipped = log.skip_ahead()?;
+                let mut skipped = log.skipped()?;
+                skipped.insert(0, log.skip_ahead()?);
+                skipped.truncate(SKIPPED_RANGES_MAX);
+                log.set_meta(SKIPPED, ranges_out(&skipped))?;
             }
             log.set_meta("file", &file)
         })?;
@@ -155,7 +160,7 @@ impl Log {
         let own = self.owner_record()?;
         let is_behind = known.generation > own.generation
             || known.version > own.version
-            || self.lineage.skipped.contains(&known.version);
+            || self.skipped()?.iter().any(|it| it.contains(&known.version));
         let found = if own.generation > known.generation {
             return Ok(None);
         } else if own.home != known.home {
@@ -166,6 +171,40 @@ impl Log {
             return Ok(None);
         };
         Ok(Some(format!("{witness} remembers {found}")))
+    }
+
+    /// Returns the versions that only an original of this database can have reached.
+    fn skipped(&self) -> rusqlite::Result<Vec<Range<Version>>> {
+        let text = self.meta::<String>(SKIPPED)?;
+        let ranges = text.and_then(|text| serde_json::from_str(&text).ok());
+        Ok(ranges.unwrap_or_default())
+    }
+
+    /// Records in the current write that this database acknowledges a commit with `version`.
+    ///
+    /// The coordinator will remember that version, so it must not contradict the database. It
+    /// otherwise would if an operator has settled the part, or if the database was moved while
+    /// the part was prepared.
+    pub(crate) fn note_acknowledged(&mut self, version: Version) {
+        let sql = "INSERT OR REPLACE INTO meta VALUES (?, ?)";
+        if version > self.note(self.meta_number("version")) {
+            return self.write(sql, params!["version", out(version)]);
+        }
+        let mut skipped = self.note(self.skipped());
+        if let Some(range) = skipped.iter_mut().find(|it| it.contains(&version)) {
+            range.start = version + 1;
+            self.write(sql, params![SKIPPED, ranges_out(&skipped)]);
+        }
+    }
+
+    /// Returns the version of a committed attempt that `participant` has yet to acknowledge.
+    pub(crate) fn owed_version(&self, participant: HomeId, attempt: Attempt) -> Option<Version> {
+        let sql = "SELECT version, owed FROM commits WHERE run = ? AND number = ?";
+        let (version, owed) = self.one(sql, [out(attempt.run), out(attempt.number)], |row| {
+            Ok((number(row, 0)?, row.get::<_, Vec<u8>>(1)?))
+        })?;
+        let is_owed = owed.chunks(16).any(|id| home(id) == participant);
+        is_owed.then_some(version)
     }
 
     fn compare(&self, known: OwnerRecord, witness: &str) -> rusqlite::Result<()> {
@@ -191,7 +230,6 @@ impl Log {
         let before = self.lineage.generation;
         let accepted = self.atomically(Self::begin_generation);
         accepted.inspect_err(|_| self.lineage.generation = before)?;
-        self.lineage.skipped = 0..0;
         self.write_witness();
         Ok(())
     }
@@ -203,6 +241,7 @@ impl Log {
         self.lineage.generation = micros_since_2020().max(known.saturating_add(1));
         self.set_meta("generation", out(self.lineage.generation))?;
         self.delete_meta("suspended")?;
+        self.delete_meta(SKIPPED)?;
         self.set_meta("file", self.file_identity())?;
         self.skip_ahead().map(drop)
     }
@@ -321,6 +360,10 @@ impl Log {
             Ok(())
         })
     }
+}
+
+fn ranges_out(ranges: &[Range<Version>]) -> String {
+    serde_json::to_string(ranges).unwrap_or_default()
 }
 
 fn micros_since_2020() -> u64 {

@@ -24,7 +24,7 @@ use thiserror::Error;
 use super::dump::{TableRows, quoted};
 use super::files::{FILES, NEEDS_LOG};
 use super::{FILE, Log, ServerName, fresh_id, since_2020};
-use crate::durable::{create_private_dir, found, sync_dir};
+use crate::durable::{create_private, create_private_dir, found, sync_dir};
 use crate::error::StartError;
 use crate::objects::home::{Change, Participant, Participants, Rejected};
 use crate::store::LockedDir;
@@ -86,14 +86,15 @@ impl Restore {
         let staging = dir.file(STAGING);
         found(fs::remove_dir_all(&staging))?;
         create_private_dir(&staging)?;
-        Ok(Self {
+        let restore = Self {
             name: name.into(),
             staging,
             coordinators: BTreeSet::new(),
             commits: BTreeMap::new(),
             database: None,
             dir,
-        })
+        };
+        restore.check_name().map(|()| restore)
     }
 
     /// Declares that the backup has all records of the database `home`.
@@ -202,9 +203,15 @@ impl Restore {
         }
         report.lost = self.differences().ok();
         report.replaced = self.set_aside()?;
-        fs::rename(self.staging.join(FILE), self.dir.file(FILE))?;
-        give_to_owner(self.dir.path())?;
-        sync_dir(self.dir.path())?;
+        let aside = report.replaced.as_deref();
+        self.install(aside).map_err(|error| match aside {
+            Some(aside) => io::Error::other(format!(
+                "{error}; the previous database is now in {}: repeat the restore before you start \
+                 the server",
+                aside.display()
+            )),
+            None => error,
+        })?;
         Ok(report)
     }
 
@@ -251,8 +258,7 @@ impl Restore {
 
     /// Compares the previous database with the restored one.
     fn differences(&self) -> rusqlite::Result<(u64, Vec<Vec<u8>>)> {
-        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY;
-        let previous = Connection::open_with_flags(self.dir.file(FILE), flags)?;
+        let previous = self.previous()?;
         let restored = self.staging.join(FILE);
         previous.execute("ATTACH ? AS restored", [restored.to_string_lossy()])?;
         let mut changed = previous.prepare(
@@ -270,6 +276,9 @@ impl Restore {
     }
 
     /// Moves the previous database to a new subdirectory, and returns that.
+    ///
+    /// Two files cannot be moved atomically, so the log is copied first. The database file then
+    /// has its log on both sides of the rename.
     fn set_aside(&self) -> io::Result<Option<PathBuf>> {
         if !FILES.iter().any(|name| self.dir.file(name).exists()) {
             return Ok(None);
@@ -278,13 +287,63 @@ impl Restore {
             .dir
             .file(&format!("replaced-{}", since_2020().as_millis()));
         create_private_dir(&aside)?;
-        for name in FILES {
-            found(fs::rename(self.dir.file(name), aside.join(name)))?;
+        let moved = (|| {
+            if let Some(mut log) = found(fs::File::open(self.dir.file(FILES[1])))? {
+                let mut copy = create_private(&aside.join(FILES[1]))?;
+                io::copy(&mut log, &mut copy)?;
+                copy.sync_all()?;
+            }
+            sync_dir(&aside)?;
+            sync_dir(self.dir.path())?;
+            found(fs::rename(self.dir.file(FILE), aside.join(FILE)))
+        })();
+        if moved.is_err() && self.dir.file(FILE).exists() {
+            let _ = fs::remove_dir_all(&aside);
         }
-        // The previous log must be gone before the new database appears.
-        sync_dir(&aside)?;
-        sync_dir(self.dir.path())?;
-        Ok(Some(aside))
+        moved.map(|_| Some(aside))
+    }
+
+    /// Moves the new database into place, after the previous one was moved to `aside`.
+    fn install(&self, aside: Option<&Path>) -> io::Result<()> {
+        if let Some(aside) = aside {
+            sync_dir(aside)?;
+            sync_dir(self.dir.path())?;
+            for name in &FILES[1..] {
+                found(fs::remove_file(self.dir.file(name)))?;
+            }
+            // The previous log must be gone before the new database appears.
+            sync_dir(self.dir.path())?;
+        }
+        fs::rename(self.staging.join(FILE), self.dir.file(FILE))?;
+        give_to_owner(self.dir.path())?;
+        sync_dir(self.dir.path())
+    }
+
+    /// Opens the previous database for reading. Creates no log, which would hide a missing one.
+    fn previous(&self) -> rusqlite::Result<Connection> {
+        let (path, flags) = (self.dir.file(FILE), OpenFlags::SQLITE_OPEN_READ_ONLY);
+        if path.is_symlink() || self.dir.file(FILES[1]).exists() {
+            return Connection::open_with_flags(path, flags);
+        }
+        let bytes = path.as_os_str().as_encoded_bytes().iter();
+        let escaped: Vec<_> = bytes.map(|byte| format!("%{byte:02x}")).collect();
+        let uri = format!("file:{}?immutable=1", escaped.concat());
+        Connection::open_with_flags(uri, flags | OpenFlags::SQLITE_OPEN_URI)
+    }
+
+    /// Fails if the previous database records another server name. A database that is too damaged
+    /// to read can be replaced.
+    fn check_name(&self) -> Result<(), OfflineError> {
+        let (sql, name) = ("SELECT value FROM meta WHERE name = 'node'", &self.name);
+        let read =
+            |database: Connection| database.query_row(sql, [], |row| row.get::<_, String>(0));
+        match self.previous().and_then(read) {
+            Ok(owner) if owner != *name => Err(OfflineError::Refused(format!(
+                "its objects belong to the server '{owner}', not to '{name}': check --data-dir, \
+                 or run 'rmctl objects rename {owner} {name}' on it first"
+            ))),
+            _ => Ok(()),
+        }
     }
 }
 
