@@ -205,3 +205,50 @@ fn an_addition_that_is_impossible_changes_nothing() {
     }
     assert_eq!(homes.value(1, "n1:other"), Value::Null);
 }
+
+/// Runs `script` in a shell in which `$rmctl` is the program.
+fn shell(homes: &Homes, script: &str) -> std::process::Output {
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", script]).env("rmctl", &*RMCTL);
+    command.env("RM_ENDPOINTS", &homes.server(1).address);
+    finish(command)
+}
+
+#[test]
+fn weak_modes_do_not_refuse_a_rightful_write() {
+    let homes = Homes::start(1);
+    let put = "$rmctl txn put --fenced n1:x=1";
+    for locks in [
+        "lock -m nl a -- $rmctl lock w",
+        "lock w -- $rmctl lock -m nl a",
+        "lock -m cr b -- $rmctl lock -m pw b",
+    ] {
+        ok(&shell(
+            &homes,
+            &format!("$rmctl {locks} -- sh -c '{put} && {put}'"),
+        ));
+    }
+}
+
+#[test]
+fn the_variables_of_an_earlier_version_identify_a_six_mode_lock() {
+    let homes = Homes::start(1);
+    let script = "token=$($rmctl lock -m pw k -- printenv RM_FENCE)
+        $rmctl lock -m pw k -- env -u RM_HOLDS RM_FENCE=$token $rmctl txn put --fenced n1:x=late";
+    failed(&shell(&homes, script), 113);
+}
+
+#[test]
+fn an_operation_that_has_lost_its_entities_cannot_record_a_phase() {
+    let homes = Homes::start(1);
+    let script = "eval \"$($rmctl op run --journal n1 --alone v o -- sh -c 'export -p; exit 1')\"
+        exec $rmctl op phase late";
+    failed(&shell(&homes, script), 113);
+}
+
+#[test]
+fn an_entity_whose_name_is_not_text_can_record_a_phase() {
+    let homes = Homes::start(1);
+    let script = r#"$rmctl op run --journal n1 --alone "$(printf 'p\377')" o -- $rmctl op phase x"#;
+    ok(&shell(&homes, script));
+}

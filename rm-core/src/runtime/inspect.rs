@@ -214,11 +214,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
 
     fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>) {
         let Some(resource) = self.find(key) else {
-            // The clock of an evicted resource survives in its shard. A token of another epoch
-            // may come from another lock service, so it is not compared.
-            let clock = self.shard(key).lock().numbers.fence;
-            let clock = if clock >> 32 == token >> 32 { clock } else { 0 };
-            return (HoldState::of(token, clock, []), Vec::new());
+            // The clock of evicted resources is not compared: the token may come from another service.
+            return (HoldState::NotHeld, Vec::new());
         };
         resource.expire_holds();
         resource.with_owner(|owner| {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::args::{OpArgs, OpCommand};
 use super::exit::{Exit, Failure};
 use super::output::{self, Output, span, table, tame};
-use super::txn::{locks_of_environment, object_client};
+use super::txn::{InheritedFences, locks_of_environment, object_client};
 use crate::objects::operation::journal::{EntityTokens, OperationJournal};
 use crate::objects::operation::slot::{JOURNAL_PREFIX, JournalSlot};
 use crate::objects::wire::pb;
@@ -182,9 +182,7 @@ async fn phase(endpoints: &[String], name: &str) -> Result<Exit, Failure> {
     let node = variable("RM_JOURNAL")?;
     let locks = locks_of_environment()?.into_iter();
     let exclusive = locks.filter(|(_, token)| rm_txn::is_writer(*token));
-    let tokens: EntityTokens = exclusive
-        .map(|(entity, token)| (entity.into_bytes(), token))
-        .collect();
+    let tokens: EntityTokens = exclusive.collect();
     let slots = tokens
         .keys()
         .map(|entity| JournalSlot::empty(&node, entity));
@@ -197,6 +195,7 @@ async fn phase(endpoints: &[String], name: &str) -> Result<Exit, Failure> {
         })?;
         slot.store(&entry.in_phase(name))
     };
+    InheritedFences::refuse_if_lost(endpoints).await?;
     let journal = OperationJournal::new(object_client(endpoints).await?, &node, "phase");
     journal.update(&slots, &tokens, set_phase).await?;
     Ok(Exit::OK)

@@ -88,7 +88,8 @@ impl Hold {
     pub(super) fn has_mark(&self) -> bool {
         #[cfg(feature = "dlm")]
         if self.type_id == rm_dlm::DlmType::ID {
-            return true;
+            // A reader in CR is valid beside a later writer in PW, so it is not compared.
+            return rm_txn::is_writer(self.token);
         }
         self.type_id == rm_rwlock::RwLockType::ID
     }
@@ -137,7 +138,7 @@ impl Hold {
 }
 
 /// Confirms all `holds` concurrently. `client` is asked about those that name no issuer.
-pub(super) async fn confirm_all(
+pub(crate) async fn confirm_all(
     client: Option<&Client>,
     holds: Vec<Hold>,
     until: Instant,

@@ -40,6 +40,8 @@ pub(crate) use self::client::ObjectClient;
 pub(crate) use self::connection::is_for_objects;
 pub use self::error::CommitError;
 pub use self::fencing::Hold;
+#[cfg(feature = "cli")]
+pub(crate) use self::fencing::confirm_all;
 #[cfg(feature = "objects")]
 pub use self::home::{Change, Participant, Rejected};
 pub use self::marks::Mark;

@@ -55,12 +55,11 @@ async fn a_reading_successor_fences_its_predecessor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_successor_that_has_left_fences_its_predecessor() {
+async fn a_successor_that_has_released_the_lock_fences_its_predecessor() {
     let homes = Homes::start().await;
     let (first, second) = (homes.client().await, homes.client().await);
     let token = first.rw_lock("v").write().await.expect("granted").fence();
     drop(second.rw_lock("v").write().await.expect("granted"));
-    second.close().await;
     assert_fenced(&write(&first, "n2").under("v", token).await);
 }
 

@@ -15,6 +15,7 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::process::Command;
 
 use rm_core::id::TypeId;
+use rm_core::resource::ResourceType as _;
 
 use super::take::Taken;
 use crate::Address;
@@ -29,6 +30,8 @@ const HOLDS_BYTES_MAX: usize = 120 * 1_024;
 /// Replaces a value that is too long, so that the command runs but cannot omit a lock from a fence.
 const OVERFLOW: &str = "overflow";
 const EMPTY_FIELD: &str = "-";
+/// The mode that excludes nobody, and therefore fences nothing.
+const NULL_MODE: &str = "nl";
 
 /// Lock names with their fencing tokens.
 pub(in crate::cli) type NamedTokens = Vec<(Vec<u8>, u64)>;
@@ -114,6 +117,9 @@ pub(super) fn export(taken: &Taken, command: &mut Command) {
     }
     let tokens: Vec<_> = fences.iter().map(|(_, token)| token.to_string()).collect();
     command.env("RM_FENCE", tokens.join("\n"));
+    if taken.mode().eq_ignore_ascii_case(NULL_MODE) {
+        return;
+    }
     // A plain lock inside an operation leaves the operation's variables in place.
     let operation = taken.operation().map(|working| {
         let id = working.operation.id().to_string();
@@ -152,6 +158,22 @@ pub(super) fn portable_addresses(endpoints: &[String]) -> Vec<String> {
     };
     let given = addresses(endpoints).unwrap_or_default().into_iter();
     given.map(|text| absolute(&text).unwrap_or(text)).collect()
+}
+
+/// Returns the type of the locks in `RM_LOCK`, or `None` if they fence nothing.
+///
+/// An earlier version of `rmctl lock` sets no `RM_HOLDS`, so `RM_MODE` tells the type. Next to
+/// `RM_HOLDS`, a lock that is not listed there is one that a script has named, and an RW lock.
+pub(in crate::cli) fn innermost_type(calls: &[CallHolds]) -> Option<TypeId> {
+    let mode = env::var("RM_MODE").unwrap_or_default();
+    let is_mode = |name: &str| mode.eq_ignore_ascii_case(name);
+    if is_mode(NULL_MODE) {
+        None
+    } else if calls.is_empty() && ["cr", "cw", "pr", "pw", "ex"].into_iter().any(is_mode) {
+        Some(rm_dlm::DlmType::ID)
+    } else {
+        Some(rm_rwlock::RwLockType::ID)
+    }
 }
 
 /// Returns the locks in `RM_LOCK` and `RM_FENCE`, or none if either variable is not set.

@@ -134,7 +134,7 @@ pub(crate) async fn take(
         domain,
         issuer,
     }
-    .issued_by(endpoints);
+    .issued_by(endpoints, client);
     // An earlier lock can be lost during the wait for a later one.
     if let Some(LostLock { name, why }) = taken.current_loss() {
         let why = AcquireError::SessionLost(why);
@@ -194,8 +194,18 @@ impl From<Working> for Taken {
 
 impl Taken {
     /// Records that the locks come from the lock service at `endpoints`.
-    pub(crate) fn issued_by(mut self, endpoints: &[String]) -> Self {
+    pub(crate) fn issued_by(mut self, endpoints: &[String], client: &Client) -> Self {
         self.issuer = environment::portable_addresses(endpoints);
+        // The locks outlive the members at `endpoints`, so the other members are recorded too.
+        let cluster = client
+            .domain()
+            .view()
+            .filter(|view| view.members().len() > 1);
+        for member in cluster.iter().flat_map(|view| view.members()) {
+            if !self.issuer.contains(&member.address) {
+                self.issuer.push(member.address.clone());
+            }
+        }
         self
     }
 

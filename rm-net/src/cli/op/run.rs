@@ -137,7 +137,7 @@ impl OperationRun<'_> {
             tokens,
             journal: self.args.journal.clone(),
         })
-        .issued_by(self.endpoints);
+        .issued_by(self.endpoints, self.client);
         // If the connection has just broken, only the rest of the lease is known.
         let lease = self.client.lease().or(taken.valid_for());
         let watch = LeaseWatch::for_operation(lease.unwrap_or_default(), self.args.limit);

@@ -1,16 +1,19 @@
 //! The holds that fence a transaction of `rmctl`, with the clients that confirm them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use rm_core::resource::ResourceType as _;
-use rm_rwlock::RwLockType;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Client;
 use crate::cli::connect::connect_as;
 use crate::cli::exit::{Exit, Failure};
-use crate::cli::lock::environment::{CallHolds, innermost_locks};
-use crate::objects::Hold;
+use crate::cli::lock::environment::{CallHolds, NamedTokens, innermost_locks, innermost_type};
+use crate::objects::{CommitError, Hold, confirm_all};
 use crate::process_identity::host_name;
+
+/// Minimum time for which a lock service is awaited.
+const CHECK_WAIT: Duration = Duration::from_secs(1);
 
 /// The holds in the environment of this process.
 #[derive(Default)]
@@ -29,12 +32,13 @@ impl InheritedFences {
         let calls = CallHolds::inherited()?;
         let held: BTreeSet<_> = calls.iter().flat_map(|call| &call.locks).collect();
         let mut manual = innermost_locks()?;
-        manual.retain(|lock| !held.contains(lock));
+        let manual_type = innermost_type(&calls);
+        manual.retain(|lock| manual_type.is_some() && !held.contains(lock));
         if held.is_empty() && manual.is_empty() {
             let error = "no fencing token: neither RM_HOLDS nor RM_LOCK and RM_FENCE are set";
             return Err(Failure::new(Exit::USAGE, error).hint(
                 "run the command under a lock, as in 'rmctl lock NAME -- rmctl txn put --fenced ..'; \
-                 a lock with --file has no token",
+                 a lock with --file or --mode nl has no token",
             ));
         }
         let mut fences = Self::default();
@@ -49,12 +53,38 @@ impl InheritedFences {
             let holds = call.locks.iter().map(|lock| hold(lock).issued_by(&issuer));
             fences.holds.extend(holds);
         }
-        for (name, token) in manual {
-            let hold = Hold::new(RwLockType::ID, name, token).of_unknown_origin();
+        for ((name, token), type_id) in manual.into_iter().zip(manual_type.into_iter().cycle()) {
+            let hold = Hold::new(type_id, name, token).of_unknown_origin();
             let issuer = fences.issuer(endpoints).await?;
             fences.holds.push(hold.issued_by(&issuer));
         }
         Ok(fences)
+    }
+
+    /// Like [`connect`](Self::connect), but gives up after `wait`, or one second if that is longer.
+    pub(in crate::cli) async fn connect_within(
+        endpoints: &[String],
+        wait: Duration,
+    ) -> Result<Self, Failure> {
+        let connected = timeout(wait.max(CHECK_WAIT), Self::connect(endpoints)).await;
+        connected.unwrap_or_else(|_| {
+            let text = "nothing was done: the lock service did not answer in time".into();
+            Err(CommitError::Unavailable { text }.into())
+        })
+    }
+
+    /// Fails if a lock service reports that an inherited lock is lost. Silence is not a failure.
+    pub(in crate::cli) async fn refuse_if_lost(endpoints: &[String]) -> Result<(), Failure> {
+        let until = Instant::now() + CHECK_WAIT;
+        let Ok(Ok(fences)) = timeout_at(until, Self::connect(endpoints)).await else {
+            return Ok(());
+        };
+        let checked = confirm_all(None, fences.holds.clone(), until).await;
+        fences.close().await;
+        match checked {
+            Err(error @ CommitError::Fenced { .. }) => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     async fn issuer(&mut self, endpoints: &[String]) -> Result<Client, Failure> {
@@ -84,20 +114,20 @@ pub(super) async fn lock_client(endpoints: &[String]) -> Result<Client, Failure>
 }
 
 /// Returns the entities of the operation `RM_OP`, even from inside a nested `rmctl lock`.
-pub(in crate::cli) fn locks_of_environment() -> Result<Vec<(String, u64)>, Failure> {
+pub(in crate::cli) fn locks_of_environment() -> Result<NamedTokens, Failure> {
     let id = std::env::var("RM_OP").ok();
     let mut calls = CallHolds::inherited()?.into_iter();
     let locks = match calls.find(|call| id.is_some() && call.operation == id) {
         Some(call) => call.locks,
         None => innermost_locks()?,
     };
-    let named = |(name, token)| Some((String::from_utf8(name).ok()?, token));
-    let locks: Option<Vec<_>> = locks.into_iter().map(named).collect();
-    locks.filter(|locks| !locks.is_empty()).ok_or_else(|| {
-        Failure::new(
-            Exit::USAGE,
-            "the environment has no entities of an operation",
-        )
-        .hint("run the command under 'rmctl op run'")
-    })
+    Some(locks)
+        .filter(|locks| !locks.is_empty())
+        .ok_or_else(|| {
+            Failure::new(
+                Exit::USAGE,
+                "the environment has no entities of an operation",
+            )
+            .hint("run the command under 'rmctl op run'")
+        })
 }

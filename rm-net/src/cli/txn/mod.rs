@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-pub(super) use self::fences::locks_of_environment;
+pub(super) use self::fences::{InheritedFences, locks_of_environment};
 pub(super) use self::get::ObjectLine;
 pub(super) use self::list::TransactionLine;
 pub(super) use self::mark::MarkLine;

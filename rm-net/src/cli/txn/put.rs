@@ -150,7 +150,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let steps = PutSteps::of(args)?;
     let fences = match args.fenced {
-        true => InheritedFences::connect(endpoints).await?,
+        true => InheritedFences::connect_within(endpoints, args.wait).await?,
         false => InheritedFences::default(),
     };
     let result = commit(endpoints, args, &steps, &fences).await;
