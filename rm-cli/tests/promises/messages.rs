@@ -129,6 +129,8 @@ fn the_warning_about_an_unreachable_etcd_ends_when_etcd_is_back() {
     let Some(mut etcd) = rm_net::testing::Etcd::start() else {
         return;
     };
+    // An etcd that is killed before its first election may never serve again.
+    drop(etcd.ctl(&["--command-timeout=60s", "get", "ready"]));
     etcd.kill();
     let server = Daemon::start_with(&["--coordinator", &format!("etcd={}", etcd.endpoint())]);
     crate::wait_until("the server has tried to reach etcd", || {

@@ -155,6 +155,8 @@ async fn a_new_member_grants_nothing_until_its_directory_records_the_cluster() {
         return;
     };
     let dir = tempfile::tempdir().expect("a directory");
+    // An etcd that is killed before its first election may never serve again.
+    drop(etcd.ctl(&["--command-timeout=60s", "get", "ready"]));
     etcd.kill();
     let member = start(&etcd, "a", dir.path(), LEASE).await;
     let obstacle = block_cluster_file(dir.path());
