@@ -2,6 +2,7 @@
 
 mod common;
 #[cfg(feature = "objects")]
+#[path = "rules/object_access/mod.rs"]
 mod object_access;
 #[cfg(all(feature = "objects", feature = "tls"))]
 #[path = "common/pki.rs"]
