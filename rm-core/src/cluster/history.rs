@@ -294,8 +294,8 @@ impl History {
         }
     }
 
-    /// Returns what is told to the others: in which views this member was active, and how long what it has no book of may still
-    /// be trusted by somebody. Resources of the `doubted` types may have had a value that is lost.
+    /// Returns the report for other members: the views in which this member was active, and how long
+    /// loans without a ledger may remain valid. Resources of the `doubted` types may have lost a value.
     pub(crate) fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();

@@ -8,8 +8,8 @@
 //! types = ["rw-lock"]             # left out: all
 //! ```
 //!
-//! What is wrong with it is said with file, line, and what to do. Nothing is passed over: a word that nobody knows might
-//! be a rule that somebody relies on. Entries that are valid but can match nothing cause warnings: see [`lint`].
+//! Errors name the file, the line and the fix. An unknown word is an error, because it may be a
+//! misspelled rule. Entries that are valid but can match nothing cause warnings: see [`lint`].
 
 use std::fmt::Display;
 use std::path::Path;

@@ -30,7 +30,7 @@ const HOLDS_BYTES_MAX: usize = 120 * 1_024;
 /// Replaces a value that is too long, so that the command runs but cannot omit a lock from a fence.
 const OVERFLOW: &str = "overflow";
 const EMPTY_FIELD: &str = "-";
-/// The mode that excludes nobody, and therefore fences nothing.
+/// The null mode. It conflicts with no other mode, so it cannot fence a write.
 const NULL_MODE: &str = "nl";
 
 /// Lock names with their fencing tokens.
