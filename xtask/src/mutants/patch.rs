@@ -111,16 +111,8 @@ impl Header {
 ///
 /// When a file is malformed, a name unknown, or the folder holds no mutant at all: a check of nothing would pass.
 pub(crate) fn load(folder: &Path, names: &[String]) -> Result<Vec<Patch>, String> {
-    let unreadable = |error| format!("cannot read {}: {error}", folder.display());
     let mut patches = Vec::new();
-    for entry in fs::read_dir(folder).map_err(unreadable)? {
-        let path = entry.map_err(unreadable)?.path();
-        if path
-            .extension()
-            .is_none_or(|extension| extension != "patch")
-        {
-            continue;
-        }
+    for path in patch_files(folder)? {
         let name = path
             .file_stem()
             .unwrap_or_default()
@@ -136,6 +128,10 @@ pub(crate) fn load(folder: &Path, names: &[String]) -> Result<Vec<Patch>, String
     if patches.is_empty() {
         return Err(format!("{} holds no mutant", folder.display()));
     }
+    if let Some([a, b]) = patches.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        let (a, b) = (a.path.display(), b.path.display());
+        return Err(format!("{a} and {b} have the same name; rename one"));
+    }
     if let Some(unknown) = names
         .iter()
         .find(|name| patches.iter().all(|patch| patch.name != **name))
@@ -150,6 +146,21 @@ pub(crate) fn load(folder: &Path, names: &[String]) -> Result<Vec<Patch>, String
     Ok(patches)
 }
 
+/// Returns the paths of the patches in `folder` and its subfolders.
+fn patch_files(folder: &Path) -> Result<Vec<PathBuf>, String> {
+    let unreadable = |error| format!("cannot read {}: {error}", folder.display());
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder).map_err(unreadable)? {
+        let path = entry.map_err(unreadable)?.path();
+        if path.is_dir() {
+            files.extend(patch_files(&path)?);
+        } else if path.extension().is_some_and(|ending| ending == "patch") {
+            files.push(path);
+        }
+    }
+    Ok(files)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,6 +172,29 @@ mod tests {
 
     fn error(header: &str) -> String {
         Header::parse(&format!("{header}{DIFF}")).expect_err("the header is malformed")
+    }
+
+    /// Writes a valid mutant to each path, and returns the names of the mutants that are loaded.
+    fn loaded(paths: &[&str]) -> Result<Vec<String>, String> {
+        let folder = tempfile::tempdir().expect("a directory");
+        for path in paths.iter().map(|path| folder.path().join(path)) {
+            fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");
+            fs::write(path, format!("{HEADER}{DIFF}")).expect("a file");
+        }
+        let patches = load(folder.path(), &[])?;
+        Ok(patches.into_iter().map(|patch| patch.name).collect())
+    }
+
+    #[test]
+    fn mutants_of_all_areas_are_loaded_in_name_order() {
+        let names = loaded(&["owner/b.patch", "txn/a.patch", "README.md"]);
+        assert_eq!(names, Ok(vec!["a".into(), "b".into()]));
+    }
+
+    #[test]
+    fn two_mutants_with_the_same_name_are_refused() {
+        let error = loaded(&["owner/a.patch", "txn/a.patch"]).expect_err("the name is ambiguous");
+        assert!(error.contains("have the same name"), "{error}");
     }
 
     #[test]
