@@ -6,6 +6,7 @@
     reason = "the environment says which run to repeat"
 )]
 
+#[path = "framework/net.rs"]
 mod net;
 
 use std::collections::BTreeMap;

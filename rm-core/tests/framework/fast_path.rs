@@ -1,7 +1,5 @@
 //! Tests of the gate: what is cached is taken and given back without the resource's lock, and nobody can tell.
 
-mod fake_host;
-
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::thread;
 
-use fake_host::*;
 use rm_core::credit::{Credit, Opaque};
 use rm_core::error::LostReason;
 use rm_core::message::{Message, Step};
@@ -18,6 +15,8 @@ use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, FastPath, Held, Lease
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
+
+use crate::single_node::*;
 
 /// Takes what is cached, by the fast path that is meant for it.
 fn enter(lock: &Lock, path: FastPath) -> Option<Hold> {

@@ -1,15 +1,14 @@
 //! Tests of deadlock detection between domains of one process: who is found, who is denied, and what it costs.
 
-mod net;
-
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use net::Net;
 use rm_core::circle::{EXAMINED_MAX, Look};
 use rm_core::runtime::{AcquireError, BlockerKind, Transaction};
 use rm_rwlock::{OwnedReadGuard, OwnedWriteGuard, OwnedWriteRequest};
+
+use crate::net::{self, Net};
 
 const SECOND: Duration = Duration::from_secs(1);
 

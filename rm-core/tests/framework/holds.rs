@@ -1,12 +1,9 @@
 //! Tests of holds while they last: they convert, shrink, are split and merged, or stay with the node.
 
-mod fake_host;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::task::Poll;
 
-use fake_host::*;
 use rm_core::credit::{Credit, Opaque};
 use rm_core::error::LostReason;
 use rm_core::id::{GroupId, ResourceKey, Version};
@@ -14,6 +11,8 @@ use rm_core::message::{Message, Want};
 use rm_core::runtime::{Acquire, AcquireError, Ask};
 use rm_core::time::Time;
 use rm_rwlock::RwCredit;
+
+use crate::single_node::*;
 
 #[test]
 fn a_holder_that_asks_for_more_gets_it_when_others_let_go_with_a_new_token() {

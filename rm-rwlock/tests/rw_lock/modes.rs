@@ -1,14 +1,12 @@
 //! Tests of the modes: who may be beside whom, and guards that change from one to another.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
 use rm_core::error::LostReason;
 use rm_rwlock::doc::{block_on, domain};
 use rm_rwlock::{AcquireError, RwLock, UpgradeError};
 
-use self::common::{World, step};
+use crate::common::{World, step};
 
 #[test]
 fn an_upgradable_reader_is_beside_readers_and_alone_of_its_kind() {

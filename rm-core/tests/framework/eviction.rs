@@ -1,17 +1,16 @@
 //! Tests of eviction: what is not used goes home and vanishes, and what is used stays.
 
-mod net;
-
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use net::{Net, key};
 use rm_core::id::PeerId;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::DomainSettings;
 use rm_rwlock::{RwCredit, RwLockType};
+
+use crate::net::{Net, key};
 
 const MINUTE: Duration = Duration::from_secs(60);
 

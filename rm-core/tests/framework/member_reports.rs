@@ -1,7 +1,5 @@
 //! Tests of the reports between two members whose connection comes late: no timer runs, so only the connection can repeat them.
 
-mod fake_host;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +9,8 @@ use rm_core::runtime::Domain;
 use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
+
+use crate::single_node;
 
 const LEASE: Duration = Duration::from_secs(15);
 const NOW: Time = Time::ZERO;
@@ -77,7 +77,7 @@ fn founders() -> [Side; 2] {
     let view = View::new(1, LEASE, members.to_vec()).expect("two members");
     let view = Arc::new(view.founded_in(1));
     members.map(|member| {
-        let (domain, _) = fake_host::domain(fake_host::ROOT);
+        let (domain, _) = single_node::domain(single_node::ROOT);
         let mut lender = Lender::new(member.id(), &domain);
         lender.on_good_until(NOW, NOW.after(LEASE));
         assert_eq!(lender.adopt(NOW, &view, &|_| None), Adopted::Present);

@@ -1,7 +1,5 @@
 //! Tests of open data: what its user may do with it, and data that only one uses at a time.
 
-mod common;
-
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -10,7 +8,7 @@ use rm_rwlock::guarded::{
 };
 use rm_rwlock::{AcquireError, RwLock};
 
-use self::common::{World, step};
+use crate::common::{World, step};
 
 type Pair = (String, u8);
 

@@ -1,7 +1,5 @@
 //! Tests of several locks that are taken at once.
 
-mod common;
-
 use std::time::Duration;
 
 use rm_core::error::LostReason;
@@ -10,7 +8,7 @@ use rm_rwlock::all::{LOCKS_MAX, LockAllError, LostLock, Named, lock_all, try_loc
 use rm_rwlock::doc::block_on;
 use rm_rwlock::{AcquireError, LockMode};
 
-use self::common::{World, step};
+use crate::common::{World, step};
 
 #[test]
 fn names_are_taken_in_their_order_and_each_once_in_the_stronger_mode() {

@@ -1,6 +1,6 @@
 //! Tests of the trial of a program that uses locks (`rm_core::testing::trial`): what it finds, and what it lets pass.
 
-#[path = "../examples/critical_section.rs"]
+#[path = "../../examples/critical_section.rs"]
 mod critical_section;
 
 use std::cell::Cell;

@@ -1,11 +1,8 @@
 //! Tests of rules that change while a want is on its way.
 
-mod fake_host;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use fake_host::{DEBTOR, READ, ROOT, item, order};
 use rm_core::access::{Action, Allowance, Identity, Rule, Rules};
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
@@ -16,6 +13,8 @@ use rm_core::runtime::{Domain, DomainSettings, Host};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
+
+use crate::single_node::{self, DEBTOR, READ, ROOT, item, order};
 
 /// A host whose rules change. Whoever asks it for the first time is allowed everything, and the rules change right after that:
 /// from then on they let nobody do anything.
@@ -82,8 +81,8 @@ fn root() -> (Domain, Arc<Changing>) {
 #[test]
 fn a_want_that_was_checked_by_former_rules_waits_no_longer_than_it_takes_to_look_again() {
     let (domain, host) = root();
-    let lock = fake_host::lock(&domain);
-    let _held = fake_host::hold(&lock, *lock.capital());
+    let lock = single_node::lock(&domain);
+    let _held = single_node::hold(&lock, *lock.capital());
     domain
         .deliver(DEBTOR, want(READ))
         .expect("a correct debtor");

@@ -1,7 +1,5 @@
 //! Tests of futures that are dropped: before their first poll, while they wait, and after a grant that they did not see.
 
-mod common;
-
 use core::future::IntoFuture;
 
 use rm_core::runtime::{Handle, Resource};
@@ -12,7 +10,7 @@ use rm_rwlock::{
     RwLock, RwLockType, Upgradable, UpgradableGuard, Upgrade, Upgrading, Write, WriteGuard,
 };
 
-use self::common::{World, step};
+use crate::common::{World, step};
 
 /// Drops what `ask` makes at each of the three moments; the lock must be free after each, but for one reader while
 /// there is one.

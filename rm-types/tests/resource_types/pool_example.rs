@@ -1,6 +1,6 @@
 //! Any so many of a set of things with names, given back after use: what is idle serves, whatever is in use beside it.
 
-#[path = "../../rm-net/examples/pool/mod.rs"]
+#[path = "../../../rm-net/examples/pool/mod.rs"]
 mod pool;
 
 use pool::Pool;

@@ -1,6 +1,6 @@
 //! Modes that share with their own kind and not with each other: a journal that many append to, or many read.
 
-#[path = "../../rm-net/examples/journal/mod.rs"]
+#[path = "../../../rm-net/examples/journal/mod.rs"]
 mod journal;
 
 use core::time::Duration;

@@ -1,7 +1,5 @@
 //! Tests of the lock's face for threads.
 
-mod common;
-
 use std::cell::RefCell;
 use std::sync::mpsc;
 use std::thread;
@@ -10,7 +8,7 @@ use std::time::Duration;
 use rm_rwlock::all::{Named, lock_all, try_lock_all};
 use rm_rwlock::{AcquireError, RwLock};
 
-use self::common::World;
+use crate::common::World;
 
 /// Waits until somebody waits for the lock of `guard`.
 fn until_wanted(guard: &rm_rwlock::OwnedWriteGuard) {

@@ -1,14 +1,11 @@
 //! Tests of a domain and its host: what one node does with its resources, whatever their type.
 
-mod fake_host;
-
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use fake_host::{CREDITOR, DEBTOR, ROOT, order};
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
@@ -26,6 +23,8 @@ use rm_core::time::Time;
 use rm_core::value::Value;
 use rm_core::view::{Member, MemberState, View};
 use rm_rwlock::{RwCredit, RwLockType};
+
+use crate::single_node::{CREDITOR, DEBTOR, ROOT, order};
 
 /// Another type than the RW lock: one share, no intent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

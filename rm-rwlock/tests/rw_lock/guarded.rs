@@ -1,12 +1,10 @@
 //! Tests of data beside the lock.
 
-mod common;
-
 use rm_core::id::GroupId;
 use rm_rwlock::AcquireError;
 use rm_rwlock::guarded::{Guarded, OpenRefused, Opened};
 
-use self::common::{World, step};
+use crate::common::{World, step};
 
 #[test]
 fn readers_look_at_the_data_together_and_a_writer_changes_it() {

@@ -1,14 +1,10 @@
 //! Tests of the cost of an input, in resources that it looks at: as many as it concerns, however many there are.
 
-mod fake_host;
-mod net;
-
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use net::Net;
 use rm_core::cluster::{Frozen, Lender};
 use rm_core::credit::Opaque;
 use rm_core::id::{Boot, NodeId, Party, PeerId, ResourceKey, Version};
@@ -18,6 +14,9 @@ use rm_core::session::packet::{Body, Item};
 use rm_core::testing::visits;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
+
+use crate::net::Net;
+use crate::single_node;
 
 /// Enough that each shard has several.
 const MANY: usize = 600;
@@ -175,8 +174,8 @@ struct Joined {
 #[expect(clippy::too_many_lines, reason = "one scenario")]
 fn join(locks: u64) -> Joined {
     let ((there, _), (joins, fake_host)) = (
-        fake_host::domain(fake_host::ROOT),
-        fake_host::domain(fake_host::ROOT),
+        single_node::domain(single_node::ROOT),
+        single_node::domain(single_node::ROOT),
     );
     let members = [("there", 1), ("joins", 2)].map(|(name, reg)| Member {
         name: name.into(),
@@ -204,9 +203,9 @@ fn join(locks: u64) -> Joined {
     let _ = old.adopt(Time::ZERO, &view(1, &members[..1]), &frozen);
     for number in 0..locks {
         let want = Message::Want(Want {
-            order: fake_host::order(),
+            order: single_node::order(),
             version: Version(1),
-            level: Opaque::of(&fake_host::READ),
+            level: Opaque::of(&single_node::READ),
             try_only: false,
             deadline: None,
             note: None,
@@ -214,7 +213,7 @@ fn join(locks: u64) -> Joined {
         let key = ResourceKey::new(format!("lock/{number}").as_bytes()).expect("a name");
         let item = Item {
             key,
-            ..fake_host::item(want)
+            ..single_node::item(want)
         };
         let delivered = there.deliver(PeerId(1 + number % 10), item);
         delivered.expect("a correct debtor");
@@ -304,7 +303,7 @@ fn what_was_lent_before_a_member_joined_is_taken_back_together() {
 #[test]
 fn a_member_whose_time_is_over_lends_nothing_by_the_time_at_which_the_packet_came() {
     let lends = |is_known: bool, now: Duration| {
-        let (domain, fake_host) = fake_host::domain(fake_host::ROOT);
+        let (domain, fake_host) = single_node::domain(single_node::ROOT);
         let member = Member {
             name: "here".into(),
             reg: 1,
@@ -316,17 +315,17 @@ fn a_member_whose_time_is_over_lends_nothing_by_the_time_at_which_the_packet_cam
         lender.on_good_until(Time::ZERO, Time::ZERO.after(LEASE));
         let view = View::new(1, LEASE, vec![member]).expect("one member");
         let _ = lender.adopt(Time::ZERO, &Arc::new(view.founded_in(1)), &|_| None);
-        let _handle = is_known.then(|| fake_host::lock(&domain));
+        let _handle = is_known.then(|| single_node::lock(&domain));
         fake_host.clock.advance(now);
         let want = Message::Want(Want {
-            order: fake_host::order(),
+            order: single_node::order(),
             version: Version(1),
-            level: Opaque::of(&fake_host::READ),
+            level: Opaque::of(&single_node::READ),
             try_only: false,
             deadline: None,
             note: None,
         });
-        let delivered = domain.deliver_at(Some(Time::ZERO), PeerId(1), fake_host::item(want));
+        let delivered = domain.deliver_at(Some(Time::ZERO), PeerId(1), single_node::item(want));
         delivered.expect("a correct debtor");
         let said = fake_host.said();
         said.iter()

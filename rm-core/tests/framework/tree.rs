@@ -1,7 +1,5 @@
 //! Tests of trees of domains: nodes in the middle borrow and lend at once, and their own callers use locks too.
 
-mod net;
-
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::num::NonZeroU32;
@@ -12,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use net::{Net, key};
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::id::{NodeId, Party, PeerId, Stamp, TypeId, Version};
@@ -24,6 +21,8 @@ use rm_core::runtime::Domain;
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
+
+use crate::net::{Net, key};
 
 /// Four levels: a root, two nodes under it, two under each of them, and two under each of these.
 const FOUR_LEVELS: [usize; 14] = [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 6];

@@ -1,14 +1,11 @@
 //! Tests of messages about very many resources, which go in turns: as the session has room, and in an order that serves who uses
 //! them.
 
-mod fake_host;
-
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use fake_host::{READ, cx, order};
 use rm_core::access::{Action, Allowance, Identity, Rule, Rules};
 use rm_core::credit::{Credit as _, Opaque};
 use rm_core::fake::FakeHost;
@@ -22,6 +19,8 @@ use rm_core::time::Time;
 use rm_core::value::{Value, ValueState};
 use rm_core::view::{Member, MemberState, RootId, View};
 use rm_rwlock::{RwLock, RwLockType};
+
+use crate::single_node::{READ, cx, order};
 
 const FORMER: PeerId = PeerId(1);
 const PRESENT: PeerId = PeerId(2);

@@ -1,0 +1,23 @@
+//! Integration tests of the framework, on domains with fake hosts.
+//!
+//! The modules `bounds` and `scripts` need the feature `testing`. The memory measurement is a
+//! separate binary because it replaces the global allocator.
+
+// Fixtures.
+mod net;
+mod single_node;
+
+mod access_rules;
+mod batches;
+#[cfg(feature = "testing")]
+mod bounds;
+mod deadlocks;
+mod direct_hand_over;
+mod domain;
+mod eviction;
+mod fast_path;
+mod holds;
+mod member_reports;
+#[cfg(feature = "testing")]
+mod scripts;
+mod tree;
