@@ -2,7 +2,7 @@
 
 pub mod exploration;
 pub mod failover;
-pub mod joined;
 pub mod rings;
-pub mod vms;
+pub mod six_mode;
+pub mod star;
 pub mod workload;

@@ -4,19 +4,19 @@
 
 mod byte_range;
 mod deadline;
-mod gate;
+mod fast_path;
 mod harness;
 mod holds;
+mod idle_resources;
 mod journal;
 mod lease;
+mod lease_validity;
+mod racy_lock;
 mod recall;
-mod rest;
 mod rw_handles;
 mod rw_lock;
 mod seats;
 mod semaphore;
+mod shutdown;
 mod table;
-mod torn;
-mod trust;
 mod wakers;
-mod wind_up;

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use rm_core::runtime::AcquireError;
-use rm_tests::joined::{Asking, Joined};
+use rm_tests::star::{Asking, Joined};
 
 use crate::play;
 

@@ -6,7 +6,7 @@
 use rm_core::runtime::AcquireError;
 use rm_rwlock::all::{Named, lock_all, try_lock_all};
 use rm_rwlock::guarded::{Guarded, OpenRefused, Opened};
-use rm_tests::joined::{Asking, Joined};
+use rm_tests::star::{Asking, Joined};
 
 #[test]
 fn an_upgradable_guard_is_beside_readers_of_other_processes_and_alone_of_its_kind_in_all() {

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use rm_core::runtime::AcquireError;
-use rm_tests::joined::Joined;
+use rm_tests::star::Joined;
 
 use crate::play;
 

@@ -13,10 +13,10 @@ mod deadlocks;
 mod rw_lock;
 mod rw_variants;
 mod semaphore;
+mod shutdown;
 mod six_mode;
 mod values;
 mod verified;
-mod wind_up;
 
 use rm_core::testing::explore::Tree;
 

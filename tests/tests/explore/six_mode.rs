@@ -10,7 +10,7 @@ use rm_core::testing::explore::{Client, Explorer, Orders, Report, Tree};
 use rm_core::time::Time;
 use rm_dlm::{DlmType, Mode, Shares};
 use rm_tests::exploration::{Family, Scenario, is_long, scenario, some_orders};
-use rm_tests::vms::{CAPITAL, SIX_MODES};
+use rm_tests::six_mode::{CAPITAL, SIX_MODES};
 
 use crate::{L1, L2, L3, M, ROOT, tree};
 

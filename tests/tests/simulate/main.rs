@@ -5,7 +5,7 @@
 mod broken;
 mod fairness;
 mod histories;
-mod life;
+mod lifecycle;
 mod liveness;
 mod rw_lock;
 mod semaphore;

@@ -38,7 +38,7 @@ fn asks_while_it_winds_up(node: &RwNode) {
 
 #[test]
 fn a_wind_up_races_a_request() {
-    check("wind_up::a_wind_up_races_a_request", Bound::Full, || {
+    check("shutdown::a_wind_up_races_a_request", Bound::Full, || {
         let node = RwNode::root();
         drop(node.ask(Write).expect_ready());
         asks_while_it_winds_up(&node);
@@ -47,7 +47,7 @@ fn a_wind_up_races_a_request() {
 
 #[test]
 fn a_wind_up_races_a_first_use() {
-    check("wind_up::a_wind_up_races_a_first_use", Bound::Full, || {
+    check("shutdown::a_wind_up_races_a_first_use", Bound::Full, || {
         asks_while_it_winds_up(&RwNode::root());
     });
 }
@@ -55,7 +55,7 @@ fn a_wind_up_races_a_first_use() {
 #[test]
 fn a_wind_up_waits_for_a_holder_and_hears_of_the_release() {
     check(
-        "wind_up::a_wind_up_waits_for_a_holder_and_hears_of_the_release",
+        "shutdown::a_wind_up_waits_for_a_holder_and_hears_of_the_release",
         Bound::Full,
         || {
             let node = RwNode::root();
@@ -70,7 +70,7 @@ fn a_wind_up_waits_for_a_holder_and_hears_of_the_release() {
 
 #[test]
 fn a_wind_up_finds_what_rests() {
-    check("wind_up::a_wind_up_finds_what_rests", Bound::Full, || {
+    check("shutdown::a_wind_up_finds_what_rests", Bound::Full, || {
         let pair = RwPair::default();
         drop(pair.debtor_holds(Write));
         // A second use wakes the book, so that the second sweep is the one that compacts it.
@@ -91,7 +91,7 @@ fn a_wind_up_finds_what_rests() {
 
 #[test]
 fn a_wind_up_races_its_time() {
-    check("wind_up::a_wind_up_races_its_time", Bound::Full, || {
+    check("shutdown::a_wind_up_races_its_time", Bound::Full, || {
         let node = RwNode::root();
         let held = node.ask(Write).expect_ready().expect("free");
         let end = wind_up(&node);

@@ -59,7 +59,7 @@ fn sweep(node: &RwNode) {
 #[test]
 fn a_sweep_lays_down_nothing_that_somebody_has_a_handle_of() {
     check(
-        "rest::a_sweep_lays_down_nothing_that_somebody_has_a_handle_of",
+        "idle_resources::a_sweep_lays_down_nothing_that_somebody_has_a_handle_of",
         Bound::Full,
         || {
             let pair = drowsy();
@@ -82,7 +82,7 @@ fn a_sweep_lays_down_nothing_that_somebody_has_a_handle_of() {
 #[test]
 fn a_lock_whose_handle_is_used_is_not_compacted_under_it() {
     check(
-        "rest::a_lock_whose_handle_is_used_is_not_compacted_under_it",
+        "idle_resources::a_lock_whose_handle_is_used_is_not_compacted_under_it",
         Bound::Full,
         || {
             let pair = drowsy();
@@ -106,7 +106,7 @@ fn a_lock_whose_handle_is_used_is_not_compacted_under_it() {
 #[test]
 fn two_who_wake_a_resource_meet_in_it() {
     check(
-        "rest::two_who_wake_a_resource_meet_in_it",
+        "idle_resources::two_who_wake_a_resource_meet_in_it",
         Bound::Full,
         || {
             let pair = resting();
@@ -134,15 +134,17 @@ fn recall_beside_a_sweep(pair: &RwPair) {
 
 #[test]
 fn a_recall_races_a_sweep() {
-    check("rest::a_recall_races_a_sweep", Bound::Full, || {
-        recall_beside_a_sweep(&drowsy())
-    });
+    check(
+        "idle_resources::a_recall_races_a_sweep",
+        Bound::Full,
+        || recall_beside_a_sweep(&drowsy()),
+    );
 }
 
 #[test]
 fn a_recall_races_the_sweep_of_a_compact_cell() {
     check(
-        "rest::a_recall_races_the_sweep_of_a_compact_cell",
+        "idle_resources::a_recall_races_the_sweep_of_a_compact_cell",
         Bound::Full,
         || recall_beside_a_sweep(&used_once()),
     );
@@ -151,7 +153,7 @@ fn a_recall_races_the_sweep_of_a_compact_cell() {
 #[test]
 fn a_recall_races_the_release_of_a_compact_hold() {
     check(
-        "rest::a_recall_races_the_release_of_a_compact_hold",
+        "idle_resources::a_recall_races_the_release_of_a_compact_hold",
         Bound::Full,
         || {
             let pair = RwPair::default();
@@ -174,7 +176,7 @@ fn a_recall_races_the_release_of_a_compact_hold() {
 #[test]
 fn a_compact_book_stays_in_its_cell_under_a_handle() {
     check(
-        "rest::a_compact_book_stays_in_its_cell_under_a_handle",
+        "idle_resources::a_compact_book_stays_in_its_cell_under_a_handle",
         Bound::Full,
         || {
             let pair = used_once();
@@ -195,7 +197,7 @@ fn a_compact_book_stays_in_its_cell_under_a_handle() {
 
 #[test]
 fn a_want_races_a_sweep() {
-    check("rest::a_want_races_a_sweep", Bound::Full, || {
+    check("idle_resources::a_want_races_a_sweep", Bound::Full, || {
         let pair = drowsy();
         let writing = pair.root.ask(Write).expect_waiting();
         pair.settle();
@@ -213,7 +215,7 @@ fn a_want_races_a_sweep() {
 #[test]
 fn nothing_that_rested_is_valid_after_its_session() {
     check(
-        "rest::nothing_that_rested_is_valid_after_its_session",
+        "idle_resources::nothing_that_rested_is_valid_after_its_session",
         Bound::Full,
         || {
             let pair = resting();
@@ -236,7 +238,7 @@ fn nothing_that_rested_is_valid_after_its_session() {
 #[test]
 fn a_sweep_that_began_before_a_session_takes_nothing_of_it() {
     check(
-        "rest::a_sweep_that_began_before_a_session_takes_nothing_of_it",
+        "idle_resources::a_sweep_that_began_before_a_session_takes_nothing_of_it",
         Bound::Given,
         || {
             let pair = RwPair::apart();
@@ -255,7 +257,7 @@ fn a_sweep_that_began_before_a_session_takes_nothing_of_it() {
 #[test]
 fn a_loan_that_rests_is_taken_back_with_its_session() {
     check(
-        "rest::a_loan_that_rests_is_taken_back_with_its_session",
+        "idle_resources::a_loan_that_rests_is_taken_back_with_its_session",
         Bound::Full,
         || {
             let pair = resting();
@@ -278,7 +280,7 @@ fn a_loan_that_rests_is_taken_back_with_its_session() {
 #[test]
 fn nothing_that_rested_is_granted_after_a_shutdown() {
     check(
-        "rest::nothing_that_rested_is_granted_after_a_shutdown",
+        "idle_resources::nothing_that_rested_is_granted_after_a_shutdown",
         Bound::Full,
         || {
             let pair = resting();
@@ -309,7 +311,7 @@ fn next_session_beside_a_sweep(pair: &RwPair) {
 #[test]
 fn what_rested_in_a_session_does_not_wake_in_the_next() {
     check(
-        "rest::what_rested_in_a_session_does_not_wake_in_the_next",
+        "idle_resources::what_rested_in_a_session_does_not_wake_in_the_next",
         Bound::Full,
         || next_session_beside_a_sweep(&drowsy()),
     );
@@ -318,7 +320,7 @@ fn what_rested_in_a_session_does_not_wake_in_the_next() {
 #[test]
 fn a_compact_cell_of_one_session_does_not_wake_in_the_next() {
     check(
-        "rest::a_compact_cell_of_one_session_does_not_wake_in_the_next",
+        "idle_resources::a_compact_cell_of_one_session_does_not_wake_in_the_next",
         Bound::Full,
         || next_session_beside_a_sweep(&used_once()),
     );
@@ -327,7 +329,7 @@ fn a_compact_cell_of_one_session_does_not_wake_in_the_next() {
 #[test]
 fn a_first_loan_races_a_request_at_the_root() {
     check(
-        "rest::a_first_loan_races_a_request_at_the_root",
+        "idle_resources::a_first_loan_races_a_request_at_the_root",
         Bound::Given,
         || {
             let pair = RwPair::default();

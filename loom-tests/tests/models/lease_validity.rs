@@ -13,21 +13,25 @@ const fn at(nanos: u64) -> Time {
 
 #[test]
 fn what_was_found_lost_stays_lost() {
-    check("trust::what_was_found_lost_stays_lost", Bound::Full, || {
-        let lease = Arc::new(LeaseDeadline::until(at(10)));
-        let session = Arc::clone(&lease);
-        let thread = thread::spawn(move || session.extend(at(100)));
-        let was_good = lease.is_good(at(10));
-        join(thread);
-        assert_eq!(lease.is_good(at(10)), was_good, "somebody was told");
-        assert_eq!(lease.deadline().is_some(), was_good);
-    });
+    check(
+        "lease_validity::what_was_found_lost_stays_lost",
+        Bound::Full,
+        || {
+            let lease = Arc::new(LeaseDeadline::until(at(10)));
+            let session = Arc::clone(&lease);
+            let thread = thread::spawn(move || session.extend(at(100)));
+            let was_good = lease.is_good(at(10));
+            join(thread);
+            assert_eq!(lease.is_good(at(10)), was_good, "somebody was told");
+            assert_eq!(lease.deadline().is_some(), was_good);
+        },
+    );
 }
 
 #[test]
 fn two_who_ask_are_told_the_same_once_one_is_told_no() {
     check(
-        "trust::two_who_ask_are_told_the_same_once_one_is_told_no",
+        "lease_validity::two_who_ask_are_told_the_same_once_one_is_told_no",
         Bound::Full,
         || {
             let lease = Arc::new(LeaseDeadline::until(at(10)));
@@ -46,7 +50,7 @@ fn two_who_ask_are_told_the_same_once_one_is_told_no() {
 #[test]
 fn the_later_of_two_deadlines_stands() {
     check(
-        "trust::the_later_of_two_deadlines_stands",
+        "lease_validity::the_later_of_two_deadlines_stands",
         Bound::Full,
         || {
             let lease = Arc::new(LeaseDeadline::until(at(10)));
@@ -61,7 +65,7 @@ fn the_later_of_two_deadlines_stands() {
 
 #[test]
 fn an_end_is_final() {
-    check("trust::an_end_is_final", Bound::Full, || {
+    check("lease_validity::an_end_is_final", Bound::Full, || {
         let lease = Arc::new(LeaseDeadline::until(at(10)));
         let session = Arc::clone(&lease);
         let thread = thread::spawn(move || session.extend(at(100)));

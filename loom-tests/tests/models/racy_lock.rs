@@ -73,7 +73,7 @@ impl ModelLock for Torn {
 
 #[test]
 fn requests_alone_do_not_show_it() {
-    suite::exclusion_of_two::<Torn>("torn::requests_alone_do_not_show_it");
+    suite::exclusion_of_two::<Torn>("racy_lock::requests_alone_do_not_show_it");
 }
 
 // Loom comes first upon a visit that nothing orders after another one, shuttle upon two at once.
@@ -84,5 +84,5 @@ fn requests_alone_do_not_show_it() {
     should_panic(expected = "together in the critical section")
 )]
 fn a_try_beside_a_request_shows_it() {
-    suite::try_races_request::<Torn>("torn::a_try_beside_a_request_shows_it");
+    suite::try_races_request::<Torn>("racy_lock::a_try_beside_a_request_shows_it");
 }

@@ -61,7 +61,7 @@ fn write(gate: &Gate, witness: &GateWitness) {
 #[test]
 fn a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice() {
     check(
-        "gate::a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice",
+        "fast_path::a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice",
         Bound::Full,
         || {
             let (gate, witness) = open();
@@ -87,7 +87,7 @@ fn a_gate_closes_opens_and_closes_against_a_reader_who_comes_twice() {
 #[test]
 fn two_writers_and_a_reader_meet_in_the_gate() {
     check(
-        "gate::two_writers_and_a_reader_meet_in_the_gate",
+        "fast_path::two_writers_and_a_reader_meet_in_the_gate",
         Bound::Given,
         || {
             let (gate, witness) = open();
@@ -114,7 +114,7 @@ fn two_writers_and_a_reader_meet_in_the_gate() {
 #[test]
 fn the_last_reader_out_wakes_the_writer() {
     check(
-        "gate::the_last_reader_out_wakes_the_writer",
+        "fast_path::the_last_reader_out_wakes_the_writer",
         Bound::Given,
         || {
             let (gate, witness) = open();
@@ -136,7 +136,7 @@ fn the_last_reader_out_wakes_the_writer() {
 #[test]
 fn a_reader_who_turns_back_at_the_gate_wakes_the_writer_too() {
     check(
-        "gate::a_reader_who_turns_back_at_the_gate_wakes_the_writer_too",
+        "fast_path::a_reader_who_turns_back_at_the_gate_wakes_the_writer_too",
         Bound::Full,
         || {
             let (gate, witness) = open();
@@ -157,7 +157,7 @@ fn a_reader_who_turns_back_at_the_gate_wakes_the_writer_too() {
 #[test]
 fn a_cancelled_writer_opens_the_gate_again() {
     check(
-        "gate::a_cancelled_writer_opens_the_gate_again",
+        "fast_path::a_cancelled_writer_opens_the_gate_again",
         Bound::Full,
         || {
             let (gate, witness) = open();
@@ -181,7 +181,7 @@ fn a_cancelled_writer_opens_the_gate_again() {
 #[test]
 fn a_writer_excludes_a_reader_of_another_word() {
     check(
-        "gate::a_writer_excludes_a_reader_of_another_word",
+        "fast_path::a_writer_excludes_a_reader_of_another_word",
         Bound::Full,
         || {
             let (gate, witness) = sharded();
@@ -197,7 +197,7 @@ fn a_writer_excludes_a_reader_of_another_word() {
 #[test]
 fn a_writer_excludes_readers_of_two_words() {
     check(
-        "gate::a_writer_excludes_readers_of_two_words",
+        "fast_path::a_writer_excludes_readers_of_two_words",
         Bound::Given,
         || {
             let (gate, witness) = sharded();
@@ -215,7 +215,7 @@ fn a_writer_excludes_readers_of_two_words() {
 #[test]
 fn a_reader_leaves_by_its_own_word_from_another_thread() {
     check(
-        "gate::a_reader_leaves_by_its_own_word_from_another_thread",
+        "fast_path::a_reader_leaves_by_its_own_word_from_another_thread",
         Bound::Full,
         || {
             let (gate, witness) = sharded();
@@ -238,7 +238,7 @@ fn a_reader_leaves_by_its_own_word_from_another_thread() {
 #[test]
 fn the_last_of_one_word_is_not_the_last_of_all() {
     check(
-        "gate::the_last_of_one_word_is_not_the_last_of_all",
+        "fast_path::the_last_of_one_word_is_not_the_last_of_all",
         Bound::Full,
         || {
             let (gate, witness) = open();
@@ -276,7 +276,7 @@ fn the_last_of_one_word_is_not_the_last_of_all() {
 #[test]
 fn a_hold_that_is_shared_ends_with_its_last_guard() {
     check(
-        "gate::a_hold_that_is_shared_ends_with_its_last_guard",
+        "fast_path::a_hold_that_is_shared_ends_with_its_last_guard",
         Bound::Full,
         || {
             let (gate, witness) = open();
@@ -297,24 +297,28 @@ fn a_hold_that_is_shared_ends_with_its_last_guard() {
 
 #[test]
 fn no_two_writers_have_one_token() {
-    check("gate::no_two_writers_have_one_token", Bound::Full, || {
-        let (gate, witness) = open();
-        let tokens = Arc::new(Mutex::new(Vec::new()));
-        let (other, inside, listed) = (gate.clone(), Arc::clone(&witness), Arc::clone(&tokens));
-        let thread = thread::spawn(move || {
-            for _ in 0..2 {
-                write_if_free(&other, &inside, &listed);
-            }
-        });
-        // It locks the resource, and opens the gate again.
-        gate.node().with_owner(|_| ());
-        write_if_free(&gate, &witness, &tokens);
-        join(thread);
-        let tokens = tokens.lock().expect("no panic");
-        assert!(tokens.is_sorted_by(|a, b| a < b), "tokens rise: {tokens:?}");
-        drop(tokens);
-        gate.assert_idle();
-    });
+    check(
+        "fast_path::no_two_writers_have_one_token",
+        Bound::Full,
+        || {
+            let (gate, witness) = open();
+            let tokens = Arc::new(Mutex::new(Vec::new()));
+            let (other, inside, listed) = (gate.clone(), Arc::clone(&witness), Arc::clone(&tokens));
+            let thread = thread::spawn(move || {
+                for _ in 0..2 {
+                    write_if_free(&other, &inside, &listed);
+                }
+            });
+            // It locks the resource, and opens the gate again.
+            gate.node().with_owner(|_| ());
+            write_if_free(&gate, &witness, &tokens);
+            join(thread);
+            let tokens = tokens.lock().expect("no panic");
+            assert!(tokens.is_sorted_by(|a, b| a < b), "tokens rise: {tokens:?}");
+            drop(tokens);
+            gate.assert_idle();
+        },
+    );
 }
 
 fn write_if_free(gate: &Gate, witness: &GateWitness, tokens: &Mutex<Vec<u64>>) {
@@ -336,7 +340,7 @@ fn borrowed() -> Pair<Gated> {
 #[test]
 fn nobody_passes_the_gate_after_the_lease() {
     check_each(
-        "gate::nobody_passes_the_gate_after_the_lease",
+        "fast_path::nobody_passes_the_gate_after_the_lease",
         Bound::Full,
         &[Read, Write],
         |mode| {
@@ -357,7 +361,7 @@ fn nobody_passes_the_gate_after_the_lease() {
 #[test]
 fn a_hold_by_the_gate_is_lost_with_its_lease() {
     check(
-        "gate::a_hold_by_the_gate_is_lost_with_its_lease",
+        "fast_path::a_hold_by_the_gate_is_lost_with_its_lease",
         Bound::Full,
         || {
             let pair = borrowed();
@@ -376,7 +380,7 @@ fn a_hold_by_the_gate_is_lost_with_its_lease() {
 #[test]
 fn a_hold_that_was_lost_is_shared_with_nobody() {
     check(
-        "gate::a_hold_that_was_lost_is_shared_with_nobody",
+        "fast_path::a_hold_that_was_lost_is_shared_with_nobody",
         Bound::Full,
         || {
             let pair = borrowed();
@@ -405,7 +409,7 @@ fn a_hold_that_was_lost_is_shared_with_nobody() {
 #[test]
 fn nobody_passes_the_gate_after_the_session() {
     check(
-        "gate::nobody_passes_the_gate_after_the_session",
+        "fast_path::nobody_passes_the_gate_after_the_session",
         Bound::Full,
         || {
             let pair = borrowed();
@@ -431,7 +435,7 @@ fn nobody_passes_the_gate_after_the_session() {
 #[test]
 fn who_was_told_of_a_loss_is_not_told_that_it_holds() {
     check(
-        "gate::who_was_told_of_a_loss_is_not_told_that_it_holds",
+        "fast_path::who_was_told_of_a_loss_is_not_told_that_it_holds",
         Bound::Full,
         || {
             let pair = borrowed();
@@ -454,7 +458,7 @@ fn who_was_told_of_a_loss_is_not_told_that_it_holds() {
 #[test]
 fn a_session_that_is_over_opens_no_gate() {
     check(
-        "gate::a_session_that_is_over_opens_no_gate",
+        "fast_path::a_session_that_is_over_opens_no_gate",
         Bound::Full,
         || {
             let pair = Pair::<Gated>::apart();
@@ -477,7 +481,7 @@ fn a_session_that_is_over_opens_no_gate() {
 #[test]
 fn a_recall_closes_the_gate_for_good() {
     check(
-        "gate::a_recall_closes_the_gate_for_good",
+        "fast_path::a_recall_closes_the_gate_for_good",
         Bound::Given,
         || {
             let pair = borrowed();

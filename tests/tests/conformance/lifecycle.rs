@@ -6,7 +6,7 @@ use std::time::Duration;
 use rm_core::id::{BadName, ResourceKey};
 use rm_core::runtime::{AcquireError, Handle};
 use rm_rwlock::{RwLock, RwLockType};
-use rm_tests::joined::{Asking, Joined};
+use rm_tests::star::{Asking, Joined};
 
 #[test]
 fn a1_a_new_domain_has_nothing() {
