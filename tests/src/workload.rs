@@ -16,6 +16,7 @@ use rm_core::message::Message;
 use rm_core::owner::{Owner, Request, Settings};
 use rm_core::policy::{Decision, Decisions, Policy};
 use rm_core::resource::ResourceType;
+use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_rwlock::credit::{RwCredit, RwLockType};
 
@@ -96,7 +97,7 @@ pub const fn policies() -> [(&'static str, Policy); 4] {
 /// The workloads, from a seed.
 #[must_use]
 pub fn workloads(seed: u64) -> Vec<Workload> {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     vec![
         private(&mut random),
         read_mostly(&mut random),
@@ -116,9 +117,9 @@ const JOBS: usize = 400;
 fn private(random: &mut Random) -> Workload {
     let clients = by_node(NODES, |node| {
         every(2, JOBS, |_, due| Job {
-            lock: node * 4 + random.below(4),
-            ask: random.ask(30),
-            due: due + random.jitter(),
+            lock: node * 4 + random.index(4),
+            ask: read_or_write(random, 30),
+            due: due + jitter(random),
             hold: DELAY / 2,
         })
     });
@@ -134,8 +135,8 @@ fn read_mostly(random: &mut Random) -> Workload {
     let clients = by_node(NODES, |_| {
         every(8, JOBS, |_, due| Job {
             lock: 0,
-            ask: random.ask(1),
-            due: due + random.jitter(),
+            ask: read_or_write(random, 1),
+            due: due + jitter(random),
             hold: DELAY / 2,
         })
     });
@@ -169,7 +170,7 @@ fn busy_ping_pong(random: &mut Random) -> Workload {
         every(3, JOBS, |_, due| Job {
             lock: 0,
             ask: LOCK.write(),
-            due: due + random.jitter(),
+            due: due + jitter(random),
             hold: DELAY,
         })
     });
@@ -188,8 +189,8 @@ fn migrating(random: &mut Random) -> Workload {
             let (round, within) = (index / STAY, index % STAY);
             Job {
                 lock: 0,
-                ask: random.ask(30),
-                due: ((round * 4 + node as u64) * STAY + within) * 3 * DELAY + random.jitter(),
+                ask: read_or_write(random, 30),
+                due: ((round * 4 + node as u64) * STAY + within) * 3 * DELAY + jitter(random),
                 hold: DELAY / 2,
             }
         })
@@ -220,7 +221,7 @@ fn phases(random: &mut Random) -> Workload {
         dues.map(|due| Job {
             lock: 0,
             ask: LOCK.write(),
-            due: due + random.jitter(),
+            due: due + jitter(random),
             hold: DELAY,
         })
         .collect()
@@ -237,15 +238,15 @@ fn mixed(random: &mut Random) -> Workload {
     let shared = NODES * 4;
     let clients = by_node(NODES, |node| {
         every(10, JOBS, |_, due| {
-            let (lock, ask) = match random.below(10) {
-                0..6 => (node * 4 + random.below(4), random.ask(30)),
-                6..9 => (shared + random.below(4), random.ask(1)),
+            let (lock, ask) = match random.index(10) {
+                0..6 => (node * 4 + random.index(4), read_or_write(random, 30)),
+                6..9 => (shared + random.index(4), read_or_write(random, 1)),
                 _ => (shared + 4, LOCK.write()),
             };
             Job {
                 lock,
                 ask,
-                due: due + random.jitter(),
+                due: due + jitter(random),
                 hold: DELAY / 2,
             }
         })
@@ -268,35 +269,17 @@ fn every(delays: u64, jobs: usize, mut job: impl FnMut(u64, u64) -> Job) -> VecD
         .collect()
 }
 
-/// `SplitMix64`: the same numbers from the same seed.
-#[derive(Debug)]
-struct Random(u64);
+/// Returns a random number of ticks, less than one message delay.
+const fn jitter(random: &mut Random) -> u64 {
+    random.below(DELAY)
+}
 
-impl Random {
-    const fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    const fn below(&mut self, limit: usize) -> usize {
-        (self.next() % limit as u64) as usize
-    }
-
-    /// Up to one delay.
-    const fn jitter(&mut self) -> u64 {
-        self.next() % DELAY
-    }
-
-    /// A write, so many times in a hundred; else a read.
-    const fn ask(&mut self, writes: usize) -> RwCredit {
-        if self.below(100) < writes {
-            LOCK.write()
-        } else {
-            RwCredit::READ
-        }
+/// Returns the credit for a write with probability `write_percent`, and otherwise for a read.
+const fn read_or_write(random: &mut Random, write_percent: u32) -> RwCredit {
+    if random.percent(write_percent) {
+        LOCK.write()
+    } else {
+        RwCredit::READ
     }
 }
 

@@ -33,6 +33,20 @@ impl Random {
         }
     }
 
+    /// Returns an index into a collection of `len` elements, or 0 if `len` is 0.
+    pub const fn index(&mut self, len: usize) -> usize {
+        self.below(len as u64) as usize
+    }
+
+    /// Returns one of `choices`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `choices` is empty.
+    pub const fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.index(choices.len())]
+    }
+
     /// True so many times in a hundred.
     pub const fn percent(&mut self, percent: u32) -> bool {
         self.below(100) < percent as u64

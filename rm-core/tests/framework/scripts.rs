@@ -3,6 +3,7 @@
 //! What is random follows from a seed. A failure prints it; `RM_SEED=n` runs it again.
 
 use rm_core::testing::fresh_seed;
+use rm_core::testing::random::Random;
 use rm_core::testing::script::{Failure, Language, SCRIPT_BYTES_MAX};
 use rm_rwlock::{RwCredit, RwLockType};
 
@@ -312,19 +313,6 @@ fn between_two_requests_there_is_room_for_32() {
     assert_eq!(failure.found, "there is no room for it");
 }
 
-/// A small generator: all follows from its seed (SplitMix64).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) as usize % bound
-    }
-}
-
 /// Calls `test` with random numbers, and prints their seed if it panics.
 fn with_seeds(test: impl Fn(&mut Random)) {
     struct Seed(u64);
@@ -338,7 +326,7 @@ fn with_seeds(test: impl Fn(&mut Random)) {
     let first = fresh_seed();
     for number in 0..TEXTS {
         let seed = Seed(first.wrapping_add(number));
-        test(&mut Random(seed.0));
+        test(&mut Random::new(seed.0));
     }
 }
 
@@ -348,9 +336,9 @@ fn any_text_is_a_script_or_a_mistake() {
         .chars()
         .collect();
     with_seeds(|random| {
-        let length = random.below(60);
+        let length = random.index(60);
         let text: String = (0..length)
-            .map(|_| alphabet[random.below(alphabet.len())])
+            .map(|_| alphabet[random.index(alphabet.len())])
             .collect();
         let _ = lock().parse(&text);
         let _ = lock().parse(&format!("tree T; R at T: read; {text}"));
@@ -396,14 +384,14 @@ fn any_script_runs_to_its_end_or_to_a_failure() {
         let mut text = String::from("tree T; A, B < T; C < B\nR0 at T: read; R1 at C: read\n");
         let mut requests = 2;
         // Most random steps cannot be taken, so each is tried on what went well so far.
-        for _ in 0..random.below(30) {
-            let step = STEPS[random.below(STEPS.len())];
+        for _ in 0..random.index(30) {
+            let step = STEPS[random.index(STEPS.len())];
             let step = step
                 .replace("{n}", &format!("R{requests}"))
-                .replace("{r}", &format!("R{}", random.below(requests)))
-                .replace("{s}", &format!("R{}", random.below(requests)))
-                .replace("{a}", nodes[random.below(4)])
-                .replace("{b}", nodes[random.below(4)]);
+                .replace("{r}", &format!("R{}", random.index(requests)))
+                .replace("{s}", &format!("R{}", random.index(requests)))
+                .replace("{a}", nodes[random.index(4)])
+                .replace("{b}", nodes[random.index(4)]);
             let longer = format!("{text}{step}\n");
             let script = lock().parse(&longer);
             let Ok(script) = script.map_err(|mistake| {

@@ -27,10 +27,11 @@ use rm_core::message::{Blocker, BlockerKind, Grant, Message, Refusal, Step, Want
 use rm_core::owner::{Conversion, Owner, Request, STEPS_MAX, Settings};
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
+use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
 
-use self::random::Random;
+use self::random::Inputs as _;
 
 /// Runs of each test, unless `RM_SEEDS` says otherwise.
 const SEEDS: u64 = 200;
@@ -86,7 +87,7 @@ struct World {
 
 impl World {
     fn new(seed: u64, part: Part) -> Self {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let policy = random.pick(&[
             Policy::adaptive(2),
             Policy::Exact,

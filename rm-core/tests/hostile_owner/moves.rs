@@ -9,9 +9,10 @@ use rm_core::event::Event;
 use rm_core::id::{LoanId, Party, PeerId};
 use rm_core::message::{Claim, Claimed, Message, Unclaimed};
 use rm_core::owner::Owner;
+use rm_core::testing::random::Random;
 use rm_rwlock::{RwCredit, RwLockType};
 
-use crate::random::Random;
+use crate::random::Inputs as _;
 use crate::{DEBTORS, capital};
 
 /// Stands for somebody absent.

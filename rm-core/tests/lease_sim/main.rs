@@ -40,10 +40,11 @@ use rm_core::session::{
     Admission, CreditorConfig, CreditorSession, CreditorSessions, DebtorConfig, DebtorSession,
     LeaseTerms, Membership, SessionEffect, SessionEffects, Ticket, VoidReason, Window,
 };
+use rm_core::testing::random::Random;
 use rm_core::time::Time;
 
 use faults::Faults;
-use model::{Connection, MS, Process, Random, SEEDS, seeds};
+use model::{Connection, MS, Process, SEEDS, seeds};
 use rules::Rules;
 
 const L: u64 = 15_000 * MS;

@@ -1,10 +1,11 @@
-//! The model that the two sides run on: random numbers, clocks, connections. All times are true nanoseconds, unless they are a
+//! The model that the two sides run on: seeds, clocks, connections. All times are true nanoseconds, unless they are a
 //! [`Time`], which is what a process reads off its own clock.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use rm_core::session::packet::Body;
+use rm_core::testing::random::Random;
 use rm_core::time::Time;
 
 /// A millisecond.
@@ -26,30 +27,6 @@ pub(crate) fn seeds() -> Range<u64> {
     match number("RM_SEED") {
         Some(seed) => seed..seed + 1,
         None => 0..number("RM_SEEDS").unwrap_or(SEEDS),
-    }
-}
-
-/// The generator `splitmix64`.
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    pub(crate) fn one_in(&mut self, n: u64) -> bool {
-        self.below(n) == 0
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use rm_core::testing::random::Random;
 use rm_dlm::Mode;
 use rm_dlm::doc::domain;
 use rm_dlm::manager::{
@@ -14,23 +15,6 @@ const SEEDS: u64 = 20;
 const STEPS: usize = 1_000;
 const NAMES: usize = 4;
 const LOCKS: usize = 16;
-
-/// A source of numbers that look random: those of a seed are always the same.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (self.0 >> 33) as usize % limit
-    }
-
-    fn mode(&mut self) -> Mode {
-        Mode::ALL[self.below(Mode::ALL.len())]
-    }
-}
 
 /// A lock as its owner knows it.
 #[derive(Clone, Copy, Debug)]
@@ -52,8 +36,8 @@ struct Storm {
 
 impl Storm {
     fn ask(&mut self) {
-        let (name, mode) = (self.random.below(NAMES), self.random.mode());
-        let flags = [Flags::empty(), Flags::NOQUEUE][self.random.below(2)];
+        let (name, mode) = (self.random.index(NAMES), self.random.pick(&Mode::ALL));
+        let flags = [Flags::empty(), Flags::NOQUEUE][self.random.index(2)];
         let call = Call::lock([name as u8], mode).flags(flags);
         let id = self.session.lock(call).expect("there is room");
         let known = Known {
@@ -66,9 +50,9 @@ impl Storm {
     }
 
     fn change(&mut self) {
-        let at = self.random.below(self.locks.len());
+        let at = self.random.index(self.locks.len());
         let id = *self.locks.keys().nth(at).expect("there are so many");
-        let (mode, what) = (self.random.mode(), self.random.below(6));
+        let (mode, what) = (self.random.pick(&Mode::ALL), self.random.index(6));
         let known = self.locks.get_mut(&id).expect("it was found above");
         // Its outcome may be there and not be read.
         let is_busy = known.asks.is_some() || known.is_forced;
@@ -136,19 +120,19 @@ async fn in_a_storm_of_calls_each_has_one_outcome_and_nothing_is_left() {
         let space = manager.join("storm", Join::New).await.expect("it is free");
         let mut storm = Storm {
             session: space.session(1),
-            random: Random(seed),
+            random: Random::new(seed),
             locks: BTreeMap::new(),
         };
         for _ in 0..STEPS {
-            if storm.locks.len() < LOCKS && storm.random.below(3) == 0 || storm.locks.is_empty() {
+            if storm.locks.len() < LOCKS && storm.random.index(3) == 0 || storm.locks.is_empty() {
                 storm.ask();
             } else {
                 storm.change();
             }
-            for _ in 0..storm.random.below(4) {
+            for _ in 0..storm.random.index(4) {
                 tokio::task::yield_now().await;
             }
-            while storm.random.below(4) > 0
+            while storm.random.index(4) > 0
                 && let Some(notice) = storm.session.try_next()
             {
                 if let Notice::Completed(done) = notice {

@@ -7,6 +7,7 @@ use rm_core::runtime::Patience;
 use rm_core::testing::cluster::{Asked, Cluster, Options};
 use rm_core::testing::explore::Tree;
 use rm_core::testing::fresh_seed;
+use rm_core::testing::random::Random;
 use rm_rwlock::credit::{RwCredit, RwLockType};
 
 use crate::{ALL, NONE, READ, play};
@@ -188,19 +189,6 @@ fn dlm_g10_the_answer_to_a_request_that_is_over_is_dropped() {
     );
 }
 
-/// A small generator: the whole run follows from its seed (SplitMix64).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) as usize % bound
-    }
-}
-
 /// The number of times that each thing happened, to show that the storm tries all.
 #[derive(Debug, Default)]
 struct Tally {
@@ -220,19 +208,19 @@ fn stir(
 ) {
     let modes = [NONE, READ, READ, RwCredit::UPGRADABLE, ALL];
     if asked.len() < 16 {
-        let (node, mode) = (random.below(lock.size()), modes[random.below(modes.len())]);
+        let (node, mode) = (random.index(lock.size()), modes[random.index(modes.len())]);
         let options = Options {
-            patience: [Patience::Forever, Patience::Forever, Patience::Try][random.below(3)],
-            group: (random.below(4) == 0).then_some(GroupId(1)),
+            patience: [Patience::Forever, Patience::Forever, Patience::Try][random.index(3)],
+            group: (random.index(4) == 0).then_some(GroupId(1)),
             ..Options::default()
         };
         asked.push(lock.request(node, mode, options));
     }
-    let index = random.below(asked.len());
+    let index = random.index(asked.len());
     let one = asked[index];
-    match (lock.holds(one), lock.waits(one), random.below(4)) {
+    match (lock.holds(one), lock.waits(one), random.index(4)) {
         (true, false, 0) => {
-            lock.convert(one, modes[random.below(modes.len())], Patience::Forever);
+            lock.convert(one, modes[random.index(modes.len())], Patience::Forever);
             tally.converted += 1;
         }
         (true, false, 1) => {
@@ -281,7 +269,7 @@ fn dlm_g15_after_a_storm_on_16_resources_nobody_holds_and_all_credit_is_there() 
         }
     }
     let seed = Seed(fresh_seed());
-    let mut random = Random(seed.0);
+    let mut random = Random::new(seed.0);
     let mut tally = Tally::default();
     for resource in 0..16 {
         let tree = [Tree::star(3), Tree::chain(3)][resource % 2].clone();
