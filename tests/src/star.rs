@@ -1,9 +1,11 @@
-//! A fixture of a root and its debtors as they are in a process, joined without a network: whole domains, whose messages and time
-//! are in the hands of the test.
+//! A test fixture of a root and its debtors, connected by a [`FakeNetwork`].
 //!
-//! Futures are polled by hand ([`Asking`]). Nothing moves but in [`Joined::settle`], and no time passes but in
-//! [`Joined::pass`]. Leases do not run out by themselves; [`Joined::part`] ends a session, [`Joined::meet`] begins the next.
+//! The test polls futures by hand ([`Asking`]). Messages are delivered by [`Star::settle`], and
+//! time passes only in [`Star::advance`]. Leases never expire: [`Star::disconnect`] ends a session,
+//! and [`Star::connect`] starts the next one.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
@@ -12,39 +14,43 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::fake::FakeHost;
+use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, NodeId, Party, PeerId};
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use rm_core::time::Time;
 use rm_rwlock::{RwLock, RwLockType};
 
-/// More messages than any scenario needs: beyond it the nodes talk in a circle.
+/// Maximum number of messages that [`Star::settle`] delivers before it assumes a livelock.
 const MESSAGES_MAX: usize = 10_000;
 
-/// A root, node 0, and its debtors. A node's peer number is its own.
-pub struct Joined {
-    nodes: Vec<(Domain, Arc<FakeHost>)>,
+/// A root, which is node 0, and its debtors.
+pub struct Star {
+    domains: Vec<Domain>,
+    network: Arc<FakeNetwork<usize>>,
+    /// The peer IDs of each debtor's session, as [`FakeNetwork::connect`] returns them.
+    sessions: RefCell<BTreeMap<usize, (PeerId, PeerId)>>,
 }
 
-impl fmt::Debug for Joined {
+impl fmt::Debug for Star {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let totals = self.nodes.iter().map(|(domain, _)| domain.totals());
+        let totals = self.domains.iter().map(Domain::totals);
         f.debug_list().entries(totals).finish()
     }
 }
 
-impl Joined {
-    /// A root and so many debtors, called `n0`, `n1` and so on.
+impl Star {
+    /// Creates a root named `n0` and `debtors` connected debtors named `n1`, `n2` and so on.
     #[must_use]
-    pub fn star(debtors: usize) -> Self {
+    pub fn new(debtors: usize) -> Self {
         Self::with(debtors, |settings| settings)
     }
 
-    /// The same with other settings.
+    /// Like [`new`](Self::new), but applies `change` to the settings of each domain.
     #[must_use]
     pub fn with(debtors: usize, change: impl Fn(DomainSettings) -> DomainSettings) -> Self {
-        let nodes = (0..=debtors).map(|node| {
+        let network = Arc::new(FakeNetwork::default());
+        let domains = (0..=debtors).map(|node| {
             let name = format!("n{node}");
             let party = Party {
                 node: NodeId(node as u64),
@@ -59,76 +65,76 @@ impl Joined {
                 },
                 _ => Role::Debtor,
             };
-            let fake_host = Arc::new(FakeHost::default());
-            let host = Arc::clone(&fake_host) as Arc<dyn Host>;
-            let domain = Domain::new(settings, role, host).with_type(RwLockType::default());
-            if node > 0 {
-                domain.on_creditor_up(PeerId(0), Arc::new(LeaseDeadline::until(Time::MAX)));
-            }
-            (domain, fake_host)
+            let host = Arc::clone(&network) as Arc<dyn Host>;
+            Domain::new(settings, role, host).with_type(RwLockType::default())
         });
-        Self {
-            nodes: nodes.collect(),
-        }
+        let star = Self {
+            domains: domains.collect(),
+            network,
+            sessions: RefCell::default(),
+        };
+        (1..=debtors).for_each(|debtor| star.connect(debtor));
+        star
     }
 
-    /// One node's domain.
+    /// Returns the domain of `node`.
     #[must_use]
     pub fn domain(&self, node: usize) -> &Domain {
-        &self.nodes[node].0
+        &self.domains[node]
     }
 
-    /// A handle at one node to the lock of that name.
+    /// Returns a handle to the lock `name` at `node`.
     #[must_use]
     pub fn lock(&self, node: usize, name: &str) -> RwLock {
         RwLock::new(self.domain(node), name)
     }
 
-    /// All messages arrive, and those sent because of them. Returns how many there were.
+    /// Delivers messages until none is in flight, and returns their number.
     ///
     /// # Panics
-    /// If there is no end of them, or a node misbehaves.
+    /// If the messages do not end, or a node violates the protocol.
     pub fn settle(&self) -> usize {
         for count in 0..MESSAGES_MAX {
-            let next = self
-                .nodes
-                .iter()
-                .enumerate()
-                .find_map(|(from, (_, fake_host))| {
-                    fake_host.next_said().map(|(to, item)| (from, to, item))
-                });
-            let Some((from, to, item)) = next else {
+            let mut peers = self.network.busy().into_iter();
+            let Some((to, from, item)) = peers.find_map(|peer| self.network.next_message(peer))
+            else {
                 return count;
             };
-            let domain = self.domain(to.0 as usize);
-            let done = domain.deliver(PeerId(from as u64), item);
-            done.expect("nodes keep the rules");
+            let delivered = self.domain(to).deliver(from, item);
+            delivered.expect("nodes follow the protocol");
         }
-        panic!("no rest after {MESSAGES_MAX} messages");
+        panic!("messages are still in flight after {MESSAGES_MAX} deliveries");
     }
 
-    /// Time passes on all clocks, and then all messages arrive.
-    pub fn pass(&self, span: Duration) {
-        for (domain, fake_host) in &self.nodes {
-            let now = fake_host.now().after(span);
-            fake_host.clock.set(now);
-            domain.on_deadline(now);
+    /// Advances the clock, runs the timers of all nodes and delivers all messages.
+    pub fn advance(&self, duration: Duration) {
+        self.network.clock.advance(duration);
+        for domain in &self.domains {
+            domain.on_deadline(self.network.now());
         }
         self.settle();
     }
 
-    /// The session of a debtor ends: first the debtor hears of it, then the root takes back what was lent.
-    pub fn part(&self, debtor: usize) {
-        let domain = self.domain(debtor);
-        domain.on_creditor_down(PeerId(0), LostReason::SessionEnded);
-        self.domain(0).on_debtor_down(PeerId(debtor as u64));
+    /// Ends the session of `debtor`. The debtor is notified before the root reclaims its credit.
+    ///
+    /// # Panics
+    /// If `debtor` has no session.
+    pub fn disconnect(&self, debtor: usize) {
+        let session = self.sessions.borrow_mut().remove(&debtor);
+        let (up, down) = session.expect("the debtor has a session");
+        self.network.cut(up, down);
+        self.domain(debtor)
+            .on_creditor_down(up, LostReason::SessionEnded);
+        self.domain(0).on_debtor_down(down);
         self.settle();
     }
 
-    /// A debtor whose session has ended begins another.
-    pub fn meet(&self, debtor: usize) {
+    /// Starts a session for `debtor`, which must have none.
+    pub fn connect(&self, debtor: usize) {
+        let (up, down) = self.network.connect(debtor, 0);
+        self.sessions.borrow_mut().insert(debtor, (up, down));
         let lease = Arc::new(LeaseDeadline::until(Time::MAX));
-        self.domain(debtor).on_creditor_up(PeerId(0), lease);
+        self.domain(debtor).on_creditor_up(up, lease);
         self.settle();
     }
 

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use rm_core::runtime::AcquireError;
-use rm_tests::star::{Asking, Joined};
+use rm_tests::star::{Asking, Star};
 
 use crate::play;
 
@@ -16,7 +16,7 @@ const SOURCES: [&str; 2] = ["snapshot/S", "volume/V"];
 #[test]
 fn cinder_c1_c7_creates_run_side_by_side_on_any_hosts_and_a_delete_on_another_is_kept_out() {
     for source in SOURCES {
-        let nodes = Joined::star(3);
+        let nodes = Star::new(3);
         let creates =
             [1, 1, 2].map(|host| nodes.ask(nodes.lock(host, source).read_owned()).guard());
         assert!(creates.iter().all(|create| create.is_valid()));
@@ -28,7 +28,7 @@ fn cinder_c1_c7_creates_run_side_by_side_on_any_hosts_and_a_delete_on_another_is
 #[test]
 fn cinder_c2_c6_a_delete_waits_for_every_create_that_runs() {
     for source in SOURCES {
-        let nodes = Joined::star(2);
+        let nodes = Star::new(2);
         let creates = [1, 2].map(|host| nodes.ask(nodes.lock(host, source).read_owned()).guard());
         let mut delete = nodes.ask(nodes.lock(1, source).write_owned());
         for create in creates {
@@ -43,7 +43,7 @@ fn cinder_c2_c6_a_delete_waits_for_every_create_that_runs() {
 #[test]
 fn cinder_c3_c5_who_waited_for_a_delete_finds_the_source_gone() {
     for source in SOURCES {
-        let nodes = Joined::star(2);
+        let nodes = Star::new(2);
         let exists = Cell::new(true);
         let delete = nodes.ask(nodes.lock(1, source).write_owned()).guard();
         let mut create = nodes.ask(nodes.lock(2, source).read_owned());
@@ -84,7 +84,7 @@ fn cinder_c4_a_create_that_comes_after_a_delete_waits_behind_it() {
 
 #[test]
 fn cinder_c10_a_hundred_creates_cost_messages_for_each_host_and_not_for_each_create() {
-    let nodes = Joined::star(4);
+    let nodes = Star::new(4);
     let (mut guards, mut messages) = (Vec::new(), 0);
     for create in 0..100 {
         let lock = nodes.lock(1 + create % 4, "snapshot/S");
@@ -99,7 +99,7 @@ fn cinder_c10_a_hundred_creates_cost_messages_for_each_host_and_not_for_each_cre
 
 #[test]
 fn cinder_c11_a_delete_that_does_not_wait_is_told_who_creates() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let lock = nodes.lock(1, "snapshot/S");
     let _create = nodes.ask(lock.read().label("volume 7 from S")).guard();
     let delete = nodes.lock(2, "snapshot/S");
@@ -117,9 +117,9 @@ fn cinder_c11_a_delete_that_does_not_wait_is_told_who_creates() {
 
 #[test]
 fn cinder_c12_nothing_is_left_of_a_lock_after_its_users_are_gone() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     drop(nodes.ask(nodes.lock(1, "snapshot/S").write_owned()).guard());
-    nodes.part(1);
+    nodes.disconnect(1);
     for node in [0, 1] {
         nodes.domain(node).sweep();
         nodes.domain(node).sweep();

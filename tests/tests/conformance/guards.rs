@@ -6,11 +6,11 @@
 use rm_core::runtime::AcquireError;
 use rm_rwlock::all::{Named, lock_all, try_lock_all};
 use rm_rwlock::guarded::{Guarded, OpenRefused, Opened};
-use rm_tests::star::{Asking, Joined};
+use rm_tests::star::{Asking, Star};
 
 #[test]
 fn an_upgradable_guard_is_beside_readers_of_other_processes_and_alone_of_its_kind_in_all() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let _upgradable = nodes.ask(here.upgradable_read()).guard();
     let _reader = nodes.ask(there.try_read()).guard();
@@ -21,7 +21,7 @@ fn an_upgradable_guard_is_beside_readers_of_other_processes_and_alone_of_its_kin
 
 #[test]
 fn an_upgrade_waits_for_a_reader_of_another_process_and_no_writer_comes_between() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let upgradable = nodes.ask(here.upgradable_read()).guard();
     let reader = nodes.ask(there.read()).guard();
@@ -39,7 +39,7 @@ fn an_upgrade_waits_for_a_reader_of_another_process_and_no_writer_comes_between(
 
 #[test]
 fn an_upgrade_that_is_given_up_lets_readers_of_other_processes_in_again() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let upgradable = nodes.ask(here.upgradable_read()).guard();
     let _reader = nodes.ask(there.read()).guard();
@@ -56,7 +56,7 @@ fn an_upgrade_that_is_given_up_lets_readers_of_other_processes_in_again() {
 
 #[test]
 fn a_try_to_upgrade_past_a_reader_of_another_process_gives_the_guard_back() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let upgradable = nodes.ask(here.upgradable_read()).guard();
     let reader = nodes.ask(there.read()).guard();
@@ -69,7 +69,7 @@ fn a_try_to_upgrade_past_a_reader_of_another_process_gives_the_guard_back() {
 
 #[test]
 fn a_downgrade_lets_readers_of_other_processes_in_and_no_writer() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let writer = nodes.ask(here.write()).guard();
     let mut reading = nodes.ask(there.read());
@@ -85,7 +85,7 @@ fn a_downgrade_lets_readers_of_other_processes_in_and_no_writer() {
 
 #[test]
 fn a_downgrade_and_an_upgrade_of_what_nobody_else_wants_send_nothing() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     let writer = nodes.ask(lock.write()).guard();
     let upgradable = writer.downgrade_to_upgradable();
@@ -98,7 +98,7 @@ fn a_downgrade_and_an_upgrade_of_what_nobody_else_wants_send_nothing() {
 
 #[test]
 fn a_read_within_a_read_passes_a_writer_of_another_process_and_sends_nothing() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (here, there) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let first = nodes.ask(here.read()).guard();
     let mut writing = nodes.ask(there.write());
@@ -116,7 +116,7 @@ fn a_read_within_a_read_passes_a_writer_of_another_process_and_sends_nothing() {
 
 #[test]
 fn two_processes_that_name_several_locks_in_opposite_orders_both_get_them() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let names = ["a", "b"].map(Named::write);
     let mut turned = names.clone();
     turned.reverse();
@@ -145,7 +145,7 @@ fn two_processes_that_name_several_locks_in_opposite_orders_both_get_them() {
 
 #[test]
 fn a_try_for_several_locks_leaves_none_held_in_any_process() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let there = nodes.lock(2, "b");
     let _held = nodes.ask(there.write()).guard();
     let mut trying = nodes.ask(try_lock_all(nodes.domain(1), ["a", "b"].map(Named::write)));
@@ -159,7 +159,7 @@ fn a_try_for_several_locks_leaves_none_held_in_any_process() {
 
 #[test]
 fn data_is_current_until_another_process_has_written() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let data = Guarded::new(nodes.lock(1, "x"), 1);
     let there = nodes.lock(2, "x");
     let is_current = || Opened::is_current(&nodes.ask(data.read()).guard());
@@ -173,16 +173,16 @@ fn data_is_current_until_another_process_has_written() {
 
 #[test]
 fn data_that_a_lost_guard_has_open_is_kept_from_its_successor_of_the_next_session() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let data = Guarded::new(nodes.lock(1, "x"), 1);
     let former = nodes.ask(data.write()).guard();
-    nodes.part(1);
+    nodes.disconnect(1);
     assert!(!Opened::guard(&former).is_valid());
     assert!(
         nodes.ask(nodes.lock(0, "x").try_write()).holds(),
         "it is lent anew"
     );
-    nodes.meet(1);
+    nodes.connect(1);
     let guard = nodes.ask(data.lock().write()).guard();
     let refused = data.open(guard).expect_err("the former has it open");
     assert_eq!(refused.why, OpenRefused::InUse);

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use rm_core::runtime::AcquireError;
-use rm_tests::star::Joined;
+use rm_tests::star::Star;
 
 use crate::play;
 
@@ -18,19 +18,19 @@ fn is_busy<G>(outcome: &Result<G, AcquireError>) -> bool {
     matches!(outcome, Err(AcquireError::Busy { .. }))
 }
 
-fn write_is_busy(nodes: &Joined, node: usize, name: &str) -> bool {
+fn write_is_busy(nodes: &Star, node: usize, name: &str) -> bool {
     let lock = nodes.lock(node, name);
     is_busy(&nodes.ask(lock.try_write()).outcome())
 }
 
-fn read_is_busy(nodes: &Joined, node: usize, name: &str) -> bool {
+fn read_is_busy(nodes: &Star, node: usize, name: &str) -> bool {
     let lock = nodes.lock(node, name);
     is_busy(&nodes.ask(lock.try_read()).outcome())
 }
 
 #[test]
 fn fasteners_f1_f24_a_lock_is_written_then_read_then_written_in_turn() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     for _ in 0..2 {
         drop(nodes.ask(lock.write()).guard());
@@ -41,7 +41,7 @@ fn fasteners_f1_f24_a_lock_is_written_then_read_then_written_in_turn() {
 /// Elsewhere the second succeeds: it is the process that holds. Here it is the guard.
 #[test]
 fn fasteners_f9_f20_who_has_the_lock_and_asks_again_waits_for_its_own_guard() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     let first = nodes.ask(lock.write()).guard();
     assert!(is_busy(&nodes.ask(lock.try_write()).outcome()));
@@ -53,7 +53,7 @@ fn fasteners_f9_f20_who_has_the_lock_and_asks_again_waits_for_its_own_guard() {
 
 #[test]
 fn fasteners_f11_none_of_ten_gets_a_lock_that_is_held_and_some_do_when_it_is_released() {
-    let nodes = Joined::star(10);
+    let nodes = Star::new(10);
     let guard = nodes.ask(nodes.lock(0, "x").write_owned()).guard();
     for node in 1..=10 {
         assert!(write_is_busy(&nodes, node, "x"));
@@ -66,7 +66,7 @@ fn fasteners_f11_none_of_ten_gets_a_lock_that_is_held_and_some_do_when_it_is_rel
 
 #[test]
 fn fasteners_f12_t9_two_locks_are_held_together_and_let_go_one_by_one() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (one, two) = (nodes.lock(1, "one"), nodes.lock(1, "two"));
     let first = nodes.ask(one.write()).guard();
     let second = nodes.ask(two.write()).guard();
@@ -78,7 +78,7 @@ fn fasteners_f12_t9_two_locks_are_held_together_and_let_go_one_by_one() {
 
 #[test]
 fn fasteners_f17_t8_another_process_fails_while_the_lock_is_held_and_succeeds_after() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let held = nodes.ask(nodes.lock(1, "x").write_owned()).guard();
     let other = nodes.lock(2, "x");
     assert!(is_busy(&nodes.ask(other.try_write()).outcome()));
@@ -89,7 +89,7 @@ fn fasteners_f17_t8_another_process_fails_while_the_lock_is_held_and_succeeds_af
 
 #[test]
 fn fasteners_f21_a_panic_lets_go_of_a_writer_s_guard_and_of_a_reader_s() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     for asks in ["write", "read"] {
         let panicked = catch_unwind(AssertUnwindSafe(|| match asks {
@@ -109,7 +109,7 @@ fn fasteners_f21_a_panic_lets_go_of_a_writer_s_guard_and_of_a_reader_s() {
 
 #[test]
 fn fasteners_f22_nested_readers_let_go_both_when_the_inner_one_panics() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let panicked = catch_unwind(AssertUnwindSafe(|| {
         let _outer = nodes.ask(lock.read()).guard();
@@ -124,13 +124,13 @@ fn fasteners_f22_nested_readers_let_go_both_when_the_inner_one_panics() {
 /// whoever reads already has a guard to use. It does not hang in silence: the error names both.
 #[test]
 fn fasteners_f23_a_reader_that_asks_again_waits_behind_a_writer_and_is_told_so() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let _outer = nodes.ask(lock.read()).guard();
     let mut writer = nodes.ask(lock.write().label("the writer"));
     let inner = nodes.ask(lock.read().timeout(SECOND));
     assert!(writer.waits());
-    nodes.pass(SECOND);
+    nodes.advance(SECOND);
     match inner.outcome() {
         Err(AcquireError::Timeout {
             holders, ahead: 1, ..
@@ -143,7 +143,7 @@ fn fasteners_f23_a_reader_that_asks_again_waits_behind_a_writer_and_is_told_so()
 
 #[test]
 fn fasteners_f25_f26_who_asks_for_the_other_mode_beside_its_own_guard_or_request_waits_for_it() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let reader = nodes.ask(lock.read()).guard();
     assert!(is_busy(&nodes.ask(lock.try_write()).outcome()));
@@ -184,7 +184,7 @@ fn fasteners_f29_a_writer_is_granted_within_one_read_among_readers_that_overlap(
 
 #[test]
 fn tooz_t1_t11_a_request_ends_in_a_guard_or_in_an_error_and_never_in_neither() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     let guard = nodes.ask(lock.write()).outcome().expect("granted");
     assert!(nodes.ask(lock.try_write()).outcome().is_err());
@@ -194,7 +194,7 @@ fn tooz_t1_t11_a_request_ends_in_a_guard_or_in_an_error_and_never_in_neither() {
 
 #[test]
 fn tooz_t3_one_handle_reads_twice_and_lets_go_twice() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let lock = nodes.lock(1, "x");
     let first = nodes.ask(lock.read()).guard();
     let second = nodes.ask(lock.read()).guard();
@@ -208,7 +208,7 @@ fn tooz_t3_one_handle_reads_twice_and_lets_go_twice() {
 
 #[test]
 fn tooz_t4_t14_two_processes_read_together() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let first = nodes.ask(nodes.lock(1, "x").read_owned()).guard();
     let second = nodes.ask(nodes.lock(2, "x").read_owned()).guard();
     assert!(first.is_valid() && second.is_valid());
@@ -216,7 +216,7 @@ fn tooz_t4_t14_two_processes_read_together() {
 
 #[test]
 fn tooz_t5_t6_a_try_beside_a_guard_of_the_other_mode_is_busy_and_leaves_the_guard_alone() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let reader = nodes.ask(nodes.lock(1, "x").read_owned()).guard();
     assert!(write_is_busy(&nodes, 2, "x"));
     assert!(reader.is_valid());
@@ -229,7 +229,7 @@ fn tooz_t5_t6_a_try_beside_a_guard_of_the_other_mode_is_busy_and_leaves_the_guar
 
 #[test]
 fn tooz_t7_t13_two_threads_on_one_handle_take_turns() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let inside = Mutex::new(0);
     std::thread::scope(|scope| {
@@ -250,7 +250,7 @@ fn tooz_t7_t13_two_threads_on_one_handle_take_turns() {
 
 #[test]
 fn tooz_t10_letting_go_of_one_guard_never_frees_another() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (one, two) = (nodes.lock(1, "x"), nodes.lock(1, "x"));
     let kept = nodes.ask(one.write()).guard();
     let given_up = nodes.ask(two.write());
@@ -262,11 +262,11 @@ fn tooz_t10_letting_go_of_one_guard_never_frees_another() {
 
 #[test]
 fn tooz_t12_a_holder_whose_lock_was_taken_away_does_not_free_its_successor_s() {
-    let nodes = Joined::star(3);
+    let nodes = Star::new(3);
     let first = nodes.ask(nodes.lock(1, "x").write_owned()).guard();
     let (fence, mut second) = (first.fence(), nodes.ask(nodes.lock(2, "x").write_owned()));
     assert!(second.waits());
-    nodes.part(1);
+    nodes.disconnect(1);
     let second = second.guard();
     assert!(!first.is_valid() && second.fence() > fence);
     drop(first);

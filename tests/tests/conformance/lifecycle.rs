@@ -6,11 +6,11 @@ use std::time::Duration;
 use rm_core::id::{BadName, ResourceKey};
 use rm_core::runtime::{AcquireError, Handle};
 use rm_rwlock::{RwLock, RwLockType};
-use rm_tests::star::{Asking, Joined};
+use rm_tests::star::{Asking, Star};
 
 #[test]
 fn a1_a_new_domain_has_nothing() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     for node in [0, 1] {
         let totals = nodes.domain(node).totals();
         assert_eq!((totals.resources, totals.holds, totals.waiting), (0, 0, 0));
@@ -19,7 +19,7 @@ fn a1_a_new_domain_has_nothing() {
 
 #[test]
 fn a3_a4_a_resource_is_there_once_it_is_named_and_vanishes_when_nobody_names_or_uses_it() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let same = nodes.lock(0, "x");
     assert_eq!(nodes.domain(0).totals().resources, 1);
@@ -32,7 +32,7 @@ fn a3_a4_a_resource_is_there_once_it_is_named_and_vanishes_when_nobody_names_or_
 
 #[test]
 fn a5_a11_the_root_of_a_resource_has_its_capital_and_a_debtor_nothing() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let key = ResourceKey::new(b"x").expect("a name");
     for (node, is_root) in [(0, true), (1, false)] {
         let handle: Handle<RwLockType> = nodes.domain(node).resource(&key).expect("room");
@@ -45,7 +45,7 @@ fn a5_a11_the_root_of_a_resource_has_its_capital_and_a_debtor_nothing() {
 
 #[test]
 fn a13_a_request_for_all_there_is_is_granted_and_given_back() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
     let guard = nodes.ask(lock.write()).guard();
     assert!(guard.is_valid());
@@ -55,7 +55,7 @@ fn a13_a_request_for_all_there_is_is_granted_and_given_back() {
 
 #[test]
 fn a14_a_domain_that_was_shut_down_denies_what_comes() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     nodes.domain(0).shut_down();
     let denied = nodes.ask(nodes.lock(0, "x").read_owned()).outcome();
     assert_eq!(denied.err(), Some(AcquireError::ShuttingDown));
@@ -63,7 +63,7 @@ fn a14_a_domain_that_was_shut_down_denies_what_comes() {
 
 #[test]
 fn dlm_a5_names_have_1_to_255_bytes_of_any_value_and_a_prefix_is_another_name() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     let lock = |name: &[u8]| RwLock::new(nodes.domain(0), name);
     for name in [&[7][..], &[7; 255], b"a\0b", b"\xff\xfe", b"a", b"a\0"] {
         let lock = lock(name);
@@ -92,7 +92,7 @@ fn dlm_a5_names_have_1_to_255_bytes_of_any_value_and_a_prefix_is_another_name() 
 
 #[test]
 fn dlm_a9_what_can_be_had_now_is_there_at_the_first_poll_and_anything_else_later() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     drop(nodes.ask(lock.write()));
     assert!(lock.try_write_cached().is_some(), "no message was needed");
@@ -105,10 +105,10 @@ fn dlm_a9_what_can_be_had_now_is_there_at_the_first_poll_and_anything_else_later
 
 #[test]
 fn dlm_g11_letting_go_of_what_was_lost_is_no_error() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (first, second) = (nodes.lock(1, "x"), nodes.lock(2, "x"));
     let lost = nodes.ask(first.write()).guard();
-    nodes.part(1);
+    nodes.disconnect(1);
     assert!(!lost.is_valid());
     let guard = nodes.ask(second.write()).guard();
     drop(lost);
@@ -119,7 +119,7 @@ fn dlm_g11_letting_go_of_what_was_lost_is_no_error() {
 
 #[test]
 fn dlm_g12_a_request_that_is_dropped_before_its_grant_was_seen_leaves_no_hold() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     for is_under_way in [true, false] {
         let asking = Asking::begin(lock.write());
@@ -135,7 +135,7 @@ fn dlm_g12_a_request_that_is_dropped_before_its_grant_was_seen_leaves_no_hold() 
 
 #[test]
 fn j1_ten_locks_are_taken_and_let_go_side_by_side() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let locks: Vec<_> = (0..10)
         .map(|n| nodes.lock(1, &format!("file/{n}")))
         .collect();
@@ -151,7 +151,7 @@ fn j1_ten_locks_are_taken_and_let_go_side_by_side() {
 
 #[test]
 fn j2_three_who_ask_one_handle_at_once_are_served_one_after_the_other() {
-    let nodes = Joined::star(1);
+    let nodes = Star::new(1);
     let lock = nodes.lock(1, "x");
     let mut all = [0; 3].map(|_| Some(nodes.ask(lock.write())));
     for turn in 0..3 {
@@ -166,7 +166,7 @@ fn j2_three_who_ask_one_handle_at_once_are_served_one_after_the_other() {
 
 #[test]
 fn j3_a_refusal_ends_the_request_and_leaves_nothing() {
-    let nodes = Joined::with(1, |mut settings| {
+    let nodes = Star::with(1, |mut settings| {
         settings.resources_max = 1;
         settings
     });
@@ -179,14 +179,14 @@ fn j3_a_refusal_ends_the_request_and_leaves_nothing() {
 
 #[test]
 fn dlm_b7_priority_puts_a_request_before_those_made_up_to_so_long_before_it_and_no_others() {
-    let nodes = Joined::star(0);
+    let nodes = Star::new(0);
     let lock = nodes.lock(0, "x");
-    nodes.pass(Duration::from_secs(10));
+    nodes.advance(Duration::from_secs(10));
     let held = nodes.ask(lock.write()).guard();
     let mut old = nodes.ask(lock.write());
-    nodes.pass(Duration::from_millis(600));
+    nodes.advance(Duration::from_millis(600));
     let mut young = nodes.ask(lock.write());
-    nodes.pass(Duration::from_millis(300));
+    nodes.advance(Duration::from_millis(300));
     let mut urgent = nodes.ask(lock.write().priority(Duration::from_millis(500)));
     drop(held);
     assert!(
@@ -201,7 +201,7 @@ fn dlm_b7_priority_puts_a_request_before_those_made_up_to_so_long_before_it_and_
 
 #[test]
 fn j5_a_reader_that_is_told_of_a_writer_lets_go_and_reads_the_new_version() {
-    let nodes = Joined::star(2);
+    let nodes = Star::new(2);
     let (reads, writes) = (
         nodes.lock(1, "configuration"),
         nodes.lock(2, "configuration"),
