@@ -5,14 +5,11 @@
 //! too, for comparison.
 
 use rm_core::testing::explore::{Client, Tree};
-use rm_rwlock::credit::{RwCredit, RwLockType};
+use rm_rwlock::credit::RwCredit;
 use rm_tests::exploration::{Family, scenario};
 
+use crate::rw_lock::{LOCK, READ, WRITE};
 use crate::{L1, L2, L3, ROOT, tree};
-
-const READ: RwCredit = RwCredit::READ;
-const LOCK: RwLockType = RwLockType::with_shares(4);
-const WRITE: RwCredit = LOCK.write();
 
 /// A client that asks for `ask` so many times.
 fn again(node: usize, ask: RwCredit, times: usize) -> Client<RwCredit> {

@@ -3,28 +3,12 @@
 //! The wind-up is one of the requests: it is tried at every age, and at every moment.
 
 use rm_core::testing::explore::{Client, Orders, Tree};
-use rm_rwlock::credit::{RwCredit, RwLockType};
+use rm_rwlock::credit::RwCredit;
 use rm_tests::exploration::{Family, scenario, some_orders};
 use rm_types::{SemaphoreType, Units};
 
+use crate::rw_lock::{LOCK, UPGRADABLE, WRITE, at, reads, writes};
 use crate::{L1, L2, L3, M, ROOT, deep_tree, tree};
-
-const READ: RwCredit = RwCredit::READ;
-const UPGRADABLE: RwCredit = RwCredit::UPGRADABLE;
-const LOCK: RwLockType = RwLockType::with_shares(4);
-const WRITE: RwCredit = LOCK.write();
-
-fn at(node: usize) -> Client<RwCredit> {
-    Client::at(node)
-}
-
-fn reads(node: usize) -> Client<RwCredit> {
-    at(node).acquire(READ).release()
-}
-
-fn writes(node: usize) -> Client<RwCredit> {
-    at(node).acquire(WRITE).release()
-}
 
 fn tries_to_write(node: usize) -> Client<RwCredit> {
     at(node).try_acquire(WRITE).release()

@@ -4,23 +4,11 @@
 //! way is a recall, a return of its own accord, a downgrade, a middle owner.
 
 use rm_core::testing::explore::{Client, Tree};
-use rm_rwlock::credit::{RwCredit, RwLockType};
+use rm_rwlock::credit::RwCredit;
 use rm_tests::exploration::{Family, scenario};
 
+use crate::rw_lock::{LOCK, READ, UPGRADABLE, WRITE, at, reads};
 use crate::{L1, L2, L3, M, ROOT, deep_tree, tree};
-
-const READ: RwCredit = RwCredit::READ;
-const UPGRADABLE: RwCredit = RwCredit::UPGRADABLE;
-const LOCK: RwLockType = RwLockType::with_shares(4);
-const WRITE: RwCredit = LOCK.write();
-
-fn at(node: usize) -> Client<RwCredit> {
-    Client::at(node)
-}
-
-fn reads(node: usize) -> Client<RwCredit> {
-    at(node).acquire(READ).release()
-}
 
 fn writes(node: usize) -> Client<RwCredit> {
     at(node).acquire(WRITE).write_value().release()
