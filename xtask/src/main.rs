@@ -22,6 +22,7 @@ mod mutants;
 mod names;
 mod packages;
 mod peers;
+mod pin_api;
 #[cfg(test)]
 mod promises;
 mod proto;
@@ -105,6 +106,8 @@ enum Task {
     Scale,
     /// Simulate clusters that fail, from seed to seed, and print what they went through
     Simulate(simulate::Options),
+    /// Add the public API of the working tree to the checks in tests/public-api, for a release
+    PinApi(pin_api::Options),
     /// Generate the wire types anew from the message schema
     Proto {
         /// Change nothing; fail if the generated file is out of date
@@ -149,6 +152,7 @@ fn run(task: Task) -> Result<ExitCode, String> {
         Task::Scale => scale::run(&workspace, &mut report)?,
         Task::Simulate(options) => simulate::run(&workspace, &options, &mut report)?,
         Task::Proto { check } => proto::run(check)?,
+        Task::PinApi(options) => pin_api::run(&workspace, &options, &mut report)?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -45,7 +45,11 @@ const OTHERS: [&str; 8] = [
 ];
 
 /// Every package, with the clients of other lock services. Clippy reads them in one go, and so each dependency once.
-const EVERYTHING: [&str; 3] = ["--workspace", "--features", "rm-peers/services"];
+const EVERYTHING: [&str; 3] = [
+    "--workspace",
+    "--features",
+    "rm-peers/services,rm-public-api/integrations",
+];
 
 /// The tests of the check of a resource type. They make it for so many types that optimising takes longer than it saves.
 const TYPE_CHECK: &str = "verify";

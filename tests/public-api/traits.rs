@@ -1,5 +1,4 @@
-//! Tests of the properties that programs may rely on of the types they hold: a change here is one of the public interface
-//! (docs/SEMVER.md).
+//! Tests of the traits that docs/SEMVER.md promises for handles, owned guards and errors.
 
 use std::error::Error;
 use std::fmt::Debug;

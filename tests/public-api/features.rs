@@ -1,0 +1,74 @@
+//! Tests that released Cargo features still exist and still enable the same features.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use serde_json::Value;
+
+/// Each released feature: its package, its name, and the features of that package that it enables.
+const RELEASED: [(&str, &str, &str); 26] = [
+    ("rm-cli", "default", "etcd http metrics objects tls top"),
+    ("rm-cli", "etcd", ""),
+    ("rm-cli", "http", "metrics"),
+    ("rm-cli", "metrics", ""),
+    ("rm-cli", "objects", ""),
+    ("rm-cli", "tls", ""),
+    ("rm-cli", "top", ""),
+    ("rm-core", "models", ""),
+    ("rm-core", "testing", ""),
+    ("rm-net", "cli", "dlm txn"),
+    ("rm-net", "default", "cli dlm etcd http metrics tls top txn"),
+    ("rm-net", "dlm", ""),
+    ("rm-net", "etcd", ""),
+    ("rm-net", "http", "cli metrics"),
+    ("rm-net", "metrics", ""),
+    ("rm-net", "objects", "txn"),
+    ("rm-net", "opentelemetry", "metrics"),
+    (
+        "rm-net",
+        "programs",
+        "cli etcd http metrics objects tls top",
+    ),
+    ("rm-net", "testing", ""),
+    ("rm-net", "tls", ""),
+    ("rm-net", "top", "cli"),
+    ("rm-net", "tower", ""),
+    ("rm-net", "txn", ""),
+    ("rm-tests", "benchmarks", ""),
+    ("rm-tests", "network", ""),
+    ("rm-tests", "simulation", ""),
+];
+
+/// Returns `feature` and the features that it enables, directly or indirectly.
+fn enabled_by<'a>(features: &'a Value, feature: &'a str) -> BTreeSet<&'a str> {
+    let direct = features[feature].as_array().into_iter().flatten();
+    let direct = direct.filter_map(Value::as_str);
+    let indirect = direct.flat_map(|name| enabled_by(features, name));
+    indirect.chain([feature]).collect()
+}
+
+#[test]
+fn released_features_exist_and_enable_what_they_did() {
+    let output = Command::new(env!("CARGO"))
+        .args(["metadata", "--format-version", "1", "--no-deps"])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for (package, feature, implied) in RELEASED {
+        let mut packages = metadata["packages"].as_array().unwrap().iter();
+        let found = packages.find(|it| it["name"] == package);
+        let features = &found.unwrap_or_else(|| panic!("no package {package}"))["features"];
+        assert!(
+            features[feature].is_array(),
+            "{package} no longer has the feature `{feature}`"
+        );
+        let enabled = enabled_by(features, feature);
+        for implied in implied.split_whitespace() {
+            assert!(
+                enabled.contains(implied),
+                "the feature `{feature}` of {package} no longer enables `{implied}`"
+            );
+        }
+    }
+}

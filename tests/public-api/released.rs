@@ -1,0 +1,81 @@
+//! The API of all releases, as code that stops compiling when an item is removed or changed.
+
+#![allow(warnings, unused_must_use, clippy::all)]
+
+/// Compiles if the path exists and is public.
+macro_rules! path {
+    ($($segment:ident)::+) => {
+        const _: () = {
+            use $($segment)::+;
+        };
+    };
+}
+
+/// Type-checks a function in a scope of its own. The function is never called.
+macro_rules! check {
+    ($function:item) => {
+        const _: () = { $function };
+    };
+}
+
+/// Stands in for an argument whose type has no promised path.
+fn any<T>() -> T {
+    unreachable!()
+}
+
+include!("generated/rm_core.rs");
+include!("generated/rm_dlm.rs");
+include!("generated/rm_file.rs");
+include!("generated/rm_net.rs");
+include!("generated/rm_rwlock.rs");
+include!("generated/rm_types.rs");
+
+/// Methods that the generator reports as "not pinned", because their bounds name private traits or
+/// types without a promise.
+mod written_manually {
+    use std::time::{Duration, Instant};
+
+    use rm_core::runtime::Resource;
+    use rm_rwlock::guarded::{OpenRead, OpenWrite, Opened, Opening, OwnedOpenRead, OwnedOpenWrite};
+    use rm_rwlock::{AcquireError, RwLockType};
+
+    use super::any;
+
+    fn resource(resource: &Resource<RwLockType>) -> u8 {
+        resource.with_owner(|_| 0)
+    }
+
+    fn opened(
+        read: fn() -> OpenRead<'static, [u8; 1]>,
+        write: fn() -> OpenWrite<'static, [u8; 1]>,
+    ) {
+        Opened::map(read(), |data| &data[0]);
+        Opened::filter_map(read(), |data| data.first());
+        Opened::map_mut(write(), |data| &mut data[0]);
+        Opened::filter_map_mut(write(), |data| data.first_mut());
+    }
+
+    fn opening(opening: Opening<OwnedOpenRead<u8>>) -> Result<OwnedOpenRead<u8>, AcquireError> {
+        opening
+            .deadline(Instant::now())
+            .gives_way(Duration::ZERO)
+            .group(any())
+            .label("")
+            .priority(Duration::ZERO)
+            .timeout(Duration::ZERO)
+            .trace(any())
+            .blocking()
+    }
+
+    fn opening_traits(
+        opening: Opening<OwnedOpenWrite<u8>>,
+    ) -> impl Future + Send + Unpin + std::fmt::Debug {
+        opening
+    }
+
+    fn opened_traits(
+        opened: OwnedOpenWrite<u8>,
+    ) -> impl std::ops::DerefMut + Send + Sync + Unpin + std::fmt::Debug + std::fmt::Display {
+        opened
+    }
+}

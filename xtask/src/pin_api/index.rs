@@ -1,0 +1,195 @@
+//! The public paths in rustdoc's JSON output, followed through re-exports between crates.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::CRATES;
+
+/// The version of rustdoc's unstable JSON format that this module reads: that of Rust 1.95.
+const FORMAT_VERSION: u64 = 57;
+
+/// Paths for which docs/SEMVER.md promises no interface, although a release documented them. As
+/// with hidden items, only their names are pinned.
+const UNPROMISED: [&str; 14] = [
+    "rm_core::book",
+    "rm_core::cluster",
+    "rm_core::coordination",
+    "rm_core::effect",
+    "rm_core::event",
+    "rm_core::fence",
+    "rm_core::front::Host",
+    "rm_core::message",
+    "rm_core::owner",
+    "rm_core::runtime::Host",
+    "rm_core::session",
+    "rm_core::stamp",
+    "rm_core::sync",
+    "rm_core::view",
+];
+
+/// An item, identified by the position of its crate in the index and its ID within that crate.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct ItemId {
+    pub(super) krate: usize,
+    id: u64,
+}
+
+/// The JSON documentation of the workspace's crates.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    crates: Vec<Value>,
+    /// Items by the kind and path of their definition, which is how other crates refer to them.
+    definitions: BTreeMap<String, ItemId>,
+    /// Every public path.
+    pub(super) paths: Vec<String>,
+    /// The shortest path of each item whose interface is promised.
+    pub(super) promised: BTreeMap<ItemId, String>,
+}
+
+impl Index {
+    /// Reads the files `rm_*.json` in `folder`.
+    pub(super) fn load(folder: &Path) -> Result<Self, String> {
+        let failed = |error| format!("cannot read {}: {error}", folder.display());
+        let mut index = Self::default();
+        let mut roots = BTreeMap::new();
+        for entry in fs::read_dir(folder).map_err(failed)? {
+            let file = entry.map_err(failed)?.file_name().display().to_string();
+            let name = file.strip_suffix(".json");
+            if let Some(name) = name.filter(|name| name.starts_with("rm_")) {
+                let text = fs::read_to_string(folder.join(&file)).map_err(failed)?;
+                let root = index.add(&text).map_err(|e| format!("{file}: {e}"))?;
+                roots.insert(name.to_owned(), root);
+            }
+        }
+        // With `--cfg rm_loom`, the other crates expose test internals, so only their types are
+        // named and none of their paths is pinned.
+        let mut visited = BTreeSet::new();
+        for name in CRATES {
+            if let Some(root) = roots.get(name) {
+                index.walk(name, *root, &mut visited);
+            }
+        }
+        Ok(index)
+    }
+
+    /// Adds a crate and returns its root module.
+    fn add(&mut self, json: &str) -> Result<ItemId, String> {
+        let json: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        if json["format_version"] != FORMAT_VERSION {
+            let found = &json["format_version"];
+            return Err(format!(
+                "expected format {FORMAT_VERSION}, found {found}; run `cargo +1.95.0 xtask pin-api`"
+            ));
+        }
+        let krate = self.crates.len();
+        for (id, summary) in json["paths"].as_object().into_iter().flatten() {
+            if let (Ok(id), Some(0)) = (id.parse(), summary["crate_id"].as_u64()) {
+                let item = ItemId { krate, id };
+                self.definitions.insert(definition(summary), item);
+            }
+        }
+        let id = json["root"].as_u64().ok_or("no root module")?;
+        self.crates.push(json);
+        Ok(ItemId { krate, id })
+    }
+
+    /// Records the paths below a crate's root, shortest first. A module that is re-exported under
+    /// a second name contributes only that name.
+    fn walk(&mut self, name: &str, root: ItemId, visited: &mut BTreeSet<ItemId>) {
+        visited.insert(root);
+        let mut modules = VecDeque::from([(root, name.to_owned(), true)]);
+        while let Some((module, parent, is_parent_promised)) = modules.pop_front() {
+            let mut children = self.children(module);
+            children.sort_by_key(|(name, _, is_hidden)| (*is_hidden, name.clone()));
+            for (name, item, is_hidden) in children {
+                // These modules only carry the manual's examples as documentation tests.
+                if is_hidden && name == "doc" {
+                    continue;
+                }
+                let path = format!("{parent}::{name}");
+                let is_promised = is_parent_promised && !is_hidden && !UNPROMISED.contains(&&*path);
+                self.paths.push(path.clone());
+                let Some(item) = item else { continue };
+                if tagged(&self.item(item)["inner"]).0 == "module" {
+                    if visited.insert(item) {
+                        modules.push_back((item, path, is_promised));
+                    }
+                } else if is_promised {
+                    self.promised.entry(item).or_insert(path);
+                }
+            }
+        }
+    }
+
+    /// Returns the name of each child of a module, the item it resolves to, and if it is hidden.
+    fn children(&self, module: ItemId) -> Vec<(String, Option<ItemId>, bool)> {
+        let mut children = Vec::new();
+        let items = &self.item(module)["inner"]["module"]["items"];
+        for id in list(items) {
+            let child = self.local(module.krate, id);
+            let (name, target) = match tagged(&child["inner"]) {
+                ("use", import) if import["is_glob"] == true => {
+                    let source = self.resolve(module.krate, &import["id"]);
+                    children.extend(source.into_iter().flat_map(|source| self.children(source)));
+                    continue;
+                }
+                ("use", import) => (&import["name"], &import["id"]),
+                _ => (&child["name"], id),
+            };
+            let target = self.resolve(module.krate, target);
+            let is_hidden = is_hidden(child) || target.is_some_and(|id| is_hidden(self.item(id)));
+            children.push((text(name).to_owned(), target, is_hidden));
+        }
+        children
+    }
+
+    pub(super) fn item(&self, item: ItemId) -> &Value {
+        &self.crates[item.krate]["index"][item.id.to_string()]
+    }
+
+    /// Returns an item that is defined in the given crate.
+    pub(super) fn local(&self, krate: usize, id: &Value) -> &Value {
+        &self.crates[krate]["index"][id.to_string()]
+    }
+
+    /// Returns the segments of the path at which an item of any crate is defined.
+    pub(super) fn defined_at(&self, krate: usize, id: &Value) -> Vec<&str> {
+        let summary = &self.crates[krate]["paths"][id.to_string()];
+        list(&summary["path"]).iter().map(text).collect()
+    }
+
+    /// Finds the definition of an item that `krate` mentions, if it belongs to this workspace.
+    pub(super) fn resolve(&self, krate: usize, id: &Value) -> Option<ItemId> {
+        if self.local(krate, id)["crate_id"] == 0 {
+            return id.as_u64().map(|id| ItemId { krate, id });
+        }
+        let summary = &self.crates[krate]["paths"][id.to_string()];
+        self.definitions.get(&definition(summary)).copied()
+    }
+}
+
+fn definition(summary: &Value) -> String {
+    format!("{} {}", summary["kind"], summary["path"])
+}
+
+/// Returns `true` if the item has `#[doc(hidden)]`.
+pub(super) fn is_hidden(item: &Value) -> bool {
+    item["attrs"].to_string().contains("doc(hidden)")
+}
+
+/// Splits a serialized enum into the name and the content of its variant.
+pub(super) fn tagged(value: &Value) -> (&str, &Value) {
+    let variant = value.as_object().and_then(|object| object.iter().next());
+    variant.map_or((text(value), &Value::Null), |(tag, content)| (tag, content))
+}
+
+pub(super) fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
