@@ -15,6 +15,7 @@ use thiserror::Error;
 
 pub use rm_txn::{TransactionId, Version};
 
+pub(crate) mod admin;
 mod client;
 mod connection;
 mod error;
@@ -22,7 +23,6 @@ mod fencing;
 #[cfg(feature = "objects")]
 pub(crate) mod home;
 mod marks;
-pub(crate) mod operate;
 pub mod operation;
 mod outlet;
 #[doc(hidden)]
@@ -35,6 +35,7 @@ mod transaction;
 )]
 pub(crate) mod wire;
 
+pub use self::admin::Fate;
 pub(crate) use self::client::ObjectClient;
 #[cfg(feature = "objects")]
 pub(crate) use self::connection::is_for_objects;
@@ -45,7 +46,6 @@ pub(crate) use self::fencing::confirm_all;
 #[cfg(feature = "objects")]
 pub use self::home::{Change, Participant, Rejected};
 pub use self::marks::Mark;
-pub use self::operate::Fate;
 pub use self::snapshot::Snapshot;
 pub use self::transaction::{Committed, Transaction};
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, readable, span, table, tame};
-use crate::objects::operate::Answers;
+use crate::objects::admin::Answers;
 use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::pb::{PendingEntry, pending_entry::Role};

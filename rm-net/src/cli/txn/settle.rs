@@ -7,7 +7,7 @@ use super::show::fate_of;
 use crate::cli::args::SettleArgs;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, readable, tame};
-use crate::objects::operate::{Answers, Fate};
+use crate::objects::admin::{Answers, Fate};
 use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::pb::{PendingEntry, pending_entry::Role};

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::list;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, tame};
-use crate::objects::operate::Fate;
+use crate::objects::admin::Fate;
 use crate::objects::wire::pb::{PendingEntry, pending_entry::Role};
 use crate::objects::{CommitError, ObjectClient};
 
