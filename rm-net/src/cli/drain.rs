@@ -19,11 +19,10 @@ use super::args::DrainArgs;
 use super::contact;
 use super::endpoints::addresses;
 use super::exit::{Exit, Failure};
-use super::objects;
+use super::objects::maintenance_failure;
 use super::output::{Output, readable, tame};
 use super::status::{standing, standing_in_words};
-use super::txn::object_client;
-use crate::objects::wire::pb::{self, maintenance::Request, maintenance_reply::Reply};
+use super::txn::object_admin;
 use crate::operator_state::KEEPS_OBJECTS;
 
 /// How often is looked.
@@ -149,13 +148,14 @@ async fn unreachable_objects(endpoints: &[String], node: &str) -> Option<DrainEv
     if keeps_objects.is_some_and(|(_, value)| *value == 0) {
         return None;
     }
-    let client = object_client(&[address]).await.ok()?;
-    let (objects, keys) = match objects::ask(&client, node, Request::Status(NAMES_SHOWN)).await {
-        Ok(Reply::Status(pb::ObjectsStatus { objects: 0, .. })) => return None,
-        Ok(Reply::Status(status)) => (Some(status.objects), status.keys),
+    let admin = object_admin(&[address]).await.ok()?;
+    let status = admin.database_status(node, NAMES_SHOWN).await;
+    let (objects, keys) = match status.map_err(|error| maintenance_failure(node, error)) {
+        Ok(status) if status.objects == 0 => return None,
+        Ok(status) => (Some(status.objects), status.keys),
         // A server of an earlier version shows that it keeps objects only by its refusal.
         Err(failure) if keeps_objects.is_none() && failure.exit != Exit::PROTOCOL => return None,
-        _ => (None, Vec::new()),
+        Err(_) => (None, Vec::new()),
     };
     let names = keys.iter().map(|key| format!("{node}:{}", readable(key)));
     Some(DrainEvent::ObjectsUnreachable {

@@ -1,7 +1,6 @@
 //! `rmctl objects`: the object databases of servers, and the commands that maintain them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -11,16 +10,10 @@ use super::args::{ObjectsArgs, ObjectsCommand, ServerCommandArgs};
 use super::contact::not_understood;
 use super::exit::{Exit, Failure};
 use super::output::{self, Output, hex, table, tame};
-use super::txn::object_client;
-use crate::objects::wire::pb;
-use crate::objects::wire::pb::maintenance::Request;
-use crate::objects::wire::pb::maintenance_reply::Reply;
-use crate::objects::wire::pb::request::Question;
-use crate::objects::wire::pb::response::Answer;
-use crate::objects::{CommitError, ObjectClient};
-
-/// The part of a server's refusal that says that the server has no object database.
-const KEEPS_NO_OBJECTS: &str = "this server keeps no objects";
+use super::txn::object_admin;
+use crate::objects::admin::{MaintenanceError, ObjectAdmin};
+#[cfg(feature = "objects")]
+use crate::objects::admin::{OfflineError, rename};
 
 /// The object database of one server.
 #[derive(JsonSchema, Serialize)]
@@ -41,16 +34,12 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     match args.command {
-        ObjectsCommand::Status => status(&object_client(endpoints).await?, output).await,
-        ObjectsCommand::Accept(args) => {
-            accept(&object_client(endpoints).await?, args, output).await
-        }
-        ObjectsCommand::Forget(args) => {
-            forget(&object_client(endpoints).await?, args, output).await
-        }
+        ObjectsCommand::Status => status(&object_admin(endpoints).await?, output).await,
+        ObjectsCommand::Accept(args) => accept(&object_admin(endpoints).await?, args, output).await,
+        ObjectsCommand::Forget(args) => forget(&object_admin(endpoints).await?, args, output).await,
         #[cfg(feature = "objects")]
         ObjectsCommand::Rename { from, to, data_dir } => {
-            let renamed = crate::objects::home::offline::rename(&data_dir, &from, &to);
+            let renamed = rename(&data_dir, &from, &to);
             renamed.map_err(|error| offline_failure(&data_dir, error))?;
             let (from, to) = (tame(&from), tame(&to));
             let text = format!(
@@ -65,11 +54,8 @@ pub(crate) async fn run(
 
 /// Converts the error of a change to the data directory `dir`.
 #[cfg(feature = "objects")]
-pub(super) fn offline_failure(
-    dir: &std::path::Path,
-    error: crate::objects::home::offline::OfflineError,
-) -> Failure {
-    if let crate::objects::home::offline::OfflineError::Directory(error) = error {
+pub(super) fn offline_failure(dir: &std::path::Path, error: OfflineError) -> Failure {
+    if let OfflineError::Directory(error) = error {
         return error.into();
     }
     let text = format!(
@@ -79,71 +65,50 @@ pub(super) fn offline_failure(
     Failure::new(Exit::DATA_DIR, tame(&text))
 }
 
-/// Sends a maintenance request to one server.
-pub(super) async fn ask(
-    client: &Arc<ObjectClient>,
-    node: &str,
-    request: Request,
-) -> Result<Reply, Failure> {
-    let request = Some(request);
-    let question = Question::Maintenance(pb::Maintenance { request });
+/// Converts the error of a maintenance request to the server `node`.
+pub(super) fn maintenance_failure(node: &str, error: MaintenanceError) -> Failure {
     let name = tame(node);
-    match client.ask_one(node, question).await? {
-        Answer::Maintenance(reply) => reply.reply.ok_or_else(not_understood),
-        Answer::Failure(failure) => Err(match failure.code() {
-            pb::failure::Code::Invalid => {
-                let error = format_args!("the server '{name}' is too old for this command");
-                Failure::new(Exit::PROTOCOL, error).hint("upgrade that server")
-            }
-            code => {
-                let exit = match code {
-                    pb::failure::Code::NotAllowed => Exit::DENIED,
-                    pb::failure::Code::Rejected => Exit::NOT_DONE,
-                    _ => Exit::UNAVAILABLE,
-                };
-                Failure::new(exit, format_args!("{name}: {}", tame(&failure.text)))
-            }
-        }),
-        _ => Err(not_understood()),
+    let refused = |exit, text: &str| Failure::new(exit, format_args!("{name}: {}", tame(text)));
+    match error {
+        MaintenanceError::Unreachable(error) => error.into(),
+        MaintenanceError::Unsupported => {
+            let error = format_args!("the server '{name}' is too old for this command");
+            Failure::new(Exit::PROTOCOL, error).hint("upgrade that server")
+        }
+        MaintenanceError::NotAllowed(text) => refused(Exit::DENIED, &text),
+        MaintenanceError::Rejected(text) => refused(Exit::NOT_DONE, &text),
+        MaintenanceError::Unavailable(text) => refused(Exit::UNAVAILABLE, &text),
+        MaintenanceError::UnexpectedAnswer => not_understood(),
     }
 }
 
-/// Sends one request to each of these servers, concurrently.
-pub(super) async fn ask_each(
-    client: &Arc<ObjectClient>,
-    requests: impl IntoIterator<Item = (String, Request)>,
-) -> BTreeMap<String, Result<Reply, Failure>> {
+/// Runs one maintenance request for each server concurrently. Returns the results by server name.
+pub(super) async fn ask_each<T, F>(
+    requests: impl IntoIterator<Item = (String, F)>,
+) -> BTreeMap<String, Result<T, Failure>>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, MaintenanceError>> + Send + 'static,
+{
     let mut asked = JoinSet::new();
     for (node, request) in requests {
-        let client = Arc::clone(client);
         asked.spawn(async move {
-            let reply = ask(&client, &node, request).await;
+            let reply = request.await;
+            let reply = reply.map_err(|error| maintenance_failure(&node, error));
             (node, reply)
         });
     }
     asked.join_all().await.into_iter().collect()
 }
 
-/// Returns the names of all object servers that the endpoints know, directly or through other
-/// servers. Those that do not answer are included.
-pub(super) async fn object_servers(client: &Arc<ObjectClient>) -> Result<Vec<String>, Failure> {
-    let mut known = 0;
-    loop {
-        // Each new connection may name further servers.
-        let answers = client.ask_all(Question::Pending(pb::Pending {})).await?;
-        if std::mem::replace(&mut known, answers.len()) < answers.len() {
-            continue;
-        }
-        let has_none = |error: &CommitError| error.to_string().contains(KEEPS_NO_OBJECTS);
-        let servers = answers.into_iter();
-        let servers = servers.filter(|(_, answer)| !answer.as_ref().is_err_and(has_none));
-        return Ok(servers.map(|(node, _)| node).collect());
-    }
-}
-
-async fn status(client: &Arc<ObjectClient>, output: Output) -> Result<Exit, Failure> {
-    let servers = object_servers(client).await?.into_iter();
-    let replies = ask_each(client, servers.map(|node| (node, Request::Status(0)))).await;
+async fn status(admin: &ObjectAdmin, output: Output) -> Result<Exit, Failure> {
+    let requests = admin.discover_servers().await?.into_iter().map(|node| {
+        let admin = admin.clone();
+        (node.clone(), async move {
+            admin.database_status(&node, 0).await
+        })
+    });
+    let replies = ask_each(requests).await;
     let mut rows = vec![
         ["SERVER", "OBJECTS", "DATABASE", "STATE"]
             .map(String::from)
@@ -152,9 +117,8 @@ async fn status(client: &Arc<ObjectClient>, output: Output) -> Result<Exit, Fail
     let mut exit = Exit::OK;
     for (node, reply) in replies {
         let status = match reply {
-            Ok(Reply::Status(status)) => status,
-            other => {
-                let failure = other.err().unwrap_or_else(not_understood);
+            Ok(status) => status,
+            Err(failure) => {
                 output.fail("rmctl", &failure);
                 exit = failure.exit;
                 continue;
@@ -162,9 +126,9 @@ async fn status(client: &Arc<ObjectClient>, output: Output) -> Result<Exit, Fail
         };
         let line = DatabaseLine {
             node,
-            database: hex(&status.home),
+            database: hex(&status.database),
             objects: status.objects,
-            suspended: Some(status.suspended).filter(|reason| !reason.is_empty()),
+            suspended: status.suspended,
         };
         if let Some(reason) = &line.suspended {
             output.notice("rmctl", &tame(reason));
@@ -183,21 +147,15 @@ async fn status(client: &Arc<ObjectClient>, output: Output) -> Result<Exit, Fail
 }
 
 async fn accept(
-    client: &Arc<ObjectClient>,
+    admin: &ObjectAdmin,
     args: ServerCommandArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
     let reason = args.reason.unwrap_or_default();
-    let reply = ask(
-        client,
-        &args.name,
-        Request::Accept(pb::AcceptDatabase { reason }),
-    )
-    .await?;
-    let effect = match reply {
-        Reply::Done(true) => "serves objects again",
-        Reply::Done(false) => "was not suspended",
-        _ => return Err(not_understood()),
+    let accepted = admin.accept_database(&args.name, &reason).await;
+    let effect = match accepted.map_err(|error| maintenance_failure(&args.name, error))? {
+        true => "serves objects again",
+        false => "was not suspended",
     };
     let name = tame(&args.name);
     let text = format!("{name} {effect}; its database is accepted, and its versions skip ahead");
@@ -206,29 +164,30 @@ async fn accept(
 }
 
 async fn forget(
-    client: &Arc<ObjectClient>,
+    admin: &ObjectAdmin,
     args: ServerCommandArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
     let name = tame(&args.name);
-    let mut servers = object_servers(client).await?;
+    let mut servers = admin.discover_servers().await?;
     servers.retain(|node| *node != args.name);
-    let pending = Question::Pending(pb::Pending {});
-    if client.ask_one(&args.name, pending).await.is_ok() {
+    if admin.ping(&args.name).await.is_ok() {
         let error = format_args!("the server '{name}' is running");
         return Err(Failure::new(Exit::NOT_DONE, error).hint("stop it first"));
     }
-    let request = Request::Forget(pb::ForgetServer {
-        node: args.name,
-        reason: args.reason.unwrap_or_default(),
+    let reason = args.reason.unwrap_or_default();
+    let requests = servers.into_iter().map(|node| {
+        let (admin, removed, reason) = (admin.clone(), args.name.clone(), reason.clone());
+        (node.clone(), async move {
+            admin.forget_server(&node, &removed, &reason).await
+        })
     });
-    let requests = servers.into_iter().map(|node| (node, request.clone()));
     let mut exit = Exit::OK;
-    for (node, reply) in ask_each(client, requests).await {
+    for (node, reply) in ask_each(requests).await {
         let node = tame(&node);
         match reply {
-            Ok(Reply::Done(true)) => output.notice("rmctl", &format!("{node} forgot {name}")),
-            Ok(_) => output.notice("rmctl", &format!("{node} did not know {name}")),
+            Ok(true) => output.notice("rmctl", &format!("{node} forgot {name}")),
+            Ok(false) => output.notice("rmctl", &format!("{node} did not know {name}")),
             Err(failure) => {
                 output.fail("rmctl", &failure);
                 exit = failure.exit;

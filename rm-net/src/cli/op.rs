@@ -1,7 +1,5 @@
 //! `rmctl op`: commands that run as operations, and the inspection of their journals.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rm_txn::TransactionId;
@@ -11,13 +9,8 @@ use serde::Serialize;
 use super::args::{OpArgs, OpCommand};
 use super::exit::{Exit, Failure};
 use super::output::{self, Output, span, table, tame};
-use super::txn::{InheritedFences, locks_of_environment, object_client};
-use crate::objects::operation::journal::{EntityTokens, OperationJournal};
-use crate::objects::operation::slot::{JOURNAL_PREFIX, JournalSlot};
-use crate::objects::wire::pb;
-use crate::objects::wire::pb::request::Question;
-use crate::objects::wire::pb::response::Answer;
-use crate::objects::{CommitError, ObjectClient};
+use super::txn::{InheritedFences, locks_of_environment, object_admin};
+use crate::objects::admin::{JournalItem, JournalListing, ListingError, OperationEntries};
 
 mod run;
 
@@ -54,71 +47,27 @@ pub(crate) async fn run(
     }
 }
 
-/// The contents of all journals.
-#[derive(Default)]
-struct JournalListing {
-    /// The slots by server and entity.
-    slots: BTreeMap<String, BTreeMap<Vec<u8>, JournalSlot>>,
-    /// An error message for each server whose journal could not be read.
-    errors: Vec<String>,
+impl From<JournalItem<'_>> for OperationLine {
+    fn from(item: JournalItem<'_>) -> Self {
+        Self {
+            entity: output::readable(item.entity),
+            age_ms: item.age_ms,
+            id: item.entry.id.clone(),
+            name: tame(&item.entry.name),
+            phase: tame(&item.entry.phase),
+            node: tame(&item.entry.node),
+            journal: item.journal.into(),
+        }
+    }
 }
 
-impl JournalListing {
-    async fn read(client: &Arc<ObjectClient>) -> Result<Self, Failure> {
-        let page_after = |after| {
-            let prefix = JOURNAL_PREFIX.into();
-            Question::Find(pb::Find { prefix, after })
-        };
-        let mut listing = Self::default();
-        for (node, mut answer) in client.ask_all(page_after(bytes::Bytes::new())).await? {
-            while let Ok(Answer::Values(page)) = &answer
-                && let Some(last) = page.values.last()
-            {
-                for seen in &page.values {
-                    listing.add(&node, seen);
-                }
-                answer = client.ask_one(&node, page_after(last.key.clone())).await;
-            }
-            match answer {
-                Ok(Answer::Values(_)) => {}
-                Ok(Answer::Failure(failure)) => {
-                    listing.errors.push(format!("{node}: {}", failure.text));
-                }
-                _ => listing.errors.push(format!("{node} does not answer")),
-            }
-        }
-        Ok(listing)
-    }
-
-    fn add(&mut self, node: &str, seen: &pb::Seen) {
-        let entity = JournalSlot::entity_of(&seen.key);
-        if let Some(empty) = entity.and_then(|entity| JournalSlot::empty(node, entity).ok()) {
-            let slots = self.slots.entry(node.into()).or_default();
-            let slot = slots.entry(empty.entity.clone()).or_insert(empty);
-            slot.observe(&seen.key, seen.version, seen.value.as_deref());
-        }
-    }
-
-    /// Returns a line for each entry, or for each entry of the operation `of`.
-    fn lines(&self, of: Option<TransactionId>) -> Vec<OperationLine> {
-        let mut lines = Vec::new();
-        for (node, slots) in &self.slots {
-            for slot in slots.values() {
-                let entries = slot.entries();
-                let entries = entries.filter(|(id, _)| of.is_none_or(|of| of == *id));
-                lines.extend(entries.map(|(_, entry)| OperationLine {
-                    entity: output::readable(&slot.entity),
-                    age_ms: entry.age_ms(),
-                    id: entry.id.clone(),
-                    name: tame(&entry.name),
-                    phase: tame(&entry.phase),
-                    node: tame(&entry.node),
-                    journal: node.clone(),
-                }));
-            }
-        }
-        lines
-    }
+/// Returns an error message for each server whose journal could not be read.
+fn error_messages(listing: &JournalListing) -> Vec<String> {
+    let message = |(node, error): (&String, &ListingError)| match error {
+        ListingError::Refused { text, .. } => format!("{node}: {text}"),
+        ListingError::NoAnswer => format!("{node} does not answer"),
+    };
+    listing.errors.iter().map(message).collect()
 }
 
 /// Prints the entries of all journals, or those of one operation.
@@ -127,8 +76,12 @@ async fn list(
     of: Option<TransactionId>,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let listing = JournalListing::read(&object_client(endpoints).await?).await?;
-    let (lines, errors) = (listing.lines(of), listing.errors);
+    let listing = object_admin(endpoints).await?.journals().await?;
+    let items = listing
+        .items()
+        .filter(|item| of.is_none_or(|of| of == item.id));
+    let lines: Vec<_> = items.map(OperationLine::from).collect();
+    let errors = error_messages(&listing);
     if let Some(id) = of.filter(|_| lines.is_empty() && errors.is_empty()) {
         let error = format_args!("no journal names operation {id}: it has finished, or keeps none");
         return Err(Failure::new(Exit::NOT_DONE, error));
@@ -180,24 +133,11 @@ async fn phase(endpoints: &[String], name: &str) -> Result<Exit, Failure> {
     let variable = |name| std::env::var(name).map_err(|_| missing());
     let id = variable("RM_OP")?.parse().map_err(|_| missing())?;
     let node = variable("RM_JOURNAL")?;
-    let locks = locks_of_environment()?.into_iter();
-    let exclusive = locks.filter(|(_, token)| rm_txn::is_writer(*token));
-    let tokens: EntityTokens = exclusive.collect();
-    let slots = tokens
-        .keys()
-        .map(|entity| JournalSlot::empty(&node, entity));
-    let slots: Result<Vec<_>, _> = slots.collect();
-    let slots = slots.map_err(|error| Failure::new(Exit::USAGE, error))?;
-    let set_phase = |slot: &JournalSlot| {
-        let entry = slot.entry_of(id).ok_or_else(|| {
-            let text = format!("the journal no longer has an entry for operation {id}");
-            CommitError::Fenced { mark: 0, text }
-        })?;
-        slot.store(&entry.in_phase(name))
-    };
+    let entries = OperationEntries::new(&node, id, locks_of_environment()?);
+    let entries = entries.map_err(|error| Failure::new(Exit::USAGE, error))?;
     InheritedFences::refuse_if_lost(endpoints).await?;
-    let journal = OperationJournal::new(object_client(endpoints).await?, &node, "phase");
-    journal.update(&slots, &tokens, set_phase).await?;
+    let admin = object_admin(endpoints).await?;
+    admin.set_phase(&entries, name).await?;
     Ok(Exit::OK)
 }
 
@@ -208,23 +148,18 @@ async fn end(
     reason: &str,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let client = object_client(endpoints).await?;
-    let listing = JournalListing::read(&client).await?;
-    let mut removed = 0;
-    for (node, slots) in listing.slots {
-        let slots = slots.into_values();
-        let slots: Vec<_> = slots.filter(|slot| slot.entry_of(id).is_some()).collect();
-        let journal =
-            OperationJournal::new(Arc::clone(&client), &node, &format!("op end: {reason}"));
-        journal.remove(&slots, &EntityTokens::new(), id).await?;
-        removed += slots.len();
-    }
+    let admin = object_admin(endpoints).await?;
+    let listing = admin.journals().await?;
+    let removed = admin.remove_operation(&listing, id, reason).await?;
     if removed == 0 {
         let error = format_args!("no journal names operation {id}");
         let failure = Failure::new(Exit::NOT_DONE, error);
         return Err(match listing.errors.is_empty() {
             true => failure.hint("'rmctl op ls' lists all entries"),
-            false => failure.hint(format!("but {}", tame(&listing.errors.join(", ")))),
+            false => failure.hint(format!(
+                "but {}",
+                tame(&error_messages(&listing).join(", "))
+            )),
         });
     }
     output.notice(

@@ -305,8 +305,7 @@ impl ObjectClient {
     }
 
     /// Returns `true` if this client has ever had a connection to `node`.
-    #[cfg(feature = "cli")]
-    pub(crate) fn has_connected(&self, node: &str) -> bool {
+    pub(super) fn has_connected(&self, node: &str) -> bool {
         lock(&self.known).links.contains_key(node)
     }
 

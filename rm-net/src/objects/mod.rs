@@ -15,6 +15,12 @@ use thiserror::Error;
 
 pub use rm_txn::{TransactionId, Version};
 
+#[allow(
+    dead_code,
+    unreachable_pub,
+    unused_imports,
+    reason = "only the command-line tools use it"
+)]
 pub(crate) mod admin;
 mod client;
 mod connection;
@@ -41,8 +47,6 @@ pub(crate) use self::client::ObjectClient;
 pub(crate) use self::connection::is_for_objects;
 pub use self::error::CommitError;
 pub use self::fencing::Hold;
-#[cfg(feature = "cli")]
-pub(crate) use self::fencing::confirm_all;
 #[cfg(feature = "objects")]
 pub use self::home::{Change, Participant, Rejected};
 pub use self::marks::Mark;

@@ -24,7 +24,7 @@ use rm_txn::TransactionId;
 use tokio::sync::watch;
 
 pub use self::begin::OperationRequest;
-pub(crate) use self::begin::PendingBegins;
+pub(crate) use self::begin::{PendingBegins, PreparedOperation};
 pub use self::entry::JournalEntry;
 pub use self::error::{BeginError, OperationError};
 use self::journal::EntityTokens;

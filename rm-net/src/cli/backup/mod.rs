@@ -8,7 +8,6 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -18,17 +17,13 @@ use self::file::{BackedUpServer, BackupManifest, BackupRecord, BackupWriter};
 use super::args::BackupArgs;
 use super::contact::not_understood;
 use super::exit::{Exit, Failure};
-use super::objects::{ask, ask_each, object_servers};
+use super::objects::{ask_each, maintenance_failure};
 use super::output::{Output, tame};
 use super::signals::{ENDING, Signals};
-use super::txn::object_client;
+use super::txn::object_admin;
 use crate::clock::stamp_now;
 use crate::durable::sync_dir;
-use crate::objects::ObjectClient;
-use crate::objects::wire::pb;
-use crate::objects::wire::pb::backup_step::Kind;
-use crate::objects::wire::pb::maintenance::Request;
-use crate::objects::wire::pb::maintenance_reply::Reply;
+use crate::objects::admin::{ObjectAdmin, OpenBackup, SnapshotChunk};
 
 mod file;
 #[cfg(feature = "objects")]
@@ -45,9 +40,6 @@ pub(super) struct BackupLine {
     /// The number of its objects in the backup.
     objects: u64,
 }
-
-/// The backups that servers have begun, by server name.
-type OpenBackups = Vec<(String, pb::BackupPaused)>;
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -68,12 +60,12 @@ pub(crate) async fn run(
     let mut builder = tempfile::Builder::new();
     let partial = builder.prefix(".rmctl-backup-").suffix(".partial");
     let partial = partial.tempfile_in(dir).map_err(unwritable)?;
-    let client = object_client(endpoints).await?;
-    let mut open = OpenBackups::new();
+    let admin = object_admin(endpoints).await?;
+    let mut open = Vec::new();
     let copied = async {
-        let servers = select_servers(&client, &args.servers, output).await?;
-        snapshot(&client, &servers, &mut open).await?;
-        download(&client, &open, partial.as_file(), unwritable).await
+        let servers = select_servers(&admin, &args.servers, output).await?;
+        snapshot(&admin, &servers, &mut open).await?;
+        download(&open, partial.as_file(), unwritable).await
     };
     let copied = tokio::select! {
         copied = copied => copied,
@@ -83,7 +75,7 @@ pub(crate) async fn run(
         }
     };
     if copied.is_err() {
-        cancel(&client, &mut open).await;
+        cancel(&mut open).await;
     }
     let lines = copied?;
     partial.as_file().sync_all().map_err(unwritable)?;
@@ -102,11 +94,11 @@ pub(crate) async fn run(
 
 /// Returns the servers to back up, and warns if that leaves any out.
 async fn select_servers(
-    client: &Arc<ObjectClient>,
+    admin: &ObjectAdmin,
     chosen: &[String],
     output: Output,
 ) -> Result<Vec<String>, Failure> {
-    let mut known = object_servers(client).await?;
+    let mut known = admin.discover_servers().await?;
     if chosen.is_empty() {
         return Ok(known);
     }
@@ -121,61 +113,54 @@ async fn select_servers(
     Ok(chosen)
 }
 
-fn step(backup: &pb::BackupPaused, kind: Kind, number: u64) -> Request {
-    Request::Backup(pb::BackupStep {
-        token: backup.token,
-        kind: kind.into(),
-        number,
-    })
-}
-
-/// Sends the same step to all servers. Returns the first failure.
-async fn step_all(client: &Arc<ObjectClient>, open: &OpenBackups, kind: Kind) -> Option<Failure> {
-    let requests = open
-        .iter()
-        .map(|(node, it)| (node.clone(), step(it, kind, 0)));
-    let replies = ask_each(client, requests).await;
-    replies.into_values().find_map(Result::err)
+/// Ends the pause at all servers. Returns the first failure.
+async fn resume(open: &[OpenBackup]) -> Option<Failure> {
+    let backups = open.iter().cloned();
+    let requests = backups.map(|it| (it.node.clone(), async move { it.resume().await }));
+    ask_each(requests).await.into_values().find_map(Result::err)
 }
 
 /// Frees the servers' snapshots. A server that misses this frees its snapshot after a timeout.
-async fn cancel(client: &Arc<ObjectClient>, open: &mut OpenBackups) {
-    step_all(client, open, Kind::Cancel).await;
+async fn cancel(open: &mut Vec<OpenBackup>) {
+    // The list is cleared only afterward, so that an interrupted call can be repeated.
+    let backups = open.iter().cloned();
+    ask_each(backups.map(|it| (it.node.clone(), async move { it.cancel().await }))).await;
     open.clear();
 }
 
 /// Makes all servers open a snapshot at the same moment.
 async fn snapshot(
-    client: &Arc<ObjectClient>,
+    admin: &ObjectAdmin,
     servers: &[String],
-    open: &mut OpenBackups,
+    open: &mut Vec<OpenBackup>,
 ) -> Result<(), Failure> {
     let hint = "start or repair that server, or leave it out with --servers";
     // No server is paused in vain for one that is known not to answer.
     for node in servers {
-        let reached = client.ask_one(node, pb::request::Question::Pending(pb::Pending {}));
+        let reached = admin.ping(node);
         reached.await.map_err(|it| Failure::from(it).hint(hint))?;
     }
     let mut attempt = 1;
     loop {
-        let requests = servers
-            .iter()
-            .map(|node| (node.clone(), Request::BeginBackup(true)));
+        let requests = servers.iter().cloned().map(|node| {
+            let admin = admin.clone();
+            (node.clone(), async move { admin.begin_backup(&node).await })
+        });
         let mut failed = None;
-        for (node, reply) in ask_each(client, requests).await {
+        for reply in ask_each(requests).await.into_values() {
             match reply {
-                Ok(Reply::Paused(paused)) => open.push((node, paused)),
-                other => failed = Some(other.err().unwrap_or_else(not_understood)),
+                Ok(backup) => open.push(backup),
+                Err(failure) => failed = Some(failure),
             }
         }
         if failed.is_none() {
-            failed = step_all(client, open, Kind::Resume).await;
+            failed = resume(open).await;
         }
         match failed {
             None => return Ok(()),
             Some(failure) if failure.exit != Exit::UNAVAILABLE => return Err(failure),
             Some(failure) if attempt == ATTEMPTS => return Err(failure.hint(hint)),
-            Some(_) => cancel(client, open).await,
+            Some(_) => cancel(open).await,
         }
         attempt += 1;
     }
@@ -183,14 +168,13 @@ async fn snapshot(
 
 /// Copies all snapshots to `file`, with one request in flight for each server.
 async fn download(
-    client: &Arc<ObjectClient>,
-    open: &OpenBackups,
+    open: &[OpenBackup],
     file: &File,
     unwritable: impl Fn(io::Error) -> Failure,
 ) -> Result<Vec<BackupLine>, Failure> {
-    let servers = open.iter().map(|(name, backup)| BackedUpServer {
-        name: name.clone(),
-        home: backup.home.clone(),
+    let servers = open.iter().map(|backup| BackedUpServer {
+        name: backup.node.clone(),
+        home: backup.database.clone(),
     });
     let manifest = BackupManifest {
         taken_ms: stamp_now().as_nanos() / 1_000_000,
@@ -198,26 +182,23 @@ async fn download(
     };
     let mut writer = BackupWriter::new(file, &manifest).map_err(&unwritable)?;
     let request = |server: u32, number| {
-        let (node, backup) = &open[server as usize];
-        let request = step(backup, Kind::Read, number);
-        let fetched = fetch(Arc::clone(client), node.clone(), request);
+        let fetched = fetch(open[server as usize].clone(), number);
         async move { (server, fetched.await) }
     };
     let first = (0..).zip(open).map(|(server, _)| request(server, 1));
     let (mut fetching, mut lines) = (first.collect::<JoinSet<_>>(), Vec::new());
     while let Some(fetched) = fetching.join_next().await {
         let (server, chunk) = fetched.map_err(|error| Failure::new(Exit::SYSTEM, error))?;
-        let chunk = chunk?;
-        if let Some(objects) = chunk.objects {
-            let node = open[server as usize].0.clone();
-            lines.push(BackupLine { node, objects });
-        } else if chunk.rows.is_empty() {
-            return Err(not_understood());
-        } else {
-            fetching.spawn(request(server, chunk.number.saturating_add(1)));
-            let rows = chunk.rows;
-            let record = BackupRecord { server, rows };
-            writer.append(&record).map_err(&unwritable)?;
+        match chunk? {
+            SnapshotChunk::End { objects } => {
+                let node = open[server as usize].node.clone();
+                lines.push(BackupLine { node, objects });
+            }
+            SnapshotChunk::Rows { number, rows } => {
+                fetching.spawn(request(server, number.saturating_add(1)));
+                let record = BackupRecord { server, rows };
+                writer.append(&record).map_err(&unwritable)?;
+            }
         }
     }
     writer.finish().map_err(&unwritable)?;
@@ -226,16 +207,12 @@ async fn download(
 }
 
 /// Fetches one chunk, and asks again if the answer is lost or late.
-async fn fetch(
-    client: Arc<ObjectClient>,
-    node: String,
-    request: Request,
-) -> Result<pb::BackupChunk, Failure> {
+async fn fetch(backup: OpenBackup, number: u64) -> Result<SnapshotChunk, Failure> {
     let mut first_failure = None;
     for _ in 0..ATTEMPTS {
-        match ask(&client, &node, request.clone()).await {
-            Ok(Reply::Chunk(chunk)) => return Ok(chunk),
-            Ok(_) => return Err(not_understood()),
+        let chunk = backup.chunk(number).await;
+        match chunk.map_err(|error| maintenance_failure(&backup.node, error)) {
+            Ok(chunk) => return Ok(chunk),
             Err(failure) if failure.exit != Exit::UNAVAILABLE => return Err(failure),
             Err(failure) => drop(first_failure.get_or_insert(failure)),
         }

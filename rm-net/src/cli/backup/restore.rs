@@ -13,8 +13,7 @@ use crate::cli::exit::{Exit, Failure};
 use crate::cli::objects::offline_failure;
 use crate::cli::output::{Output, readable, span, tame};
 use crate::clock::stamp_now;
-use crate::objects::home::offline::{Restore, RestoreReport};
-use crate::objects::wire;
+use crate::objects::admin::{Restore, RestoreReport, parse_database_id};
 
 /// The first bytes of an SQLite database.
 const DATABASE_MAGIC: &[u8; 16] = b"SQLite format 3\0";
@@ -74,7 +73,7 @@ pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
     let manifest = manifest.map_err(unreadable)?;
     let mut servers = Vec::new();
     for server in &manifest.servers {
-        let home = wire::home_in(&server.home).map_err(|_| unreadable(damaged()))?;
+        let home = parse_database_id(&server.home).ok_or_else(|| unreadable(damaged()))?;
         servers.push((&*server.name, home));
     }
     let names: Vec<_> = servers.iter().map(|(name, _)| *name).collect();

@@ -17,10 +17,7 @@ use crate::cli::contact::{PATIENCE, not_understood};
 use crate::cli::endpoints::transport;
 use crate::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
 use crate::error::{ConnectError, InspectError};
-use crate::executor::{Executor, Threads};
-use crate::objects::ObjectClient;
-use crate::objects::wire::pb;
-use crate::objects::wire::pb::request::Question;
+use crate::objects::admin::{ObjectAdmin, PendingTransactions};
 
 /// So often a clock is looked at in a row.
 const LOOKS: usize = 5;
@@ -88,7 +85,7 @@ pub(super) struct ServerFacts {
     /// `None`: it is too old to be asked.
     pub(super) health: Option<HealthView>,
     /// The transactions that are under way there; `None`: it keeps no objects, or does not tell.
-    pub(super) transactions: Option<pb::PendingList>,
+    pub(super) transactions: Option<PendingTransactions>,
     /// What it showed in the handshake, where there was one.
     pub(super) certificate: Option<Certificate>,
     /// The shortest, and the longest, of a few.
@@ -200,14 +197,9 @@ async fn ask(address: &str) -> Result<ServerFacts, Unseen> {
 }
 
 /// Asks the server of that name for its transactions.
-async fn transactions(address: &str, name: &str) -> Option<pb::PendingList> {
-    let executor = Executor::for_client(Threads::Present).ok()?;
-    let client = ObjectClient::new(transport().clone(), vec![address.into()], executor);
-    let question = Question::Pending(pb::Pending {});
-    match client.ask_one(name, question).await {
-        Ok(pb::response::Answer::Pending(list)) => Some(list),
-        _ => None,
-    }
+async fn transactions(address: &str, name: &str) -> Option<PendingTransactions> {
+    let admin = ObjectAdmin::new(transport().clone(), vec![address.into()]).ok()?;
+    admin.pending_at(name).await.ok()
 }
 
 /// Looks at the clocks of all that answer, and after that time once more.

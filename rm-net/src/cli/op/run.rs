@@ -16,6 +16,7 @@ use crate::cli::output::{Output, tame};
 use crate::cli::servers::past_agent;
 use crate::cli::signals::{ENDING, Signals};
 use crate::objects::CommitError;
+use crate::objects::admin::LockedOperation;
 use crate::objects::operation::{
     BeginError, Operation, OperationError, OperationId, OperationRequest,
 };
@@ -104,7 +105,7 @@ impl OperationRun<'_> {
 
     async fn begin_and_execute(&mut self) -> Result<Exit, Failure> {
         let prepared = tokio::select! {
-            prepared = self.request().prepare() => prepared?,
+            prepared = LockedOperation::acquire(self.request()) => prepared?,
             signal = until_ending(&mut self.signals) => return Ok(Exit::signalled(signal.as_raw())),
         };
         let id = prepared.id();

@@ -9,7 +9,8 @@ use crate::Client;
 use crate::cli::connect::connect_as;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::lock::environment::{CallHolds, NamedTokens, innermost_locks, innermost_type};
-use crate::objects::{CommitError, Hold, confirm_all};
+use crate::objects::admin::{confirm_holds, hold_of_unknown_origin};
+use crate::objects::{CommitError, Hold};
 use crate::process_identity::host_name;
 
 /// Minimum time for which a lock service is awaited.
@@ -54,7 +55,7 @@ impl InheritedFences {
             fences.holds.extend(holds);
         }
         for ((name, token), type_id) in manual.into_iter().zip(manual_type.into_iter().cycle()) {
-            let hold = Hold::new(type_id, name, token).of_unknown_origin();
+            let hold = hold_of_unknown_origin(type_id, &name, token);
             let issuer = fences.issuer(endpoints).await?;
             fences.holds.push(hold.issued_by(&issuer));
         }
@@ -79,7 +80,7 @@ impl InheritedFences {
         let Ok(Ok(fences)) = timeout_at(until, Self::connect(endpoints)).await else {
             return Ok(());
         };
-        let checked = confirm_all(None, fences.holds.clone(), until).await;
+        let checked = confirm_holds(fences.holds.clone(), until).await;
         fences.close().await;
         match checked {
             Err(error @ CommitError::Fenced { .. }) => Err(error.into()),

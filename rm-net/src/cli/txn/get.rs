@@ -3,19 +3,19 @@
 //! Exit code 1 means that an object does not exist, and nothing else.
 
 use std::io::{self, Write as _};
-use std::sync::Arc;
 use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::names::{ArgumentSyntax, display};
-use super::object_client;
+use super::object_admin;
 use crate::cli::args::GetArgs;
 use crate::cli::escape::escape;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, hex, readable, span, table, tame};
-use crate::objects::{CommitError, Object, ObjectClient, Seen, Snapshot};
+use crate::objects::admin::ObjectAdmin;
+use crate::objects::{CommitError, Object, Seen};
 
 /// The line that `--raw --escaped` prints for an absent object. No value is encoded like this.
 const ABSENT: &str = r"\N";
@@ -62,8 +62,8 @@ pub(super) async fn run(
     };
     let objects = args.objects.iter().map(|name| syntax.object(name));
     let objects = objects.collect::<Result<Vec<_>, _>>()?;
-    let client = object_client(endpoints).await?;
-    let seen = read(client, objects, args.wait).await.map_err(not_read)?;
+    let admin = object_admin(endpoints).await?;
+    let seen = read(admin, objects, args.wait).await.map_err(not_read)?;
     let lines = seen.iter().map(ObjectLine::from);
     if args.raw {
         let bytes = raw_values(&seen, args.escaped)?;
@@ -86,13 +86,13 @@ pub(super) async fn run(
     Ok(if all_exist { Exit::OK } else { Exit::NOT_DONE })
 }
 
-/// Reads the objects. With `wait`, that timeout replaces the one of [`Snapshot`].
+/// Reads the objects. With `wait`, that timeout replaces the default one.
 async fn read(
-    client: Arc<ObjectClient>,
+    admin: ObjectAdmin,
     objects: Vec<Object>,
     wait: Option<Duration>,
 ) -> Result<Vec<Seen>, CommitError> {
-    let snapshot = || Snapshot::new(Arc::clone(&client), objects.clone());
+    let snapshot = || admin.snapshot(objects.clone());
     let Some(wait) = wait else {
         return snapshot().await;
     };

@@ -1,19 +1,12 @@
 //! `rmctl txn ls`: the transactions that are in flight at each object server.
 
-use std::sync::Arc;
-
 use rm_txn::TransactionId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, readable, span, table, tame};
-use crate::objects::admin::Answers;
-use crate::objects::wire::pb::request::Question;
-use crate::objects::wire::pb::response::Answer;
-use crate::objects::wire::pb::{PendingEntry, pending_entry::Role};
-use crate::objects::wire::{self, pb};
-use crate::objects::{CommitError, ObjectClient};
+use crate::objects::admin::{ListingError, PendingByServer, PendingState, PendingTransaction};
 
 /// A transaction as one server knows it.
 #[derive(JsonSchema, Serialize)]
@@ -39,14 +32,9 @@ pub(in crate::cli) struct TransactionLine {
     age_ms: u64,
 }
 
-/// Asks every known server for its transactions in flight.
-pub(super) async fn pending(client: &Arc<ObjectClient>) -> Result<Answers, CommitError> {
-    client.ask_all(Question::Pending(pb::Pending {})).await
-}
-
-/// Prints the answers to [`pending`]: all entries, or those of one transaction.
+/// Prints the transactions in flight: all entries, or those of one transaction.
 pub(super) fn print(
-    answers: &Answers,
+    answers: &PendingByServer,
     of: Option<TransactionId>,
     output: Output,
 ) -> Result<Exit, Failure> {
@@ -66,13 +54,13 @@ pub(super) fn print(
     let mut exit = Exit::OK;
     for (node, answer) in answers {
         let list = match answer {
-            Ok(Answer::Pending(list)) => list,
-            Ok(Answer::Failure(failure)) => {
-                exit = Failure::from(CommitError::of(failure.clone())).exit;
-                output.notice("rmctl", &format!("{}: {}", tame(node), tame(&failure.text)));
+            Ok(list) => list,
+            Err(ListingError::Refused { error, text }) => {
+                exit = Failure::from(error.clone()).exit;
+                output.notice("rmctl", &format!("{}: {}", tame(node), tame(text)));
                 continue;
             }
-            Ok(_) | Err(_) => {
+            Err(ListingError::NoAnswer) => {
                 if exit == Exit::OK {
                     exit = Exit::UNAVAILABLE;
                 }
@@ -106,37 +94,37 @@ pub(super) fn print(
     Ok(exit)
 }
 
-fn line_of(node: &str, entry: &PendingEntry) -> TransactionLine {
-    let id = |id: &pb::Id| wire::id_in(id).to_string();
+fn line_of(node: &str, entry: &PendingTransaction) -> TransactionLine {
     TransactionLine {
-        id: entry.id.as_ref().map(id).unwrap_or_default(),
+        id: entry.id.map(|id| id.to_string()).unwrap_or_default(),
         node: tame(node),
-        state: match entry.role() {
-            Role::Collecting => "collecting",
-            Role::Committed => "committed",
-            Role::Waiting => "waiting",
-            Role::Prepared => "prepared",
-            Role::Applying => "applying",
+        state: match entry.state {
+            PendingState::Collecting => "collecting",
+            PendingState::Committed => "committed",
+            PendingState::Waiting => "waiting",
+            PendingState::Prepared => "prepared",
+            PendingState::Applying => "applying",
         },
-        coordinator: tame(&entry.coordinator_node),
+        coordinator: tame(&entry.coordinator),
         keys: entry.keys.iter().map(|key| readable(key)).collect(),
         waits_for: entry.waits_for.iter().map(|home| tame(home)).collect(),
-        behind: entry.behind.as_ref().map(id),
+        behind: entry.behind.map(|id| id.to_string()),
         label: tame(&entry.label),
-        age_ms: entry.age_nanos / 1_000_000,
+        age_ms: entry.age.as_millis() as u64,
     }
 }
 
 /// Returns the entries of transaction `id`, each with the name of its server.
-pub(super) fn entries_of(answers: &Answers, id: TransactionId) -> Vec<(String, PendingEntry)> {
-    let lists = answers.iter().filter_map(|(node, answer)| match answer {
-        Ok(Answer::Pending(list)) => Some((node, list)),
-        _ => None,
-    });
+pub(super) fn entries_of(
+    answers: &PendingByServer,
+    id: TransactionId,
+) -> Vec<(String, PendingTransaction)> {
+    let lists = answers
+        .iter()
+        .filter_map(|(node, list)| Some((node, list.as_ref().ok()?)));
     let entries =
         lists.flat_map(|(node, list)| list.entries.iter().map(move |entry| (node, entry)));
-    let is_it = |entry: &PendingEntry| entry.id.as_ref().map(wire::id_in) == Some(id);
-    let entries = entries.filter(|(_, entry)| is_it(entry));
+    let entries = entries.filter(|(_, entry)| entry.id == Some(id));
     entries
         .map(|(node, entry)| (node.clone(), entry.clone()))
         .collect()

@@ -14,8 +14,7 @@ use crate::cli::args::{MarkArgs, MarkCommand, type_in_words};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, hex, readable, table, tame};
 use crate::cli::servers::past_agent;
-use crate::objects::wire::pb;
-use crate::objects::wire::pb::request::Question;
+use crate::objects::admin::ObjectAdmin;
 use crate::objects::{CommitError, Mark};
 
 /// The highest fencing token that an object server has seen for a lock.
@@ -68,9 +67,7 @@ impl MarkRun {
     async fn execute(&mut self, args: &MarkArgs, fences: &InheritedFences) -> Result<(), Failure> {
         let mut nodes: BTreeSet<_> = args.at.iter().cloned().collect();
         if nodes.is_empty() {
-            // Only the names of the servers matter, and an empty read needs no permission.
-            let (objects, nothing) = (self.client.object_client(), pb::Keys::default());
-            nodes.extend(objects.ask_all(Question::Read(nothing)).await?.into_keys());
+            nodes.extend(ObjectAdmin::of(&self.client).known_servers().await?);
         }
         match &args.command {
             MarkCommand::Ls => return self.list(&nodes).await,

@@ -1,7 +1,5 @@
 //! `rmctl txn`: objects, and the transactions that change them. Each subcommand has a module.
 
-use std::sync::Arc;
-
 pub(super) use self::fences::{InheritedFences, locks_of_environment};
 pub(super) use self::get::ObjectLine;
 pub(super) use self::list::TransactionLine;
@@ -13,8 +11,8 @@ use super::endpoints::transport;
 use super::exit::{Exit, Failure};
 use super::output::{Output, tame};
 use super::servers::past_agent;
-use crate::executor::{Executor, Threads};
-use crate::objects::{CommitError, ObjectClient};
+use crate::objects::CommitError;
+use crate::objects::admin::ObjectAdmin;
 
 mod fences;
 mod get;
@@ -30,23 +28,22 @@ pub(crate) async fn run(
     args: TxnArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let client = object_client(endpoints);
+    let admin = object_admin(endpoints);
     match args.command {
         TxnCommand::Put(args) => put::run(endpoints, &args, output).await,
         TxnCommand::Get(args) => get::run(endpoints, &args, output).await,
-        TxnCommand::Ls => list::print(&list::pending(&client.await?).await?, None, output),
+        TxnCommand::Ls => list::print(&admin.await?.pending().await?, None, output),
         TxnCommand::Mark(args) => mark::run(endpoints, &args, output).await,
-        TxnCommand::Show { id, at } => show::run(&client.await?, id, at.as_deref(), output).await,
-        TxnCommand::Settle(args) => settle::run(&client.await?, &args, output).await,
+        TxnCommand::Show { id, at } => show::run(&admin.await?, id, at.as_deref(), output).await,
+        TxnCommand::Settle(args) => settle::run(&admin.await?, &args, output).await,
     }
 }
 
-/// Connections to the homes at these addresses, and to those that they know.
-pub(super) async fn object_client(endpoints: &[String]) -> Result<Arc<ObjectClient>, Failure> {
-    let executor = Executor::for_client(Threads::Present);
-    let executor = executor.map_err(|error| Failure::system("cannot connect", &error))?;
+/// Returns a client for the object servers at `endpoints` and for the servers that those know.
+pub(super) async fn object_admin(endpoints: &[String]) -> Result<ObjectAdmin, Failure> {
     let addresses = past_agent(endpoints).await?;
-    Ok(ObjectClient::new(transport().clone(), addresses, executor))
+    let admin = ObjectAdmin::new(transport().clone(), addresses);
+    admin.map_err(|error| Failure::system("cannot connect", &error))
 }
 
 impl From<CommitError> for Failure {

@@ -10,7 +10,6 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rm_txn::TransactionId;
@@ -19,14 +18,13 @@ use serde::Serialize;
 
 use super::fences::InheritedFences;
 use super::names::{ArgumentSyntax, display};
-use super::object_client;
+use super::object_admin;
 use crate::cli::args::PutArgs;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, tame};
 use crate::cli::signals::{ENDING, Signals};
-use crate::objects::wire::pb::request::Question;
-use crate::objects::wire::{self, VALUE_BYTES_MAX};
-use crate::objects::{CommitError, Object, ObjectClient, Transaction};
+use crate::objects::admin::{ObjectAdmin, VALUE_BYTES_MAX};
+use crate::objects::{CommitError, Object, Transaction};
 
 /// How long an interrupted command waits for the coordinator to report the outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
@@ -179,9 +177,9 @@ async fn commit(
         .changed()
         .next()
         .expect("a change is a required argument");
-    let client = object_client(endpoints).await?;
+    let admin = object_admin(endpoints).await?;
     let mut transaction = steps
-        .add_to(Transaction::new(Arc::clone(&client)))
+        .add_to(admin.transaction())
         .coordinator(first)
         .label(&args.label)
         .timeout(args.wait);
@@ -193,7 +191,7 @@ async fn commit(
     }
     let id = transaction.id();
     let commit = transaction.commit_with_sums();
-    let (committed, sums) = interruptible(commit, &client, first.node(), id).await?;
+    let (committed, sums) = interruptible(commit, &admin, first.node(), id).await?;
     let sums = steps.additions.iter().filter_map(|(object, _)| {
         let (name, value) = (display(object), *sums.get(object)?);
         Some(SumEntry {
@@ -212,7 +210,7 @@ async fn commit(
 /// Waits for `commit`. After a signal, withdraws the transaction and waits briefly for its outcome.
 async fn interruptible<T>(
     commit: impl Future<Output = Result<T, CommitError>>,
-    client: &Arc<ObjectClient>,
+    admin: &ObjectAdmin,
     coordinator: &str,
     id: TransactionId,
 ) -> Result<T, Failure> {
@@ -228,7 +226,7 @@ async fn interruptible<T>(
         let error = format!("interrupted: transaction {id} was aborted, and nothing was done");
         Failure::new(Exit::signalled(signal.as_raw()), error)
     };
-    if !client.has_connected(coordinator) {
+    if !admin.has_connected(coordinator) {
         // The runtime has one thread, so the transaction cannot be sent before it is dropped here.
         return Err(aborted());
     }
@@ -239,7 +237,7 @@ async fn interruptible<T>(
     let result = tokio::select! {
         biased;
         result = commit => result,
-        never = withdraw(client, coordinator, id) => match never {},
+        never = withdraw(admin, coordinator, id) => match never {},
         () = tokio::time::sleep(OUTCOME_TIMEOUT) => Err(unknown()),
         _ = signals.next() => Err(unknown()),
     };
@@ -253,12 +251,10 @@ async fn interruptible<T>(
 }
 
 /// Asks the coordinator to abort the transaction unless it is decided, until dropped.
-async fn withdraw(client: &Arc<ObjectClient>, coordinator: &str, id: TransactionId) -> Infallible {
+async fn withdraw(admin: &ObjectAdmin, coordinator: &str, id: TransactionId) -> Infallible {
     loop {
         // The outcome arrives as the answer to the transaction itself.
-        let _ = client
-            .ask_one(coordinator, Question::Withdraw(wire::id_out(id)))
-            .await;
+        admin.withdraw(coordinator, id).await;
         tokio::time::sleep(WITHDRAWAL_INTERVAL).await;
     }
 }

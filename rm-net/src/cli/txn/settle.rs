@@ -1,80 +1,59 @@
 //! `rmctl txn settle`: ends a transaction whose coordinator or participant is lost permanently.
 
-use std::sync::Arc;
-
-use super::list::{self, entries_of};
-use super::show::fate_of;
+use super::list::entries_of;
 use crate::cli::args::SettleArgs;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, readable, tame};
-use crate::objects::admin::{Answers, Fate};
-use crate::objects::wire::pb::request::Question;
-use crate::objects::wire::pb::response::Answer;
-use crate::objects::wire::pb::{PendingEntry, pending_entry::Role};
-use crate::objects::wire::{self, pb};
-use crate::objects::{CommitError, ObjectClient};
+use crate::objects::Fate;
+use crate::objects::admin::{
+    ListingError, ObjectAdmin, PendingByServer, PendingState, PendingTransaction, SettleAction,
+};
 
 /// Maximum number of blocked objects that an error message names.
 const NAMES_MAX: usize = 8;
 
 pub(super) async fn run(
-    client: &Arc<ObjectClient>,
+    admin: &ObjectAdmin,
     args: &SettleArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let id = Some(wire::id_out(args.id));
-    let pending = list::pending(client).await?;
+    let pending = admin.pending().await?;
     let entries = entries_of(&pending, args.id);
     if entries.is_empty() {
         return nothing_to_settle(pending, output);
     }
-    let mut settlement = pb::Settlement {
-        id,
-        reason: args.reason.clone(),
-        ..pb::Settlement::default()
-    };
-    let state = if let Some(gone) = &args.gone {
+    let action = if let Some(gone) = &args.gone {
         if !args.force {
             return Err(Failure::new(
                 Exit::USAGE,
                 "--gone needs --force: what that server has not done is never done there",
             ));
         }
-        settlement.gone = awaited_home(entries.iter().map(|(_, entry)| entry), gone)?;
-        Role::Committed
+        SettleAction::StopWaiting(awaited_database(&entries, gone)?)
     } else {
-        match fate_of(client, args.id, &entries).await? {
-            Fate::Committed(version) => {
-                settlement.version = version;
-                settlement.is_committed = true;
-            }
+        match admin.outcome(args.id, &entries).await? {
+            Fate::Committed(version) => SettleAction::Commit(Some(version)),
             Fate::Running => {
                 let error = "its coordinator answers, and is at work on it";
                 return Err(Failure::new(Exit::NOT_DONE, error).hint("wait for its end"));
             }
-            Fate::NotDone => {}
-            Fate::Unknown { .. } if args.commit => settlement.is_committed = true,
-            Fate::Unknown { .. } if args.abort => {}
+            Fate::NotDone => SettleAction::Abort,
+            Fate::Unknown { .. } if args.commit => SettleAction::Commit(None),
+            Fate::Unknown { .. } if args.abort => SettleAction::Abort,
             Fate::Unknown { silent } => return Err(undecided(&silent, &entries)),
         }
-        Role::Prepared
+    };
+    let (state, what) = match action {
+        SettleAction::StopWaiting(_) => (PendingState::Committed, "waited for it no longer"),
+        SettleAction::Commit(_) => (PendingState::Prepared, "carried it out"),
+        SettleAction::Abort => (PendingState::Prepared, "let its objects go"),
     };
     let mut settled = Vec::new();
-    for (node, _) in entries.iter().filter(|(_, entry)| entry.role() == state) {
-        let question = Question::Settle(settlement.clone());
-        match client.ask_one(node, question).await? {
-            Answer::Settled(_) => settled.push(tame(node)),
-            Answer::Failure(failure) => return Err(CommitError::of(failure).into()),
-            _ => {}
+    for (node, _) in entries.iter().filter(|(_, entry)| entry.state == state) {
+        if admin.settle(node, args.id, &action, &args.reason).await? {
+            settled.push(tame(node));
         }
     }
-    let what = if state == Role::Committed {
-        "waited for it no longer"
-    } else if settlement.is_committed {
-        "carried it out"
-    } else {
-        "let its objects go"
-    };
     if settled.is_empty() {
         return nothing_to_settle(pending, output);
     }
@@ -83,7 +62,7 @@ pub(super) async fn run(
 }
 
 /// Explains how to decide a transaction whose outcome only the servers in `silent` may know.
-fn undecided(silent: &[String], entries: &[(String, PendingEntry)]) -> Failure {
+fn undecided(silent: &[String], entries: &[(String, PendingTransaction)]) -> Failure {
     let names = entries.iter().flat_map(|(node, entry)| {
         let keys = entry.keys.iter();
         keys.map(move |key| format!("{node}:{}", readable(key)))
@@ -103,18 +82,18 @@ fn undecided(silent: &[String], entries: &[(String, PendingEntry)]) -> Failure {
 }
 
 /// Succeeds only if every server has answered with a complete list.
-fn nothing_to_settle(pending: Answers, output: Output) -> Result<Exit, Failure> {
+fn nothing_to_settle(pending: PendingByServer, output: Output) -> Result<Exit, Failure> {
     for (node, answer) in pending {
         match answer {
-            Ok(Answer::Pending(list)) if list.omitted == 0 => {}
-            Ok(Answer::Pending(list)) => {
+            Ok(list) if list.omitted == 0 => {}
+            Ok(list) => {
                 let (node, count) = (tame(&node), list.omitted);
                 let error = format_args!("'{node}' has {count} more transactions than it can list");
                 return Err(Failure::new(Exit::UNAVAILABLE, error)
                     .hint("settle those that 'rmctl txn ls' shows, then try again"));
             }
-            Ok(Answer::Failure(failure)) => return Err(CommitError::of(failure).into()),
-            Ok(_) | Err(_) => {
+            Err(ListingError::Refused { error, .. }) => return Err(error.into()),
+            Err(ListingError::NoAnswer) => {
                 let error = "no server that answers waits to hear how it ended";
                 let hint = format!("try again when '{}' answers", tame(&node));
                 return Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint));
@@ -126,17 +105,14 @@ fn nothing_to_settle(pending: Answers, output: Output) -> Result<Exit, Failure> 
     Ok(Exit::OK)
 }
 
-/// Returns the identity of the home of that name, for which one of these entries waits.
-fn awaited_home<'a>(
-    mut entries: impl Iterator<Item = &'a PendingEntry>,
+/// Returns the database identity of the server `gone`, for which one of `entries` waits.
+fn awaited_database(
+    entries: &[(String, PendingTransaction)],
     gone: &str,
 ) -> Result<bytes::Bytes, Failure> {
-    let place = |entry: &PendingEntry| {
-        let place = entry.waits_for.iter().position(|home| home == gone);
-        place.and_then(|place| entry.waits_for_ids.get(place).cloned())
-    };
-    let home = entries.find_map(place);
-    home.ok_or_else(|| {
+    let mut entries = entries.iter();
+    let database = entries.find_map(|(_, entry)| entry.awaited_database(gone));
+    database.ok_or_else(|| {
         let error = format_args!(
             "no server waits for '{}' to end that transaction",
             tame(gone)

@@ -1,7 +1,5 @@
 //! `rmctl txn show`: the outcome of one transaction.
 
-use std::sync::Arc;
-
 use rm_txn::TransactionId;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -9,9 +7,8 @@ use serde::Serialize;
 use super::list;
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{Output, tame};
-use crate::objects::admin::Fate;
-use crate::objects::wire::pb::{PendingEntry, pending_entry::Role};
-use crate::objects::{CommitError, ObjectClient};
+use crate::objects::Fate;
+use crate::objects::admin::ObjectAdmin;
 
 /// The fate of a transaction.
 #[derive(JsonSchema, Serialize)]
@@ -28,16 +25,16 @@ pub(in crate::cli) struct FateLine {
 
 /// Prints the outcome according to the coordinator `at`, or else according to all servers.
 pub(super) async fn run(
-    client: &Arc<ObjectClient>,
+    admin: &ObjectAdmin,
     id: TransactionId,
     at: Option<&str>,
     output: Output,
 ) -> Result<Exit, Failure> {
     let (fate, pending) = match at {
-        Some(_) => (client.fate(id, at).await?, None),
+        Some(at) => (admin.outcome_at(id, at).await?, None),
         None => {
-            let pending = list::pending(client).await?;
-            let fate = fate_of(client, id, &list::entries_of(&pending, id)).await?;
+            let pending = admin.pending().await?;
+            let fate = admin.outcome(id, &list::entries_of(&pending, id)).await?;
             (fate, Some(pending))
         }
     };
@@ -85,25 +82,4 @@ fn fate_line(id: TransactionId, fate: &Fate) -> (FateLine, String) {
         silent,
     };
     (line, text)
-}
-
-/// Returns the outcome of the transaction that has these `entries`. A server with the
-/// coordinator's name but another disk cannot know that nothing was done.
-pub(super) async fn fate_of(
-    client: &Arc<ObjectClient>,
-    id: TransactionId,
-    entries: &[(String, PendingEntry)],
-) -> Result<Fate, CommitError> {
-    let fate = client.fate(id, None).await?;
-    let mut entries = entries.iter().map(|(_, entry)| entry);
-    let prepared = entries.find(|entry| entry.role() == Role::Prepared);
-    if let Some(entry) = prepared.filter(|_| fate == Fate::NotDone)
-        && !client
-            .is_there(&entry.coordinator_node, &entry.coordinator)
-            .await
-    {
-        let silent = vec![entry.coordinator_node.clone()];
-        return Ok(Fate::Unknown { silent });
-    }
-    Ok(fate)
 }

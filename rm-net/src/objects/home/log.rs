@@ -494,7 +494,11 @@ mod dump;
 mod files;
 mod find;
 mod identity;
-#[cfg(feature = "cli")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "only the command-line tools use it"
+)]
 pub(crate) mod offline;
 mod outcomes;
 mod storage;

@@ -51,7 +51,6 @@ mod rights;
 mod submission;
 mod submitters;
 
-#[cfg(feature = "cli")]
 pub(crate) use self::log::offline;
 use self::participants::Job;
 pub(crate) use self::participants::Participants;

@@ -242,7 +242,6 @@ impl IntoFuture for OperationRequest {
 pub(crate) struct PreparedOperation(Operation);
 
 impl PreparedOperation {
-    #[cfg(feature = "cli")]
     pub(crate) const fn id(&self) -> OperationId {
         self.0.id
     }

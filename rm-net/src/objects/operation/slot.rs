@@ -81,7 +81,6 @@ impl JournalSlot {
     }
 
     /// Returns the entity that a journal key belongs to.
-    #[cfg(feature = "cli")]
     pub(crate) fn entity_of(key: &[u8]) -> Option<&[u8]> {
         let rest = key.strip_prefix(JOURNAL_PREFIX)?;
         Some(rest.strip_suffix(RESERVE_SUFFIX).unwrap_or(rest))

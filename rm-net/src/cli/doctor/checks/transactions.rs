@@ -6,9 +6,7 @@ use super::super::finding::{Finding, Severity};
 use super::super::probe::ServerFacts;
 use crate::cli::output::span;
 use crate::cli::status::is_set;
-use crate::objects::wire::id_in;
-use crate::objects::wire::pb::pending_entry::Role;
-use crate::objects::wire::pb::{PendingEntry, PendingList};
+use crate::objects::admin::{PendingState, PendingTransactions};
 use crate::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
 
 const CHECK: &str = "objects";
@@ -35,20 +33,18 @@ pub(super) fn unusable(address: &str, seen: &ServerFacts) -> Option<Finding> {
 }
 
 /// Returns what of the transactions at one server is worth a word.
-pub(super) fn all(address: &str, pending: &PendingList) -> Finding {
-    let age = |entry: &PendingEntry| Duration::from_nanos(entry.age_nanos);
+pub(super) fn all(address: &str, pending: &PendingTransactions) -> Finding {
     let long: Vec<_> = (pending.entries.iter())
-        .filter(|entry| age(entry) >= LONG)
+        .filter(|entry| entry.age >= LONG)
         .collect();
-    let Some(oldest) = long.iter().max_by_key(|entry| age(entry)) else {
+    let Some(oldest) = long.iter().max_by_key(|entry| entry.age) else {
         let text = "no transaction has been under way for a minute";
         return Finding::ok(CHECK, address, text);
     };
-    let id = oldest.id.as_ref().map(|id| id_in(id).to_string());
-    let id = id.unwrap_or_default();
+    let id = oldest.id.map(|id| id.to_string()).unwrap_or_default();
     let mut waits_for = oldest.waits_for.clone();
-    if oldest.role() == Role::Prepared {
-        waits_for.push(oldest.coordinator_node.clone());
+    if oldest.state == PendingState::Prepared {
+        waits_for.push(oldest.coordinator.clone());
     }
     let waits_for = if waits_for.is_empty() {
         "others".into()
@@ -61,7 +57,7 @@ pub(super) fn all(address: &str, pending: &PendingList) -> Finding {
     };
     let text = format!(
         "transaction {id} has been under way for {}, and waits for {waits_for}{more}",
-        span(age(oldest))
+        span(oldest.age)
     );
     let advice = "start the server that it waits for; where its disk is lost, 'rmctl txn settle'";
     Finding::bad(Severity::Warn, CHECK, address, text, advice)
@@ -70,20 +66,21 @@ pub(super) fn all(address: &str, pending: &PendingList) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::objects::admin::PendingTransaction;
 
-    fn entry(secs: u64, role: Role, waits_for: &[&str]) -> PendingEntry {
-        PendingEntry {
-            role: role.into(),
-            coordinator_node: "n1".into(),
+    fn entry(secs: u64, state: PendingState, waits_for: &[&str]) -> PendingTransaction {
+        PendingTransaction {
+            state,
+            coordinator: "n1".into(),
             waits_for: waits_for.iter().map(ToString::to_string).collect(),
-            age_nanos: secs * 1_000_000_000,
-            ..PendingEntry::default()
+            age: Duration::from_secs(secs),
+            ..PendingTransaction::default()
         }
     }
 
-    fn of(entries: &[PendingEntry]) -> Finding {
+    fn of(entries: &[PendingTransaction]) -> Finding {
         let entries = entries.to_vec();
-        let pending = PendingList {
+        let pending = PendingTransactions {
             entries,
             omitted: 0,
         };
@@ -92,13 +89,13 @@ mod tests {
 
     #[test]
     fn a_transaction_that_takes_a_minute_is_a_warning_with_whom_it_waits_for() {
-        let young = entry(59, Role::Prepared, &[]);
+        let young = entry(59, PendingState::Prepared, &[]);
         assert_eq!(of(std::slice::from_ref(&young)).level, Severity::Ok);
-        let prepared = of(&[young.clone(), entry(60, Role::Prepared, &[])]);
+        let prepared = of(&[young.clone(), entry(60, PendingState::Prepared, &[])]);
         assert_eq!(prepared.level, Severity::Warn);
         assert!(prepared.text.ends_with("waits for n1"), "{}", prepared.text);
-        let committed = entry(90, Role::Committed, &["n3"]);
-        let two = of(&[entry(60, Role::Prepared, &[]), committed]).text;
+        let committed = entry(90, PendingState::Committed, &["n3"]);
+        let two = of(&[entry(60, PendingState::Prepared, &[]), committed]).text;
         assert!(two.contains("waits for n3; 1 more"), "{two}");
     }
 }

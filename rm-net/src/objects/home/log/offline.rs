@@ -36,36 +36,43 @@ const LOST_KEYS_MAX: usize = 100;
 
 /// The reason why a data directory was not changed.
 #[derive(Debug, Error)]
-pub(crate) enum OfflineError {
+pub enum OfflineError {
+    /// The directory cannot be opened or locked.
     #[error(transparent)]
     Directory(#[from] StartError),
+    /// A file operation failed.
     #[error(transparent)]
     Io(#[from] io::Error),
+    /// A database operation failed.
     #[error(transparent)]
     Database(#[from] rusqlite::Error),
+    /// The input or the directory does not allow the change. Contains the reason.
     #[error("{0}")]
     Refused(String),
 }
 
 /// The result of a restore.
 #[derive(Debug, Default)]
-pub(crate) struct RestoreReport {
-    pub(crate) objects: u64,
-    /// The numbers of transactions that were in flight and are now committed, aborted, or still
-    /// prepared because their coordinator is not in the backup.
-    pub(crate) committed: u64,
-    pub(crate) aborted: u64,
-    pub(crate) undecided: u64,
+pub struct RestoreReport {
+    /// The number of objects in the restored database.
+    pub objects: u64,
+    /// The number of transactions that were in flight and are now committed.
+    pub committed: u64,
+    /// The number of transactions that were in flight and are now aborted.
+    pub aborted: u64,
+    /// The number of transactions that stay prepared because their coordinator is not in the backup.
+    pub undecided: u64,
     /// The other object servers that the restored database knows.
-    pub(crate) peers: Vec<String>,
+    pub peers: Vec<String>,
     /// The directory to which the previous database was moved.
-    pub(crate) replaced: Option<PathBuf>,
+    pub replaced: Option<PathBuf>,
     /// The number of objects that differed in the previous database, and the first of their keys.
-    pub(crate) lost: Option<(u64, Vec<Vec<u8>>)>,
+    pub lost: Option<(u64, Vec<Vec<u8>>)>,
 }
 
 /// A restore in progress. Dropping it leaves the server's database unchanged.
-pub(crate) struct Restore {
+#[derive(Debug)]
+pub struct Restore {
     name: String,
     staging: PathBuf,
     /// The coordinators whose records are in the backup.
@@ -77,7 +84,11 @@ pub(crate) struct Restore {
 
 impl Restore {
     /// Locks the data directory, and prepares to restore the server `name` into it.
-    pub(crate) fn begin(dir: &Path, name: &str, replace: bool) -> Result<Self, OfflineError> {
+    ///
+    /// # Errors
+    /// Fails if the directory is in use, belongs to another server, or has a database and `replace`
+    /// is `false`.
+    pub fn begin(dir: &Path, name: &str, replace: bool) -> Result<Self, OfflineError> {
         let dir = LockedDir::take(FixedPath::new(dir))?;
         if !replace && dir.file(FILE).exists() {
             let text = "it already has an object database: add --force to replace that";
@@ -98,12 +109,15 @@ impl Restore {
     }
 
     /// Declares that the backup has all records of the database `home`.
-    pub(crate) fn add_coordinator(&mut self, home: HomeId) {
+    pub fn add_coordinator(&mut self, home: HomeId) {
         self.coordinators.insert(home);
     }
 
     /// Adds a chunk from the server `name`, whose database was `home`.
-    pub(crate) fn add_chunk(
+    ///
+    /// # Errors
+    /// Fails if the chunk is damaged or cannot be inserted.
+    pub fn add_chunk(
         &mut self,
         name: &str,
         home: HomeId,
@@ -146,7 +160,10 @@ impl Restore {
     }
 
     /// Takes the contents from a copy of `objects.db`, and from the log next to that copy.
-    pub(crate) fn add_database(&mut self, path: &Path) -> Result<(), OfflineError> {
+    ///
+    /// # Errors
+    /// Fails if the copy is damaged or cannot be read.
+    pub fn add_database(&mut self, path: &Path) -> Result<(), OfflineError> {
         let mut log = path.as_os_str().to_owned();
         log.push("-wal");
         for (from, to) in [(path, FILES[0]), (Path::new(&log), FILES[1])] {
@@ -186,7 +203,10 @@ impl Restore {
     }
 
     /// Completes the database and moves it into place.
-    pub(crate) fn finish(mut self) -> Result<RestoreReport, OfflineError> {
+    ///
+    /// # Errors
+    /// Fails if the contents are not this server's object database, or cannot be written.
+    pub fn finish(mut self) -> Result<RestoreReport, OfflineError> {
         self.remove_identity()?;
         // With this participant, a committed part stays pending until the server has passed it to
         // its real participants.
@@ -369,7 +389,10 @@ impl Participant for DeferredParticipant {
 }
 
 /// Assigns the database in `dir` from the server `from` to the server `to`.
-pub(crate) fn rename(dir: &Path, from: &str, to: &str) -> Result<(), OfflineError> {
+///
+/// # Errors
+/// Fails if the directory is in use, has no database, or belongs to another server.
+pub fn rename(dir: &Path, from: &str, to: &str) -> Result<(), OfflineError> {
     if !dir.join(FILE).exists() {
         return Err(OfflineError::Refused("it has no object database".into()));
     }

@@ -1,0 +1,177 @@
+//! Listing and settling of object transactions that are in flight.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rm_txn::{TransactionId, Version};
+
+use super::{ListingError, ObjectAdmin};
+use crate::objects::CommitError;
+use crate::objects::wire::pb::pending_entry::Role;
+use crate::objects::wire::pb::request::Question;
+use crate::objects::wire::pb::response::Answer;
+use crate::objects::wire::{self, pb};
+
+/// The transactions in flight at each server, by server name.
+pub type PendingByServer = BTreeMap<String, Result<PendingTransactions, ListingError>>;
+
+/// The transactions in flight at one server.
+#[derive(Clone, Debug)]
+pub struct PendingTransactions {
+    /// The transactions that the server listed.
+    pub entries: Vec<PendingTransaction>,
+    /// The number of transactions that did not fit in the list.
+    pub omitted: u64,
+}
+
+/// One server's view of a transaction in flight.
+#[derive(Clone, Debug, Default)]
+pub struct PendingTransaction {
+    /// The transaction's ID, if the server reported one.
+    pub id: Option<TransactionId>,
+    /// The transaction's state at this server.
+    pub state: PendingState,
+    /// The name of the transaction coordinator, if the server knows it.
+    pub coordinator: String,
+    /// The identity of the coordinator's database.
+    pub coordinator_database: Bytes,
+    /// The keys of the transaction's objects at this server.
+    pub keys: Vec<Bytes>,
+    /// The servers that have not answered yet, by name or by database identity.
+    pub waits_for: Vec<String>,
+    /// The database identities of the servers in `waits_for`, in the same order.
+    pub waits_for_databases: Vec<Bytes>,
+    /// The transaction that most recently blocked this one.
+    pub behind: Option<TransactionId>,
+    /// The label that the client gave the transaction.
+    pub label: String,
+    /// The time since the transaction began, including the offset between the clocks of client
+    /// and server.
+    pub age: Duration,
+}
+
+/// The state of a transaction at one server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PendingState {
+    /// The coordinator is collecting locks.
+    #[default]
+    Collecting,
+    /// The coordinator has committed, and some participants have not applied their changes.
+    Committed,
+    /// The participant is waiting for locks.
+    Waiting,
+    /// The participant has prepared and does not know the outcome.
+    Prepared,
+    /// The participant is applying the changes.
+    Applying,
+}
+
+/// An operator's decision about a transaction that cannot end by itself.
+#[derive(Clone, Debug)]
+pub enum SettleAction {
+    /// Makes a prepared participant apply its changes, with the commit's version if that is known.
+    Commit(Option<Version>),
+    /// Makes a prepared participant discard its changes.
+    Abort,
+    /// Makes the coordinator stop waiting for the participant with this database identity.
+    StopWaiting(Bytes),
+}
+
+impl PendingTransaction {
+    /// Returns the database identity of the server `node`, if the transaction waits for that server.
+    #[must_use]
+    pub fn awaited_database(&self, node: &str) -> Option<Bytes> {
+        let index = self.waits_for.iter().position(|name| name == node)?;
+        self.waits_for_databases.get(index).cloned()
+    }
+
+    fn of(entry: pb::PendingEntry) -> Self {
+        Self {
+            id: entry.id.as_ref().map(wire::id_in),
+            state: match entry.role() {
+                Role::Collecting => PendingState::Collecting,
+                Role::Committed => PendingState::Committed,
+                Role::Waiting => PendingState::Waiting,
+                Role::Prepared => PendingState::Prepared,
+                Role::Applying => PendingState::Applying,
+            },
+            coordinator: entry.coordinator_node,
+            coordinator_database: entry.coordinator,
+            keys: entry.keys,
+            waits_for: entry.waits_for,
+            waits_for_databases: entry.waits_for_ids,
+            behind: entry.behind.as_ref().map(wire::id_in),
+            label: entry.label,
+            age: Duration::from_nanos(entry.age_nanos),
+        }
+    }
+}
+
+impl PendingTransactions {
+    fn of(answer: Result<Answer, CommitError>) -> Result<Self, ListingError> {
+        let Ok(Answer::Pending(list)) = answer else {
+            return Err(ListingError::of(answer));
+        };
+        let entries = list.entries.into_iter().map(PendingTransaction::of);
+        Ok(Self {
+            entries: entries.collect(),
+            omitted: list.omitted,
+        })
+    }
+}
+
+impl ObjectAdmin {
+    /// Asks every known server for its transactions in flight.
+    ///
+    /// # Errors
+    /// Fails if no endpoint can be reached.
+    pub async fn pending(&self) -> Result<PendingByServer, CommitError> {
+        let question = Question::Pending(pb::Pending {});
+        let answers = self.client.ask_all(question).await?.into_iter();
+        let lists = answers.map(|(node, answer)| (node, PendingTransactions::of(answer)));
+        Ok(lists.collect())
+    }
+
+    /// Asks the server `node` for its transactions in flight.
+    ///
+    /// # Errors
+    /// Fails if the server refuses or does not answer.
+    pub async fn pending_at(&self, node: &str) -> Result<PendingTransactions, ListingError> {
+        let question = Question::Pending(pb::Pending {});
+        PendingTransactions::of(self.client.ask_one(node, question).await)
+    }
+
+    /// Applies `action` to transaction `id` at the server `node`, which logs `reason`. Returns
+    /// `true` if the server acknowledged the request.
+    ///
+    /// # Errors
+    /// Fails if the server refuses or does not answer.
+    pub async fn settle(
+        &self,
+        node: &str,
+        id: TransactionId,
+        action: &SettleAction,
+        reason: &str,
+    ) -> Result<bool, CommitError> {
+        let mut settlement = pb::Settlement {
+            id: Some(wire::id_out(id)),
+            reason: reason.into(),
+            ..pb::Settlement::default()
+        };
+        match action {
+            SettleAction::Commit(version) => {
+                settlement.version = version.unwrap_or_default();
+                settlement.is_committed = true;
+            }
+            SettleAction::Abort => {}
+            SettleAction::StopWaiting(database) => settlement.gone = database.clone(),
+        }
+        let question = Question::Settle(settlement);
+        match self.client.ask_one(node, question).await? {
+            Answer::Settled(_) => Ok(true),
+            Answer::Failure(failure) => Err(CommitError::of(failure)),
+            _ => Ok(false),
+        }
+    }
+}
