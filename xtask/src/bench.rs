@@ -127,17 +127,17 @@ fn alone(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo, Stri
     Cargo::program(workspace, &selection(name), name, args)
 }
 
-/// A program of `rm-tests`, and with it those that it starts. All parts select the same packages, so that what these have in
-/// common is built once.
+/// Builds a benchmark together with `rmd` and `rmctl`, which it may start. All such benchmarks
+/// select the same packages and features, so their dependencies are built once.
 fn beside_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Cargo, String> {
     let packages = [
         "--release",
         "--package",
-        "rm-tests",
+        "rm-bench",
         "--package",
         "rm-cli",
         "--features",
-        "rm-tests/benchmarks,rm-tests/simulation",
+        "rm-bench/network,rm-bench/simulation",
         // A profile of the server needs the names of its functions.
         "--config",
         "profile.release.package.rm-cli.strip=false",

@@ -1,7 +1,7 @@
 //! `cargo xtask chaos`: real servers and clients as processes, under faults, with the assertions of the exploration: each owner
 //! checks its book after every input.
 //!
-//! The program is `rm-chaos` of `rm-tests`, which receives all other arguments unchanged. It
+//! The program is `rm-chaos` (`tests/chaos`), which receives all other arguments unchanged. It
 //! looks for `rmd` and `rmctl` in its own directory, so all three are built together.
 
 use std::ffi::OsString;
@@ -38,7 +38,7 @@ const OPTIMISED: [&str; 14] = [
     "--config",
     r#"profile.explore.package."*".opt-level=1"#,
     "--package",
-    "rm-tests",
+    "rm-chaos",
     "--package",
     "rm-cli",
     "--bin",

@@ -4,7 +4,7 @@
 //! LLVM's own, which stable compilers have; only sanitizers would need a nightly one, and there is no `unsafe` in what is
 //! fuzzed. libFuzzer itself is C++, so a compiler for that is needed.
 //!
-//! An input that fails is kept in `tests/fuzz/regressions`, where it is a test from then on. With `--keep`, the smallest set
+//! An input that fails is kept in `fuzz/regressions`, where it is a test from then on. With `--keep`, the smallest set
 //! of inputs that reaches all that was reached becomes the corpus.
 
 use std::fs;
@@ -16,7 +16,7 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// What is fuzzed: the programs of `tests/fuzz`.
+/// The fuzz targets, which are the programs in `fuzz/fuzz_targets`.
 const TARGETS: [&str; 4] = ["codec", "engine", "session", "texts"];
 
 /// How long each is fuzzed by the suite.
@@ -58,7 +58,7 @@ pub(crate) struct Options {
     /// What the fuzzer draws from; 0: afresh, and printed
     #[arg(long, default_value_t = 0)]
     seed: u32,
-    /// Keep what reaches new paths in tests/fuzz/corpus, no more than is needed
+    /// Keep what reaches new paths in fuzz/corpus, no more than is needed
     #[arg(long)]
     keep: bool,
 }
@@ -159,7 +159,7 @@ fn fuzz(
     program: &Path,
     target: &str,
 ) -> Result<(), String> {
-    let fuzz = workspace.root().join("tests/fuzz");
+    let fuzz = workspace.root().join("fuzz");
     let kept = fuzz.join("corpus").join(target);
     let failures = fuzz.join("regressions").join(target);
     // What is found along the way, so that a run changes nothing that is kept.

@@ -175,14 +175,14 @@ mod tests {
     fn a_file_belongs_to_the_innermost_package_and_a_document_to_this_one() {
         let packages = [
             package("rm-tests", "/tree/tests", &[]),
-            package("rm-bench", "/tree/tests/bench", &[]),
+            package("rm-chaos", "/tree/tests/chaos", &[]),
             package("xtask", "/tree/xtask", &[]),
         ];
         let changed = |file: &str| -> Vec<&str> {
             let changed = changed_packages(Path::new("/tree"), &packages, &[file.into()]);
             changed.iter().map(|package| &*package.name).collect()
         };
-        assert_eq!(changed("tests/bench/src/main.rs"), ["rm-bench"]);
+        assert_eq!(changed("tests/chaos/src/main.rs"), ["rm-chaos"]);
         assert_eq!(changed("tests/src/lib.rs"), ["rm-tests"]);
         assert_eq!(changed("docs/STYLE.md"), ["xtask"]);
     }

@@ -4,18 +4,14 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// What is built of `rm-tests` for a simulation: nothing that has sockets.
-pub(crate) const SIMULATION: [&str; 6] = [
-    "--release",
-    "--package",
-    "rm-tests",
-    "--no-default-features",
-    "--features",
-    "simulation",
-];
+/// Returns the cargo arguments that run a simulation program without building the network layer.
+pub(crate) fn simulation<'a>(package: &'a str, program: &'a str) -> Vec<&'a str> {
+    let features = ["--no-default-features", "--features", "simulation"];
+    let selection = ["--package", package, "--bin", program];
+    [&["run", "--release"], &selection[..], &features, &["--"]].concat()
+}
 
 /// Prints the table of docs/SCALE.md.
 pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    let program = [&["run"], &SIMULATION[..], &["--bin", "rm-scale"]].concat();
-    Cargo::new(workspace, program).run(report)
+    Cargo::new(workspace, simulation("rm-bench", "rm-scale")).run(report)
 }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use crate::cargo::Cargo;
 use crate::report::Report;
-use crate::scale::SIMULATION;
+use crate::scale::simulation;
 use crate::workspace::Workspace;
 
 /// The options of the simulations.
@@ -29,7 +29,7 @@ pub(crate) fn run(
     options: &Options,
     report: &mut Report,
 ) -> Result<(), String> {
-    let program = [&["run"], &SIMULATION[..], &["--bin", "rm-simulate", "--"]].concat();
+    let program = simulation("rm-tests", "rm-simulate");
     let mut args: Vec<OsString> = program.into_iter().map(Into::into).collect();
     let flags = [
         ("--schedules", Some(&options.schedules)),

@@ -58,7 +58,7 @@ const TYPE_CHECK: &str = "verify";
 pub(crate) const ALL_TARGETS: [&str; 3] = [
     "--all-targets",
     "--features",
-    "rm-tests/benchmarks,rm-tests/simulation",
+    "rm-bench/network,rm-bench/simulation,rm-tests/simulation",
 ];
 
 /// Tests over real sockets that take minutes, with faults or with very many of everything. A plain `cargo test` leaves them out.

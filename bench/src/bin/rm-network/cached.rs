@@ -1,5 +1,5 @@
 //! A measurement of locks whose credit is cached at a client, under its lease: no packet, no wait. Beside tokio's lock, which is
-//! for one process only; locks of the server's own process are measured by the package `rm-bench`.
+//! for one process only; locks of the server's own process are measured by the program `rm-bench`.
 
 use rm_net::{Client, Node};
 use rm_rwlock::RwLock;

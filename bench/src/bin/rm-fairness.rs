@@ -2,8 +2,8 @@
 //! that every system has.
 //!
 //! ```text
-//! cargo xtask bench fairness                                                          all of them
-//! cargo run --release -p rm-tests --features benchmarks --bin rm-fairness -- readers  those whose name contains "readers"
+//! cargo xtask bench fairness                                                       all of them
+//! cargo run --release -p rm-bench --features network --bin rm-fairness -- readers  those whose name contains "readers"
 //! ```
 //!
 //! Each line is one scenario and one lock. Floods are processes: this program, started again. The one in between is a process

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo xtask bench policies                                                       all of them
-//! cargo run --release -p rm-tests --features simulation --bin rm-policies -- migr  those whose name contains "migr"
+//! cargo run --release -p rm-bench --features simulation --bin rm-policies -- migr  those whose name contains "migr"
 //! ```
 
 use rm_tests::workload::{policies, run, table_head, table_row, workloads};

@@ -1,4 +1,4 @@
-//! Disk faults, injected by a library that is preloaded into the servers (`tests/c/disk_faults.c`).
+//! Disk faults, injected by a library that is preloaded into the servers (`disk_faults.c`).
 
 use std::fmt::{self, Display, Formatter};
 use std::fs;
@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use crate::place::Place;
 
-const SOURCE: &str = include_str!("../../../c/disk_faults.c");
+const SOURCE: &str = include_str!("disk_faults.c");
 
 /// The way in which a disk fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
