@@ -6,9 +6,10 @@ use std::fs;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use rm_bench::baseline::{self, ProcessorTimes};
+use rm_bench::stats::median_duration;
 use serde_json::{Value, json};
 
-use crate::baseline::{self, ProcessorTimes};
 use crate::peer::failed;
 
 /// Files are synchronised so often.
@@ -106,6 +107,5 @@ fn sync() -> Result<Duration, String> {
         written.map_err(failed("no file can be written"))?;
         took.push(began.elapsed());
     }
-    took.sort();
-    Ok(took[WRITES / 2])
+    Ok(median_duration(took))
 }

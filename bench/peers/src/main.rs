@@ -12,7 +12,6 @@
 //! Peers take turns round by round, so that what else the machine does falls on all alike; the median round counts. All servers
 //! run all the time, so that each is warm when its turn comes. Those whose turn it is not have nothing to do.
 
-mod baseline;
 mod contest;
 mod etcd;
 mod machine;

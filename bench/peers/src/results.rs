@@ -1,10 +1,12 @@
 //! The results of a run, as one table for people and one object for programs.
 
+use rm_bench::stats::median;
+use rm_bench::table::{header, row};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::contest::{Footprint, Recipe};
-use crate::workload::{Sample, Workload, median};
+use crate::workload::{Sample, Workload};
 
 /// All rounds of a workload by a recipe.
 #[derive(Clone, Debug)]
@@ -95,8 +97,7 @@ impl Results {
     /// The table, in Markdown.
     pub(crate) fn table(&self) -> String {
         let titles = self.recipes.iter().map(|recipe| recipe.title().to_owned());
-        let mut lines = vec![row("", titles)];
-        lines.push(format!("|{}", "---|".repeat(self.recipes.len() + 1)));
+        let mut lines = vec![header(&row("", titles))];
         for workload in self.workloads() {
             let cells = self.recipes.iter().map(|&recipe| {
                 let Some(series) = self.of(recipe, workload) else {
@@ -188,14 +189,6 @@ impl Results {
             "memory": memory.collect::<Vec<_>>(),
         })
     }
-}
-
-fn row(title: &str, cells: impl Iterator<Item = String>) -> String {
-    let mut line = format!("| {title} |");
-    for cell in cells {
-        line = format!("{line} {cell} |");
-    }
-    line
 }
 
 fn with_ratio(cell: String, recipe: Recipe, ratio: Option<f64>) -> String {

@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rm_bench::stats::median;
+use rm_bench::table;
 use rm_net::Client;
 use rm_net::objects::Object;
 use tokio::task::JoinSet;
@@ -25,7 +27,6 @@ use crate::peer::failed;
 use crate::postgres;
 use crate::results::time;
 use crate::server::{Data, Product, Server};
-use crate::workload::median;
 
 /// So many clients work at once where the rate is measured.
 const CLIENTS: usize = 64;
@@ -318,7 +319,9 @@ pub(crate) async fn run(seconds: f64, rounds: u32) -> Result<(), String> {
     }
     machine.look_again()?;
     println!("{machine}\n");
-    println!("| | one client | {CLIENTS} clients | × one client |\n|---|---|---|---|");
+    table::print_header(&format!(
+        "| | one client | {CLIENTS} clients | × one client |"
+    ));
     let figures: Vec<_> = contestants.iter().map(Figures::of).collect();
     figures
         .iter()

@@ -12,9 +12,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use rm_bench::baseline::process_cpu_time;
+use rm_bench::table;
 use rm_net::{Client, Node};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 
 /// So many connect at once: more would fill the queue of a listening socket.
@@ -46,10 +47,9 @@ fn main() {
         runtime.block_on(be_clients(endpoint, options.clients[0], lease));
         return;
     }
-    println!(
-        "| clients | idle: server, clients | all served | longest from one to the next | leases lost |"
+    table::print_header(
+        "| clients | idle: server, clients | all served | longest from one to the next | leases lost |",
     );
-    println!("|---|---|---|---|---|");
     for clients in options.clients {
         println!("{}", runtime.block_on(row(clients, lease)));
     }
@@ -86,10 +86,10 @@ async fn row(clients: usize, lease: Duration) -> String {
     let mut said = BufReader::new(child.stdout.take().expect("piped")).lines();
     let idle = tokio::task::spawn_blocking(move || {
         said.next().expect("connected").expect("a line");
-        let before = processor_time();
+        let before = process_cpu_time();
         // A whole number of renewals of each, whenever it has begun.
         std::thread::sleep(lease);
-        let idle = processor_time() - before;
+        let idle = process_cpu_time() - before;
         writeln!(go, "go").expect("it waits");
         (idle, said.next().expect("measured").expect("a line"))
     });
@@ -127,14 +127,14 @@ async fn be_clients(endpoint: &str, count: usize, lease: Duration) {
         own.push(guard);
     }
     println!("ready");
-    let before = processor_time();
+    let before = process_cpu_time();
     let waiting = tokio::task::spawn_blocking(|| std::io::stdin().lines().next());
     waiting
         .await
         .expect("no panic")
         .expect("a word")
         .expect("a line");
-    let idle = processor_time() - before;
+    let idle = process_cpu_time() - before;
 
     let asked = Instant::now();
     let mut turns = JoinSet::new();
@@ -159,12 +159,6 @@ async fn be_clients(endpoint: &str, count: usize, lease: Duration) {
     );
     // The process ends with all of them, at once.
     std::process::exit(0);
-}
-
-/// Returns what this process has used.
-fn processor_time() -> Duration {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// Of one processor, while nothing happened.

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rm_bench::stats::percentile;
 use rm_core::testing::random::Random;
 use rm_net::{Client, Node};
 use rm_rwlock::RwLock;
@@ -298,8 +299,8 @@ fn measure(scenario: &Scenario, kind: Kind, place: &str) -> (Vec<Duration>, bool
 fn line(scenario: &Scenario, kind: Kind, place: &str) {
     let (waits, starves) = measure(scenario, kind, place);
     let at = |percent: usize| {
-        let index = (waits.len() * percent).div_ceil(100).saturating_sub(1);
-        format!("{:.1}", waits[index].as_secs_f64() * 1_000.0)
+        let wait = percentile(&waits, percent).expect("at least one wait");
+        format!("{:.1}", wait.as_secs_f64() * 1_000.0)
     };
     let note = if starves { "and no more in time" } else { "" };
     println!(

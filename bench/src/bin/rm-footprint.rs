@@ -10,6 +10,7 @@ use std::future::IntoFuture;
 use std::sync::Arc;
 
 use cap::Cap;
+use rm_bench::table;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, LoanId, Order, Party, PeerId, ResourceKey, Stamp, Version};
@@ -49,8 +50,7 @@ fn sizes() {
     let ours = RwLock::new(&domain(), "size");
     let tokio = tokio::sync::RwLock::new(());
     let async_lock = async_lock::RwLock::new(());
-    println!("| bytes | lock or handle | guard | owned guard | future of a read |");
-    println!("|---|---|---|---|---|");
+    table::print_header("| bytes | lock or handle | guard | owned guard | future of a read |");
     println!(
         "| ours | {} | {} | {} | {} |",
         size_of_val(&ours),
@@ -90,8 +90,7 @@ fn allocations() {
     let read = async || drop(lock.read().await.expect("granted"));
     let read_owned = async || drop(lock.read_owned().await.expect("granted"));
     let write = async || drop(lock.write().await.expect("granted"));
-    println!("| of ours | bytes asked of the allocator |");
-    println!("|---|---|");
+    table::print_header("| of ours | bytes asked of the allocator |");
     println!("| a cached read, {MANY} times | {} |", asked(read));
     println!(
         "| a cached owned read, {MANY} times | {} |",
@@ -103,8 +102,9 @@ fn allocations() {
 /// Measures what the locks of a node take: in use lately, and once nobody used them for some seconds. Names of 19 bytes, which are
 /// kept inline, and the hash table included.
 fn nodes() {
-    println!("| bytes for each of {LOCKS} locks | lately used | unused | target |");
-    println!("|---|---|---|---|");
+    table::print_header(&format!(
+        "| bytes for each of {LOCKS} locks | lately used | unused | target |"
+    ));
     let root = Role::Root {
         epoch: 1,
         grace: false,
@@ -117,12 +117,8 @@ fn nodes() {
         ("at a client: cached, no handle is kept", cached, AT_CLIENT),
         ("at a client: cached, its handle is kept", kept, AT_CLIENT),
     ] {
-        let verdict = if unused <= target {
-            "reached"
-        } else {
-            "not reached"
-        };
-        println!("| {what} | {used} | {unused} | {target}: {verdict} |");
+        let status = table::target_status(unused <= target);
+        println!("| {what} | {used} | {unused} | {target}: {status} |");
     }
 }
 

@@ -9,6 +9,7 @@
 
 use std::time::{Duration, Instant};
 
+use rm_bench::table;
 use rm_core::policy::Policy;
 use rm_core::testing::simulate::{Clients, Group, Report, Simulation, Span, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
@@ -31,17 +32,16 @@ const LATE: u32 = 100;
 const PAUSE: Duration = Duration::from_secs(1);
 
 fn main() {
-    println!(
-        "| nodes | arity | depth | first read | first write | write over caches | taking turns |"
+    table::print_header(
+        "| nodes | arity | depth | first read | first write | write over caches | taking turns |",
     );
-    println!("|---|---|---|---|---|---|---|");
     for nodes in SIZES {
         for arity in ARITIES.into_iter().filter(|&arity| arity < nodes) {
             println!("{}", row(nodes, arity));
         }
     }
-    println!("\n| debtors | a read each, `Exact` | a read each, `Slice` | `Max` |");
-    println!("|---|---|---|---|");
+    println!();
+    table::print_header("| debtors | a read each, `Exact` | a read each, `Slice` | `Max` |");
     for debtors in [10, 100, 300, 1_000] {
         let tree = Tree::star(debtors);
         let policies = [Policy::Exact, SLICE, Policy::Max];
@@ -51,8 +51,10 @@ fn main() {
         });
         println!("| {debtors} | {exact} | {slice} | {max} |");
     }
-    println!("\n| debtors | write over caches, each debtor | request while a write collects |");
-    println!("|---|---|---|");
+    println!();
+    table::print_header(
+        "| debtors | write over caches, each debtor | request while a write collects |",
+    );
     for debtors in [1_000, 10_000, 100_000] {
         let tree = Tree::star(debtors);
         let (reads, _) = timed(|| run(&tree, Policy::Exact, [one_read_each(&tree)]));

@@ -421,5 +421,4 @@ fn held_by_older(turn: &Turn, turns: &[Turn], waited: Nanos) -> Nanos {
 }
 
 #[cfg(test)]
-#[path = "history/tests.rs"]
 mod tests;

@@ -205,5 +205,4 @@ fn running_time(beats: usize) -> Duration {
 }
 
 #[cfg(test)]
-#[path = "notices/tests.rs"]
 mod tests;

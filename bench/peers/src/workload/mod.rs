@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clap::ValueEnum;
+use rm_bench::stats::median;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
@@ -267,11 +268,4 @@ async fn average(mut tasks: JoinSet<Result<Lap, String>>) -> Result<Sample, Stri
         operations: all.turns,
         ..Sample::default()
     })
-}
-
-/// Of an even number, the smaller of the two in the middle; of none, no number.
-pub(crate) fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    let middle = values.len().saturating_sub(1) / 2;
-    values.get(middle).copied().unwrap_or(f64::NAN)
 }

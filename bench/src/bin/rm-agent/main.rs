@@ -14,6 +14,8 @@ mod short;
 
 use std::time::Duration;
 
+use rm_bench::stats::median_duration;
+
 use self::place::Place;
 
 fn main() {
@@ -30,10 +32,9 @@ fn main() {
     });
 }
 
-/// The median, readable.
-fn median(mut spent: Vec<Duration>) -> String {
-    spent.sort();
-    let nanos = spent[spent.len() / 2].as_nanos() as f64;
+/// Formats the median of the samples.
+fn median_cell(samples: Vec<Duration>) -> String {
+    let nanos = median_duration(samples).as_nanos() as f64;
     match nanos {
         ..10e3 => format!("{nanos:.0} ns"),
         ..10e6 => format!("{:.1} us", nanos / 1e3),

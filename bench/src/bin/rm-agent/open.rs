@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rm_net::Client;
 
 use crate::place::Place;
-use crate::{line, median};
+use crate::{line, median_cell};
 
 /// Locks that are taken for the first time.
 const FIRST: u32 = 4_000;
@@ -24,7 +24,7 @@ pub(crate) async fn run(place: &Place) {
             spent.push(read(client, &format!("first/{n}")).await);
         }
     }
-    line("first read of a lock", &first.map(median));
+    line("first read of a lock", &first.map(median_cell));
     for _ in 0..CACHED_ROUNDS {
         for (client, spent) in [&plain, &tls].into_iter().zip(&mut cached) {
             let lock = client.rw_lock("cached");
@@ -35,7 +35,7 @@ pub(crate) async fn run(place: &Place) {
             spent.push(start.elapsed() / CACHED);
         }
     }
-    line("cached read", &cached.map(median));
+    line("cached read", &cached.map(median_cell));
     println!();
     plain.close().await;
     tls.close().await;

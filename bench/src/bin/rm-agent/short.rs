@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rm_bench::stats::median_duration;
 use rm_net::Node;
 
 use crate::delay::delayed;
 use crate::place::{Place, Way};
-use crate::{line, median};
+use crate::{line, median_cell};
 
 /// How long a round trip takes.
 const ROUND_TRIPS: [Duration; 3] = [
@@ -29,7 +30,7 @@ pub(crate) async fn run(place: &Place) {
         at(place, round_trip).await;
     }
     let alone = (0..TURNS).map(|_| run_to_end(&mut Command::new("true")));
-    line("  the command alone", &[median(alone.collect())]);
+    line("  the command alone", &[median_cell(alone.collect())]);
 }
 
 async fn at(place: &Place, round_trip: Duration) {
@@ -74,13 +75,9 @@ async fn at(place: &Place, round_trip: Duration) {
 }
 
 fn print(what: &str, spent: [Vec<Duration>; 3]) {
-    let middle = |spent: &Vec<Duration>| {
-        let mut spent = spent.clone();
-        spent.sort();
-        spent[spent.len() / 2].as_secs_f64()
-    };
-    let [plain, tls, agent] = [0, 1, 2].map(|way| middle(&spent[way]));
-    let mut cells = spent.map(median).to_vec();
+    let median = |samples| median_duration(samples).as_secs_f64();
+    let [plain, tls, agent] = spent.clone().map(median);
+    let mut cells = spent.map(median_cell).to_vec();
     cells.extend([plain / agent, tls / agent].map(|ratio| format!("{ratio:.1}")));
     line(what, &cells);
 }

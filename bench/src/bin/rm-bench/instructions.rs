@@ -7,6 +7,7 @@
 use std::env;
 use std::process::{Command, Stdio};
 
+use rm_bench::table;
 use tempfile::TempDir;
 
 use crate::subject::{NAMES, WATCHED, named};
@@ -60,12 +61,8 @@ struct Cost {
 pub(crate) fn run() -> Result<(), String> {
     let scale = Scale::new()?;
     let columns = || NAMES.into_iter().chain([WATCHED]);
-    let names: Vec<_> = columns().map(|name| format!(" {name} |")).collect();
-    println!(
-        "| instructions (of these, atomic exchanges) |{}",
-        names.concat()
-    );
-    println!("|---|{}", "---|".repeat(names.len()));
+    let title = "instructions (of these, atomic exchanges)";
+    table::print_header(&table::row(title, columns()));
     for workload in WORKLOADS {
         let mut row = format!("| {} |", workload.name());
         for name in columns() {

@@ -9,6 +9,9 @@
 
 use std::thread::available_parallelism;
 
+use rm_bench::stats::median;
+use rm_bench::table;
+
 use crate::subject::{NAMES, named};
 use crate::workload::Workload;
 
@@ -60,9 +63,9 @@ const LINES: [Line; 8] = [
 /// Prints the table.
 pub(crate) fn run() {
     println!("{}\n", machine());
-    let names = NAMES[1..].iter().map(|name| format!(" {name} | × |"));
-    println!("| ns per operation | ours |{}", names.collect::<String>());
-    println!("|---|---|{}", "---|---|".repeat(NAMES.len() - 1));
+    let peers = NAMES[1..].iter().flat_map(|&name| [name, "×"]);
+    let columns = ["ours"].into_iter().chain(peers);
+    table::print_header(&table::row("ns per operation", columns));
     for line in &LINES {
         println!("{}", row(line));
     }
@@ -83,7 +86,7 @@ fn row(line: &Line) -> String {
             }
         }
     }
-    let [ours, peers @ ..] = rounds.map(median);
+    let [ours, peers @ ..] = rounds.map(|rounds| (!rounds.is_empty()).then(|| median(rounds)));
     let cells = peers.map(|peer| match (ours, peer) {
         (Some(ours), Some(peer)) => format!(" {peer:.1} | {:.2} |", ours / peer),
         (None, Some(peer)) => format!(" {peer:.1} | – |"),
@@ -91,11 +94,6 @@ fn row(line: &Line) -> String {
     });
     let ours = ours.map_or("–".to_owned(), |ours| format!("{ours:.1}"));
     format!("| {} | {ours} |{}", line.what, cells.concat())
-}
-
-fn median(mut rounds: Vec<f64>) -> Option<f64> {
-    rounds.sort_by(f64::total_cmp);
-    rounds.get(rounds.len() / 2).copied()
 }
 
 /// Returns what it runs on, as far as it can be told.

@@ -14,6 +14,7 @@ mod servers;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use rm_bench::table;
 use rm_net::Client;
 use rm_rwlock::OwnedReadGuard;
 use tokio::task::JoinSet;
@@ -46,10 +47,9 @@ fn main() -> Result<(), String> {
         .build();
     let runtime = runtime.map_err(|error| format!("no runtime: {error}"))?;
     let lease = Duration::from_secs(options.lease);
-    println!(
-        "| locks in use | lost | cached read before, after | view | claimed | unclaimed | of others | etcd: idle, in use, after |"
+    table::print_header(
+        "| locks in use | lost | cached read before, after | view | claimed | unclaimed | of others | etcd: idle, in use, after |",
     );
-    println!("|---|---|---|---|---|---|---|---|");
     for locks in options.locks {
         println!("{}", runtime.block_on(row(locks, lease))?);
     }

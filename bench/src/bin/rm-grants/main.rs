@@ -16,6 +16,9 @@ mod work;
 
 use std::process::ExitCode;
 
+use rm_bench::stats::percentile;
+use rm_bench::table;
+
 use crate::server::Server;
 use crate::work::Work;
 
@@ -50,10 +53,9 @@ fn run() -> Result<(), String> {
 }
 
 fn grants() -> Result<(), String> {
-    println!(
-        "| work | per second of one server processor | server's time for each | client's | per second by the clock |"
+    table::print_header(
+        "| work | per second of one server processor | server's time for each | client's | per second by the clock |",
     );
-    println!("|---|---|---|---|---|");
     let mut batched = 0.0;
     for work in Work::ALL {
         let mut rounds = Vec::new();
@@ -62,7 +64,7 @@ fn grants() -> Result<(), String> {
             rounds.push(work::runtime().block_on(work.run(&mut server, work.operations()))?);
         }
         rounds.sort_by_key(|round| round.server);
-        let median = &rounds[rounds.len() / 2];
+        let median = percentile(&rounds, 50).expect("at least one round");
         let each = |spent: std::time::Duration| spent.as_nanos() as f64 / median.operations as f64;
         let rate = 1e9 / each(median.server);
         if work == Work::Batched {
@@ -76,14 +78,9 @@ fn grants() -> Result<(), String> {
             1e9 / each(median.wall),
         );
     }
-    let verdict = verdict(batched >= GRANTS_PER_SECOND);
+    let status = table::target_status(batched >= GRANTS_PER_SECOND);
     println!(
-        "target: {GRANTS_PER_SECOND:.0} batched grants per second of one server processor: {verdict}"
+        "target: {GRANTS_PER_SECOND:.0} batched grants per second of one server processor: {status}"
     );
     Ok(())
-}
-
-/// Returns how a target is told of.
-fn verdict(is_reached: bool) -> &'static str {
-    if is_reached { "reached" } else { "not reached" }
 }

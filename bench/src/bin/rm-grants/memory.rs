@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use rm_bench::table;
 use rm_net::Client;
 
 use crate::server::{Server, Usage};
-use crate::verdict;
 use crate::work::runtime;
 
 const LOCKS: u64 = 100_000;
@@ -19,8 +19,8 @@ const AT_CLIENT: u64 = 300;
 const PATIENCE: Duration = Duration::from_secs(25);
 
 fn print(what: &str, bytes: u64, target: u64) {
-    let verdict = verdict(bytes <= target);
-    println!("| {what} | {bytes} | {target}: {verdict} |");
+    let status = table::target_status(bytes <= target);
+    println!("| {what} | {bytes} | {target}: {status} |");
 }
 
 /// Prints the table.
@@ -28,8 +28,9 @@ fn print(what: &str, bytes: u64, target: u64) {
 /// # Errors
 /// Where the server dies, or does not grant.
 pub(crate) fn run() -> Result<(), String> {
-    println!("| resident bytes for each of {LOCKS} locks | | target |");
-    println!("|---|---|---|");
+    table::print_header(&format!(
+        "| resident bytes for each of {LOCKS} locks | | target |"
+    ));
     runtime().block_on(async {
         let (at_client, at_root) = measure(Handles::Dropped).await?;
         print(

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rm_bench::profile::{Counts, allocations, calls, functions};
+use rm_bench::table;
 use tempfile::TempDir;
 
 use crate::server::Server;
@@ -20,8 +22,6 @@ pub(crate) const ARGUMENT: &str = "profile";
 const SHORT: u64 = 2_048;
 const LONG: u64 = 10_240;
 
-/// The functions of the C library that allocate.
-const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
 /// The name under which their calls are counted, among the instructions of functions.
 const ALLOCATIONS: &str = "allocations";
 
@@ -37,9 +37,9 @@ const GROUPS: [(&str, &[&str]); 12] = [
     ),
     (
         "wire: encode and decode",
-        &["rm_net::wire", "rm_net::frame", "prost::", "bytes::"],
+        &["rm_wire::", "prost::", "bytes::"],
     ),
-    ("connection: queue, read, write", &["rm_net::"]),
+    ("connection: queue, read, write", &["rm_node::"]),
     ("session: sequence, acknowledgements", &["rm_core::session"]),
     (
         "owner: the book",
@@ -84,19 +84,19 @@ pub(crate) fn run() -> Result<(), String> {
             row[column] += count;
         }
     }
-    table(
+    print_table(
         "instructions of the server, for each operation",
         instructions
             .iter()
             .map(|(&group, row)| (GROUPS[group].0, row)),
         0,
     );
-    table(
+    print_table(
         "allocations of the server, for each operation",
         [("calls of the allocator", &allocations)].into_iter(),
         2,
     );
-    table(
+    print_table(
         "system calls of the server, for each operation",
         calls.iter().map(|(name, row)| (name.as_str(), row)),
         2,
@@ -110,10 +110,12 @@ pub(crate) fn run() -> Result<(), String> {
 /// A figure for each workload.
 type Row = [f64; Work::ALL.len()];
 
-fn table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, digits: usize) {
-    let heads = Work::ALL.map(|work| format!(" {} |", work.words()));
-    println!("| {what} |{}", heads.concat());
-    println!("|---|{}", "---|".repeat(Work::ALL.len()));
+fn print_table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, digits: usize) {
+    table::print_header(&table::row(what, Work::ALL.map(Work::words)));
+    let print = |name, row: &Row| {
+        let cells = row.map(|count| format!("{count:.digits$}"));
+        println!("{}", table::row(name, cells));
+    };
     let (mut sum, mut shown) = (Row::default(), 0);
     for (name, row) in rows {
         let least = 0.5 / 10_f64.powi(digits as i32);
@@ -124,14 +126,10 @@ fn table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, digits:
         for (total, count) in sum.iter_mut().zip(row) {
             *total += count;
         }
-        println!(
-            "| {name} |{}",
-            row.map(|count| format!(" {count:.digits$} |")).concat()
-        );
+        print(name, row);
     }
     if shown > 1 {
-        let sum = sum.map(|count| format!(" {count:.digits$} |"));
-        println!("| **sum** |{}", sum.concat());
+        print("**sum**", &sum);
     }
     println!();
 }
@@ -208,95 +206,5 @@ impl Tool {
             Self::Strace => command.push(file),
         }
         command
-    }
-}
-
-type Counts = BTreeMap<String, u64>;
-
-/// Returns what each function costs by itself, from a file of callgrind's without compression.
-fn functions(file: &str) -> Counts {
-    let mut counts = Counts::new();
-    let mut function = "";
-    let mut is_call = false;
-    for line in file.lines() {
-        if let Some(name) = line.strip_prefix("fn=") {
-            function = name;
-        } else if line.starts_with("calls=") {
-            // The next line is what was called, with all that it called.
-            is_call = true;
-        } else if line.starts_with(|c: char| c.is_ascii_digit()) {
-            let count = line
-                .split(' ')
-                .nth(1)
-                .and_then(|count| count.parse::<u64>().ok());
-            if !core::mem::take(&mut is_call)
-                && let Some(count) = count
-            {
-                *counts.entry(function.into()).or_default() += count;
-            }
-        }
-    }
-    counts
-}
-
-/// Returns how often the allocator was called, from such a file.
-fn allocations(file: &str) -> u64 {
-    let (mut caller, mut callee, mut count) = ("", "", 0);
-    for line in file.lines() {
-        if let Some(name) = line.strip_prefix("fn=") {
-            caller = name;
-        } else if let Some(name) = line.strip_prefix("cfn=") {
-            callee = name;
-        } else if let Some(calls) = line.strip_prefix("calls=")
-            && ALLOCATORS.contains(&callee)
-            && !ALLOCATORS.contains(&caller)
-        {
-            let calls = calls.split(' ').next().and_then(|calls| calls.parse().ok());
-            count += calls.unwrap_or(0);
-        }
-    }
-    count
-}
-
-/// Returns how often each system call was made, from a summary of strace's.
-fn calls(file: &str) -> Counts {
-    let row = |line: &str| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        // % time, seconds, usecs/call, calls, perhaps errors, syscall.
-        let count = words.get(3)?.parse().ok()?;
-        let name = words.last().filter(|&&name| name != "total")?;
-        Some(((*name).into(), count))
-    };
-    file.lines().filter_map(row).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_function_costs_what_it_does_itself() {
-        let file = "fn=a\n10 5\ncfn=b\ncalls=2 7\n11 900\n12 1\nfn=b\n7 450\n";
-        let expected = [("a".into(), 6), ("b".into(), 450)];
-        assert_eq!(functions(file), Counts::from(expected));
-    }
-
-    #[test]
-    fn an_allocation_is_a_call_of_the_allocator_from_outside() {
-        let file = "fn=a\ncfn=malloc\ncalls=2 7\n11 90\ncfn=b\ncalls=5 7\n11 90\ncfn=realloc\ncalls=1 7\n11 90\n\
-                    fn=realloc\ncfn=malloc\ncalls=1 7\n11 45\n";
-        assert_eq!(allocations(file), 3);
-    }
-
-    #[test]
-    fn calls_are_counted_with_and_without_errors() {
-        let file = "% time     seconds  usecs/call     calls    errors syscall\n\
-                    ------ ----------- ----------- --------- --------- ----------------\n \
-                    70.00    0.000100           1       100        50 read\n \
-                    30.00    0.000010           1        20           write\n\
-                    ------ ----------- ----------- --------- --------- ----------------\n\
-                    100.00    0.000110                   120        50 total\n";
-        let expected = [("read".into(), 100), ("write".into(), 20)];
-        assert_eq!(calls(file), Counts::from(expected));
     }
 }

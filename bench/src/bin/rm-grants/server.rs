@@ -7,9 +7,9 @@ use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use rm_bench::baseline::process_cpu_time;
 use rm_net::Node;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-use rustix::time::{ClockId, clock_gettime};
 
 /// The argument by which this program is the server.
 pub(crate) const ARGUMENT: &str = "server";
@@ -27,8 +27,7 @@ impl Usage {
     /// Of this process.
     pub(crate) fn now() -> Self {
         Self {
-            spent: Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))
-                .expect("no process has used less than nothing"),
+            spent: process_cpu_time(),
             resident: resident().unwrap_or(0),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use rm_bench::stats::median_duration;
 use rm_dlm::Mode;
 use rm_net::Client;
 
@@ -35,8 +36,5 @@ async fn measure(server: &str) -> Measured {
         }
     }
     client.close().await;
-    spent.map(|mut spent| {
-        spent.sort();
-        spent[spent.len() / 2].as_secs_f64() * 1e6
-    })
+    spent.map(|spent| median_duration(spent).as_secs_f64() * 1e6)
 }

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::baseline;
+use rm_bench::baseline;
 
 pub(crate) fn line() -> String {
     let told = |time: io::Result<Duration>| match time {

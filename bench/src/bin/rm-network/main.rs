@@ -7,12 +7,12 @@
 //! cargo xtask bench network
 //! ```
 
-#[path = "../../../peers/src/baseline.rs"]
-mod baseline;
 mod cached;
 mod machine;
 mod network;
 mod rounds;
+
+use rm_bench::baseline;
 
 fn main() {
     println!("{}", machine::line());

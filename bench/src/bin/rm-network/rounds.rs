@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use rm_bench::stats;
+
 /// Rounds of each of a pair.
 pub(crate) const ROUNDS: usize = 101;
 
@@ -14,9 +16,8 @@ impl Rounds {
         self.0.push(spent.as_nanos() as f64 / operations as f64);
     }
 
-    pub(crate) fn median(&mut self) -> f64 {
-        self.0.sort_by(f64::total_cmp);
-        self.0[self.0.len() / 2]
+    pub(crate) fn median(self) -> f64 {
+        stats::median(self.0)
     }
 }
 

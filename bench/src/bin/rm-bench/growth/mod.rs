@@ -11,6 +11,9 @@ mod row;
 
 use core::time::Duration;
 
+use rm_bench::baseline::thread_cpu_time;
+use rm_bench::table;
+
 use self::row::Row;
 use crate::instructions::Scale;
 
@@ -25,8 +28,7 @@ const SIZES: [usize; 3] = [1, 2, 4];
 
 /// Prints the table.
 pub(crate) fn run() {
-    println!("| | n | 2n | 4n | n to the |");
-    println!("|---|---|---|---|---|");
+    table::print_header("| | n | 2n | 4n | n to the |");
     for row in Row::ALL {
         let costs = SIZES.map(|times| row.cost(times * row.size()));
         let shown = costs.map(|cost| format!("{:.2} ms", cost.as_secs_f64() * 1e3));
@@ -93,15 +95,9 @@ fn exponent([first, _, last]: [f64; SIZES.len()]) -> f64 {
 /// Does what is to be measured, and says what it cost this thread.
 #[inline(never)]
 fn measured(work: impl FnOnce()) -> Duration {
-    let began = spent();
+    let began = thread_cpu_time();
     work();
-    spent().saturating_sub(began)
-}
-
-/// The processor time of this thread.
-fn spent() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+    thread_cpu_time().saturating_sub(began)
 }
 
 #[cfg(test)]

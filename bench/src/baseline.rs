@@ -1,16 +1,33 @@
-//! The baseline of a measurement over loopback: the machine's load and steal time, and round trips that do nothing else.
-//!
-//! `cargo xtask bench network` has this file too.
+//! Baselines for interpreting a measurement: system load, CPU time, steal time and the latency of
+//! a bare round trip over loopback.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-/// So many round trips are timed.
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::stats::median_duration;
+
+/// Number of round trips to time.
 const ROUND_TRIPS: usize = 2_000;
 
-/// The load average over a minute.
-pub(crate) fn load() -> io::Result<f64> {
+/// Returns the CPU time that this process has used.
+pub fn process_cpu_time() -> Duration {
+    cpu_time(ClockId::ProcessCPUTime)
+}
+
+/// Returns the CPU time that the calling thread has used.
+pub fn thread_cpu_time() -> Duration {
+    cpu_time(ClockId::ThreadCPUTime)
+}
+
+fn cpu_time(clock: ClockId) -> Duration {
+    Duration::try_from(clock_gettime(clock)).expect("CPU time is not negative")
+}
+
+/// Returns the one-minute load average.
+pub fn load() -> io::Result<f64> {
     let text = std::fs::read_to_string("/proc/loadavg")?;
     let first = text.split_whitespace().next().unwrap_or_default();
     first.parse().map_err(io::Error::other)
@@ -18,14 +35,15 @@ pub(crate) fn load() -> io::Result<f64> {
 
 /// The times of all processors since the machine started, in ticks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ProcessorTimes {
+pub struct ProcessorTimes {
     all: u64,
     /// Steal time: a virtual machine had work, and its host ran something else. The load does not show it.
     stolen: u64,
 }
 
 impl ProcessorTimes {
-    pub(crate) fn now() -> io::Result<Self> {
+    /// Reads the current times from `/proc/stat`.
+    pub fn now() -> io::Result<Self> {
         let stat = std::fs::read_to_string("/proc/stat")?;
         Self::parse(&stat).ok_or_else(|| io::Error::other("/proc/stat has no steal time"))
     }
@@ -41,14 +59,14 @@ impl ProcessorTimes {
     }
 
     /// The steal time since `earlier`, in percent of all time.
-    pub(crate) fn steal_since(self, earlier: Self) -> f64 {
+    pub fn steal_since(self, earlier: Self) -> f64 {
         let all = self.all.saturating_sub(earlier.all).max(1);
         self.stolen.saturating_sub(earlier.stolen) as f64 * 100.0 / all as f64
     }
 }
 
 /// The median round trip to one thread, which sends back what it reads.
-pub(crate) fn echo() -> io::Result<Duration> {
+pub fn echo() -> io::Result<Duration> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     std::thread::spawn(move || {
@@ -67,7 +85,7 @@ pub(crate) fn echo() -> io::Result<Duration> {
 }
 
 /// The median round trip of `PING` to the Redis that listens there.
-pub(crate) fn ping(address: &str) -> io::Result<Duration> {
+pub fn ping(address: &str) -> io::Result<Duration> {
     round_trip(address, b"PING\r\n")
 }
 
@@ -85,8 +103,7 @@ fn round_trip(address: &str, message: &[u8]) -> io::Result<Duration> {
         }
         took.push(began.elapsed());
     }
-    took.sort();
-    Ok(took[ROUND_TRIPS / 2])
+    Ok(median_duration(took))
 }
 
 #[cfg(test)]

@@ -1,0 +1,9 @@
+//! Measurement and reporting code shared by the benchmark programs.
+//!
+//! The programs are in `src/bin`. Run them with `cargo xtask bench`; docs/BENCHMARKS.md describes
+//! each one. The comparison with other lock services is a separate package, in `peers`.
+
+pub mod baseline;
+pub mod profile;
+pub mod stats;
+pub mod table;
