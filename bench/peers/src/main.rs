@@ -6,7 +6,7 @@
 //! ```
 //!
 //! docs/PEERS.md has the table, the recipes and their sources. Here, `peer` says what a service is asked, and `ours`, `etcd`,
-//! `redis`, `zookeeper` and `postgres` each do it by one recipe or two; `workload` says what is done with locks and `witness` whether they
+//! `redis`, `zookeeper` and `postgres` each do it by one recipe or two; `workload` says what is done with locks and `exclusion` whether they
 //! exclude; `server` starts what is needed; `contest` brings these together, and `results` prints.
 //!
 //! Peers take turns round by round, so that what else the machine does falls on all alike; the median round counts. All servers
@@ -14,6 +14,7 @@
 
 mod contest;
 mod etcd;
+mod exclusion;
 mod machine;
 mod ours;
 mod peer;
@@ -24,7 +25,6 @@ mod server;
 #[cfg(test)]
 mod tests;
 mod transactions;
-mod witness;
 mod workload;
 mod zookeeper;
 

@@ -17,7 +17,7 @@
 //! **Ends.** It stops when its standard input is closed, after the turns that go on, and says goodbye to the server. It may be
 //! paused and killed at any time.
 
-mod habits;
+mod behavior;
 pub(crate) mod shell;
 
 use std::io::{self, Read as _};
@@ -33,7 +33,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use self::habits::{CARELESS_HOLDERS, Care, Habit, Turn, habits};
+use self::behavior::{Behavior, CARELESS_HOLDERS, Care, Turn, behaviors};
 use crate::heartbeat;
 use crate::locks::lock_name;
 use crate::record::{Event, Interface, Mode, Recorder, now, variant};
@@ -113,7 +113,7 @@ struct Shared {
 /// One task.
 struct Worker {
     shared: Arc<Shared>,
-    habit: Habit,
+    behavior: Behavior,
     random: fastrand::Rng,
     stopped: watch::Receiver<bool>,
 }
@@ -143,10 +143,10 @@ pub(crate) async fn run(args: ClientArgs) -> Result<(), String> {
     if shared.args.role == Role::Worker {
         tasks.spawn(fill_cache(Arc::clone(&shared), stopped.clone()));
     }
-    for (task, habit) in (0..).zip(habits(&shared.args)) {
+    for (task, behavior) in (0..).zip(behaviors(&shared.args)) {
         let worker = Worker {
             shared: Arc::clone(&shared),
-            habit,
+            behavior,
             random: fastrand::Rng::with_seed(seed.wrapping_mul(31).wrapping_add(task)),
             stopped: stopped.clone(),
         };

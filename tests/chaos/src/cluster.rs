@@ -16,7 +16,7 @@ use crate::etcd;
 use crate::faults::{Fault, Kind};
 use crate::locks::watched_by;
 use crate::network::Network;
-use crate::place::{Coordinator, Group, Layout, Place};
+use crate::participant::{Coordinator, Group, Layout, Participant};
 use crate::process::Process;
 
 /// A process is ready, or has ended, within so long; the machine may be busy.
@@ -49,26 +49,26 @@ pub(crate) struct Settings {
 pub(crate) struct Cluster {
     settings: Settings,
     /// Before the network, so that they are gone when it goes.
-    processes: BTreeMap<Place, Process>,
+    processes: BTreeMap<Participant, Process>,
     network: Network,
     disks: Disks,
     /// Servers whose disk has had a fault since their current process started.
-    had_disk_fault: BTreeSet<Place>,
+    had_disk_fault: BTreeSet<Participant>,
     /// Servers that exited because of a disk fault and have not been started again.
-    awaiting_disk: BTreeSet<Place>,
+    awaiting_disk: BTreeSet<Participant>,
     /// How often each was started.
-    runs: BTreeMap<Place, u32>,
+    runs: BTreeMap<Participant, u32>,
     /// Those that were told to end.
-    ending: BTreeSet<Place>,
+    ending: BTreeSet<Participant>,
     /// Servers that were started and have not yet said where they listen.
-    starting: BTreeSet<Place>,
+    starting: BTreeSet<Participant>,
     violations: Vec<String>,
 }
 
 impl Cluster {
     /// Starts everything, and waits until the servers are ready.
     pub(crate) async fn start(settings: Settings, network: Network) -> Result<Self, String> {
-        let places = settings.layout.places();
+        let participants = settings.layout.participants();
         let mut cluster = Self {
             disks: Disks::new(&settings.dir).await?,
             had_disk_fault: BTreeSet::new(),
@@ -81,12 +81,12 @@ impl Cluster {
             starting: BTreeSet::new(),
             violations: Vec::new(),
         };
-        for place in places {
-            cluster.start_one(place)?;
-            if place.group() != Group::Client {
-                let ready = cluster.processes[&place].ready(PATIENCE).await;
-                let log = cluster.log(place);
-                ready.map_err(|what| format!("{place}: {what}; see {}", log.display()))?;
+        for participant in participants {
+            cluster.start_one(participant)?;
+            if participant.group() != Group::Client {
+                let ready = cluster.processes[&participant].ready(PATIENCE).await;
+                let log = cluster.log(participant);
+                ready.map_err(|what| format!("{participant}: {what}; see {}", log.display()))?;
                 cluster.look()?;
             }
         }
@@ -97,15 +97,15 @@ impl Cluster {
     pub(crate) async fn begin(&mut self, fault: &Fault) -> Result<(), String> {
         match fault.kind {
             Kind::Kill(_) => {
-                if let Some(process) = self.remove(fault.place) {
+                if let Some(process) = self.remove(fault.participant) {
                     process.kill().await;
                 }
             }
-            Kind::Restart(_) => self.tell_to_stop(fault.place),
-            Kind::Pause(_) => self.processes[&fault.place].signal(Signal::STOP),
+            Kind::Restart(_) => self.tell_to_stop(fault.participant),
+            Kind::Pause(_) => self.processes[&fault.participant].signal(Signal::STOP),
             Kind::Disk(how) => {
-                self.had_disk_fault.insert(fault.place);
-                self.disks.fail(fault.place, how)?;
+                self.had_disk_fault.insert(fault.participant);
+                self.disks.fail(fault.participant, how)?;
             }
             Kind::CutOff(..) | Kind::CutApart(..) | Kind::Slow(_) => {
                 self.network.begin(fault).await?;
@@ -117,13 +117,13 @@ impl Cluster {
     /// A fault that began is over.
     pub(crate) async fn end(&mut self, fault: &Fault) -> Result<(), String> {
         match fault.kind {
-            Kind::Kill(_) => self.start_one(fault.place)?,
+            Kind::Kill(_) => self.start_one(fault.participant)?,
             Kind::Restart(_) => {
-                self.wait_for_end(fault.place, LAST_MOMENT).await;
-                self.start_one(fault.place)?;
+                self.wait_for_end(fault.participant, LAST_MOMENT).await;
+                self.start_one(fault.participant)?;
             }
-            Kind::Pause(_) => self.processes[&fault.place].signal(Signal::CONT),
-            Kind::Disk(_) => self.disks.repair(fault.place)?,
+            Kind::Pause(_) => self.processes[&fault.participant].signal(Signal::CONT),
+            Kind::Disk(_) => self.disks.repair(fault.participant)?,
             Kind::CutOff(..) | Kind::CutApart(..) | Kind::Slow(_) => {
                 self.network.end(fault).await?;
             }
@@ -134,73 +134,78 @@ impl Cluster {
     /// Notices what has become of the processes since the last look.
     pub(crate) fn look(&mut self) -> Result<(), String> {
         let running = self.processes.iter_mut();
-        let running = running.filter(|(place, _)| !self.ending.contains(place));
-        let ended = running.filter_map(|(&place, process)| Some((place, process.has_ended()?)));
-        for (place, status) in ended.collect::<Vec<_>>() {
-            self.ending.insert(place);
-            if self.is_due_to_disk(place, status) {
-                self.awaiting_disk.insert(place);
+        let running = running.filter(|(participant, _)| !self.ending.contains(participant));
+        let ended =
+            running.filter_map(|(&participant, process)| Some((participant, process.has_ended()?)));
+        for (participant, status) in ended.collect::<Vec<_>>() {
+            self.ending.insert(participant);
+            if self.is_due_to_disk(participant, status) {
+                self.awaiting_disk.insert(participant);
             } else {
                 self.violations
-                    .push(format!("{place} ended by itself: {status}"));
+                    .push(format!("{participant} ended by itself: {status}"));
             }
         }
-        for place in self.awaiting_disk.clone() {
-            if !self.disks.is_failing(place) {
-                self.remove(place);
-                self.start_one(place)?;
+        for participant in self.awaiting_disk.clone() {
+            if !self.disks.is_failing(participant) {
+                self.remove(participant);
+                self.start_one(participant)?;
             }
         }
-        let ready = |place: &Place| {
-            let process = self.processes.get(place)?;
+        let ready = |participant: &Participant| {
+            let process = self.processes.get(participant)?;
             process
                 .watch_ready()
                 .borrow()
                 .clone()
-                .map(|line| (*place, line))
+                .map(|line| (*participant, line))
         };
         let ready: Vec<_> = self.starting.iter().filter_map(ready).collect();
-        for (place, line) in ready {
-            self.starting.remove(&place);
-            if let Some(address) = self.listens(place, &line) {
-                self.network.on_listening(place, &address);
+        for (participant, line) in ready {
+            self.starting.remove(&participant);
+            if let Some(address) = self.listens(participant, &line) {
+                self.network.on_listening(participant, &address);
             }
         }
         Ok(())
     }
 
-    fn is_due_to_disk(&self, place: Place, status: ExitStatus) -> bool {
-        status.code() == Some(EXIT_DATA_DIR) && self.had_disk_fault.contains(&place)
+    fn is_due_to_disk(&self, participant: Participant, status: ExitStatus) -> bool {
+        status.code() == Some(EXIT_DATA_DIR) && self.had_disk_fault.contains(&participant)
     }
 
     /// Stops the clients, then the servers, and returns what went wrong with processes.
     pub(crate) async fn stop(mut self) -> Vec<String> {
         for group in [Group::Client, Group::Agent, Group::Server, Group::Etcd] {
-            let places = self.settings.layout.of(group);
-            for &place in &places {
-                self.tell_to_stop(place);
+            let participants = self.settings.layout.of(group);
+            for &participant in &participants {
+                self.tell_to_stop(participant);
             }
-            for place in places {
-                self.wait_for_end(place, PATIENCE).await;
+            for participant in participants {
+                self.wait_for_end(participant, PATIENCE).await;
             }
         }
         self.violations
     }
 
-    fn start_one(&mut self, place: Place) -> Result<(), String> {
-        let run = self.runs.entry(place).or_default();
+    fn start_one(&mut self, participant: Participant) -> Result<(), String> {
+        let run = self.runs.entry(participant).or_default();
         *run += 1;
         let run = *run;
-        let (program, arguments, ready) = match place.group() {
-            Group::Server => (self.settings.rmd.clone(), self.server(place)?, RMD_READY),
+        let (program, arguments, ready) = match participant.group() {
+            Group::Server => (
+                self.settings.rmd.clone(),
+                self.server(participant)?,
+                RMD_READY,
+            ),
             Group::Agent => (self.settings.rmd.clone(), self.agent(), RMD_READY),
             Group::Client => {
                 let this = std::env::current_exe();
                 let this = this.map_err(|error| format!("cannot find this program: {error}"))?;
-                (this, self.client(place, run), "never")
+                (this, self.client(participant, run), "never")
             }
             Group::Etcd => {
-                let address = self.network.listen_address(place)?;
+                let address = self.network.listen_address(participant)?;
                 let data = self.settings.dir.join("etcd");
                 (
                     etcd::program()?,
@@ -209,30 +214,30 @@ impl Cluster {
                 )
             }
         };
-        let mut command = self.network.command(place, &program)?;
+        let mut command = self.network.command(participant, &program)?;
         command.args(arguments);
-        if place.has_disk() {
-            self.disks.attach(place, &mut command);
-            if !self.disks.is_failing(place) {
-                self.had_disk_fault.remove(&place);
+        if participant.has_disk() {
+            self.disks.attach(participant, &mut command);
+            if !self.disks.is_failing(participant) {
+                self.had_disk_fault.remove(&participant);
             }
         }
-        let process = Process::start(command, &self.log(place), ready)?;
-        self.processes.insert(place, process);
-        self.ending.remove(&place);
-        if place.group() != Group::Client {
-            self.starting.insert(place);
+        let process = Process::start(command, &self.log(participant), ready)?;
+        self.processes.insert(participant, process);
+        self.ending.remove(&participant);
+        if participant.group() != Group::Client {
+            self.starting.insert(participant);
         }
         Ok(())
     }
 
     /// Returns the arguments that servers and the agent have in common.
-    fn rmd(&self, place: Place, listen: &str) -> Vec<String> {
+    fn rmd(&self, participant: Participant, listen: &str) -> Vec<String> {
         let words = [
             "--json",
             "--insecure",
             "--name",
-            &place.to_string(),
+            &participant.to_string(),
             "--listen",
             listen,
             "--lease",
@@ -245,17 +250,17 @@ impl Cluster {
         words.map(Into::into).to_vec()
     }
 
-    fn server(&self, place: Place) -> Result<Vec<String>, String> {
-        let mut words = self.rmd(place, &self.network.listen_address(place)?);
-        if place.has_disk() {
-            let data = disk::data_dir(&self.settings.dir, place);
+    fn server(&self, participant: Participant) -> Result<Vec<String>, String> {
+        let mut words = self.rmd(participant, &self.network.listen_address(participant)?);
+        if participant.has_disk() {
+            let data = disk::data_dir(&self.settings.dir, participant);
             words.extend(["--data-dir".into(), data.display().to_string()]);
         }
         if self.settings.layout.coordinator == Coordinator::Etcd {
-            let etcd = self.network.address(place, Place::Etcd);
+            let etcd = self.network.address(participant, Participant::Etcd);
             words.extend(["--coordinator".into(), format!("etcd={etcd}")]);
             words.extend(["--cluster".into(), CLUSTER.into()]);
-            if let Some(address) = self.network.advertised(place) {
+            if let Some(address) = self.network.advertised(participant) {
                 words.extend(["--advertise".into(), address]);
             }
         }
@@ -263,8 +268,8 @@ impl Cluster {
     }
 
     fn agent(&self) -> Vec<String> {
-        let mut words = self.rmd(Place::Agent, &self.agent_address());
-        let creditors = self.endpoints(Place::Agent).join(",");
+        let mut words = self.rmd(Participant::Agent, &self.agent_address());
+        let creditors = self.endpoints(Participant::Agent).join(",");
         words.extend(["--agent".into(), "--creditor".into(), creditors]);
         words
     }
@@ -273,16 +278,18 @@ impl Cluster {
         format!("unix:{}", self.settings.dir.join("agent.sock").display())
     }
 
-    /// Returns the addresses from which the process at `place` borrows.
-    fn endpoints(&self, place: Place) -> Vec<String> {
-        if place.uses_agent() {
+    /// Returns the addresses from which the process at `participant` borrows.
+    fn endpoints(&self, participant: Participant) -> Vec<String> {
+        if participant.uses_agent() {
             return vec![self.agent_address()];
         }
         let servers = self.settings.layout.of(Group::Server).into_iter();
-        servers.map(|to| self.network.address(place, to)).collect()
+        servers
+            .map(|to| self.network.address(participant, to))
+            .collect()
     }
 
-    fn client(&self, place: Place, run: u32) -> Vec<String> {
+    fn client(&self, participant: Participant, run: u32) -> Vec<String> {
         let Settings {
             rmctl,
             dir,
@@ -293,15 +300,22 @@ impl Cluster {
             ..
         } = &self.settings;
         let clients = layout.of(Group::Client);
-        let number = clients.iter().take_while(|&&other| other != place).count() as u64 + 1;
-        let role = match place {
-            Place::Listener(_) => "listener",
-            Place::Shell(_) => "shell",
-            Place::Client(_) | Place::Server(_) | Place::Agent | Place::Etcd => "worker",
+        let number = clients
+            .iter()
+            .take_while(|&&other| other != participant)
+            .count() as u64
+            + 1;
+        let role = match participant {
+            Participant::Listener(_) => "listener",
+            Participant::Shell(_) => "shell",
+            Participant::Client(_)
+            | Participant::Server(_)
+            | Participant::Agent
+            | Participant::Etcd => "worker",
         };
         let mut words: Vec<String> = vec!["client".into()];
         for (name, value) in [
-            ("--name", place.to_string()),
+            ("--name", participant.to_string()),
             ("--role", role.to_owned()),
             ("--rmctl", rmctl.display().to_string()),
             ("--run", run.to_string()),
@@ -311,10 +325,10 @@ impl Cluster {
         ] {
             words.extend([name.into(), value]);
         }
-        for address in self.endpoints(place) {
+        for address in self.endpoints(participant) {
             words.extend(["--endpoint".into(), address]);
         }
-        for lock in watched_by(place, layout) {
+        for lock in watched_by(participant, layout) {
             words.extend(["--watched".into(), lock.to_string()]);
         }
         if *ignore_loss {
@@ -324,9 +338,9 @@ impl Cluster {
     }
 
     /// Returns where the process listens, by the line that said it is ready.
-    fn listens(&self, place: Place, line: &str) -> Option<String> {
-        match place.group() {
-            Group::Etcd => self.network.listen_address(place).ok(),
+    fn listens(&self, participant: Participant, line: &str) -> Option<String> {
+        match participant.group() {
+            Group::Etcd => self.network.listen_address(participant).ok(),
             Group::Agent | Group::Client => None,
             Group::Server => {
                 let event: serde_json::Value = serde_json::from_str(line).ok()?;
@@ -335,53 +349,53 @@ impl Cluster {
         }
     }
 
-    fn tell_to_stop(&mut self, place: Place) {
-        if let Some(process) = self.processes.get_mut(&place) {
-            self.ending.insert(place);
-            self.awaiting_disk.remove(&place);
-            match place.group() {
+    fn tell_to_stop(&mut self, participant: Participant) {
+        if let Some(process) = self.processes.get_mut(&participant) {
+            self.ending.insert(participant);
+            self.awaiting_disk.remove(&participant);
+            match participant.group() {
                 Group::Client => process.close_stdin(),
                 Group::Agent | Group::Server | Group::Etcd => process.signal(Signal::TERM),
             }
         }
     }
 
-    async fn wait_for_end(&mut self, place: Place, within: Duration) {
+    async fn wait_for_end(&mut self, participant: Participant, within: Duration) {
         // A server that is not ready yet may not have installed its signal handlers.
         let early_signal = self
             .starting
-            .contains(&place)
+            .contains(&participant)
             .then_some(Signal::TERM.as_raw());
-        let Some(process) = self.remove(place) else {
+        let Some(process) = self.remove(participant) else {
             return;
         };
         match process.ended(within).await {
-            Some(status) if status.success() || place == Place::Etcd => {}
-            Some(status) if self.is_due_to_disk(place, status) => {}
+            Some(status) if status.success() || participant == Participant::Etcd => {}
+            Some(status) if self.is_due_to_disk(participant, status) => {}
             Some(status) if early_signal.is_some() && status.signal() == early_signal => {}
-            Some(status) => self
-                .violations
-                .push(format!("{place} was told to stop, and ended with {status}")),
+            Some(status) => self.violations.push(format!(
+                "{participant} was told to stop, and ended with {status}"
+            )),
             None if within == PATIENCE => self
                 .violations
-                .push(format!("{place} did not stop within {within:?}")),
+                .push(format!("{participant} did not stop within {within:?}")),
             // There was little time for it: that is a kill, and a kill is nothing special here.
             None => {}
         }
     }
 
-    fn remove(&mut self, place: Place) -> Option<Process> {
-        self.starting.remove(&place);
-        self.awaiting_disk.remove(&place);
-        self.processes.remove(&place)
+    fn remove(&mut self, participant: Participant) -> Option<Process> {
+        self.starting.remove(&participant);
+        self.awaiting_disk.remove(&participant);
+        self.processes.remove(&participant)
     }
 
-    fn log(&self, place: Place) -> PathBuf {
-        log_path(&self.settings.dir, place)
+    fn log(&self, participant: Participant) -> PathBuf {
+        log_path(&self.settings.dir, participant)
     }
 }
 
-/// The log of all processes that were started at a place.
-pub(crate) fn log_path(dir: &Path, place: Place) -> PathBuf {
-    dir.join(format!("{place}.log"))
+/// The log of all processes that were started as one participant.
+pub(crate) fn log_path(dir: &Path, participant: Participant) -> PathBuf {
+    dir.join(format!("{participant}.log"))
 }

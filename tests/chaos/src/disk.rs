@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::process::Command;
 
-use crate::place::Place;
+use crate::participant::Participant;
 
 const SOURCE: &str = include_str!("disk_faults.c");
 
@@ -50,13 +50,13 @@ impl Disks {
     }
 
     /// Makes the data directory of `server` subject to faults in the process of `command`.
-    pub(crate) fn attach(&self, server: Place, command: &mut Command) {
+    pub(crate) fn attach(&self, server: Participant, command: &mut Command) {
         command.env("LD_PRELOAD", &self.library);
         command.env("FAULTY_DIR", data_dir(&self.dir, server));
     }
 
     /// Makes the disk of `server` fail.
-    pub(crate) fn fail(&self, server: Place, fault: DiskFault) -> Result<(), String> {
+    pub(crate) fn fail(&self, server: Participant, fault: DiskFault) -> Result<(), String> {
         let name = match fault {
             DiskFault::IoError => "io-error",
             DiskFault::ReadOnly => "read-only",
@@ -68,28 +68,28 @@ impl Disks {
     }
 
     /// Ends the disk fault of `server`.
-    pub(crate) fn repair(&self, server: Place) -> Result<(), String> {
+    pub(crate) fn repair(&self, server: Participant) -> Result<(), String> {
         let removed = fs::remove_file(self.switch(server));
         removed.map_err(|error| format!("cannot repair the disk of {server}: {error}"))
     }
 
     /// Returns `true` while the disk of `server` has a fault.
-    pub(crate) fn is_failing(&self, server: Place) -> bool {
+    pub(crate) fn is_failing(&self, server: Participant) -> bool {
         self.switch(server).is_symlink()
     }
 
-    fn switch(&self, server: Place) -> PathBuf {
+    fn switch(&self, server: Participant) -> PathBuf {
         data_dir(&self.dir, server).with_extension("data.fault")
     }
 }
 
 /// Returns the data directory of `server` in the directory of a run.
-pub(crate) fn data_dir(dir: &Path, server: Place) -> PathBuf {
+pub(crate) fn data_dir(dir: &Path, server: Participant) -> PathBuf {
     dir.join(format!("{server}.data"))
 }
 
 /// Returns the names of the system calls of `server` that disk faults made fail, one per failure.
-pub(crate) fn failed_calls(dir: &Path, server: Place) -> Vec<String> {
+pub(crate) fn failed_calls(dir: &Path, server: Participant) -> Vec<String> {
     // The file exists only if a call has failed.
     let log = fs::read_to_string(data_dir(dir, server).with_extension("data.failures"));
     log.unwrap_or_default().lines().map(Into::into).collect()
@@ -110,7 +110,7 @@ impl Display for DiskFault {
 mod tests {
     use super::*;
 
-    const SERVER: Place = Place::Server(1);
+    const SERVER: Participant = Participant::Server(1);
 
     /// Runs steps like those of a server under `fault`, and returns the names of those that work.
     async fn working_steps(fault: Option<DiskFault>) -> String {

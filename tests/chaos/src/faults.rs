@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use crate::disk::DiskFault;
-use crate::place::{Group, Layout, Place};
+use crate::participant::{Group, Layout, Participant};
 
 /// One fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,9 +13,9 @@ pub(crate) struct Fault {
     pub(crate) at: Duration,
     pub(crate) lasts: Duration,
     pub(crate) kind: Kind,
-    pub(crate) place: Place,
-    /// The other end of a link that is cut; `None`: every other place.
-    pub(crate) other: Option<Place>,
+    pub(crate) participant: Participant,
+    /// The other end of a link that is cut; `None`: every other participant.
+    pub(crate) other: Option<Participant>,
 }
 
 /// The kind of a fault: what breaks.
@@ -37,7 +37,7 @@ pub(crate) enum Kind {
     Disk(DiskFault),
 }
 
-/// The direction of the packets that a fault concerns, as seen by the (first) place.
+/// The direction of the packets that a fault concerns, as seen by the (first) participant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Way {
     Both,
@@ -48,7 +48,7 @@ pub(crate) enum Way {
 /// The abilities of the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Abilities {
-    /// Cut a client off, or two places apart.
+    /// Cut a client off, or two participants apart.
     pub(crate) any_link: bool,
     /// Delay packets.
     pub(crate) slow: bool,
@@ -73,11 +73,11 @@ impl Fault {
         let on_process = self.acts_on_process() && other.acts_on_process();
         let on_disk = matches!((self.kind, other.kind), (Kind::Disk(_), Kind::Disk(_)));
         let are_close = other.at < self.end() + gap && self.at < other.end() + gap;
-        (on_process || on_disk) && self.place == other.place && are_close
+        (on_process || on_disk) && self.participant == other.participant && are_close
     }
 
     /// The directed links that it acts on: from whom, to whom.
-    pub(crate) fn links(&self, layout: &Layout) -> Vec<(Place, Place)> {
+    pub(crate) fn links(&self, layout: &Layout) -> Vec<(Participant, Participant)> {
         let way = match self.kind {
             Kind::Kill(_) | Kind::Restart(_) | Kind::Pause(_) | Kind::Disk(_) => return Vec::new(),
             Kind::CutOff(_, way) | Kind::CutApart(_, _, way) => way,
@@ -85,15 +85,18 @@ impl Fault {
         };
         let others = match self.other {
             Some(other) => vec![other],
-            None => layout.places(),
+            None => layout.participants(),
         };
         let mut links = Vec::new();
-        for other in others.into_iter().filter(|&other| other != self.place) {
+        for other in others
+            .into_iter()
+            .filter(|&other| other != self.participant)
+        {
             if way != Way::In {
-                links.push((self.place, other));
+                links.push((self.participant, other));
             }
             if way != Way::Out {
-                links.push((other, self.place));
+                links.push((other, self.participant));
             }
         }
         links
@@ -130,7 +133,7 @@ impl Display for Fault {
         write!(
             f,
             "{at:>8.2} s  for {lasts:>5.2} s  {}: {}",
-            self.kind, self.place
+            self.kind, self.participant
         )?;
         match self.other {
             Some(other) => write!(f, " and {other}"),
@@ -142,7 +145,7 @@ impl Display for Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::place::Coordinator;
+    use crate::participant::Coordinator;
 
     const LEASE: Duration = Duration::from_secs(3);
     const CLUSTER: Layout = Layout {
@@ -157,16 +160,16 @@ mod tests {
             at: Duration::ZERO,
             lasts: LEASE,
             kind,
-            place: Place::Server(1),
+            participant: Participant::Server(1),
             other,
         };
         let apart = |way| Kind::CutApart(Group::Server, Group::Etcd, way);
-        let (server, etcd) = (Place::Server(1), Place::Etcd);
+        let (server, etcd) = (Participant::Server(1), Participant::Etcd);
         let links = |way| fault(apart(way), Some(etcd)).links(&CLUSTER);
         assert_eq!(links(Way::Out), [(server, etcd)]);
         assert_eq!(links(Way::In), [(etcd, server)]);
         assert_eq!(links(Way::Both), [(server, etcd), (etcd, server)]);
         let off = fault(Kind::CutOff(Group::Server, Way::Both), None).links(&CLUSTER);
-        assert_eq!(off.len(), 2 * (CLUSTER.places().len() - 1));
+        assert_eq!(off.len(), 2 * (CLUSTER.participants().len() - 1));
     }
 }

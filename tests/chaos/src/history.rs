@@ -20,7 +20,7 @@ use rm_core::testing::history::{Record, What, check};
 use rm_rwlock::credit::SHARES;
 use rm_rwlock::{RwCredit, RwLockType};
 
-use crate::notices::end_by_exit_code;
+use crate::notifications::end_by_exit_code;
 use crate::record::{Event, Interface, Line, Mode, Nanos};
 
 /// Nobody waits longer than so many leases once everything is healed, beside the turns of those who asked before: one for

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use crate::place::{Group, Layout, Place};
+use crate::participant::{Group, Layout, Participant};
 
 /// The number of locks that are wanted all the time.
 pub(crate) const VOLUMES: usize = 6;
@@ -30,21 +30,26 @@ pub(crate) fn lock_name(index: usize) -> String {
 }
 
 /// Returns the watched locks that `client` holds or, if it is a worker, visits.
-pub(crate) fn watched_by(client: Place, layout: &Layout) -> Vec<usize> {
+pub(crate) fn watched_by(client: Participant, layout: &Layout) -> Vec<usize> {
     let first = VOLUMES + ARCHIVES;
     let mut owned: Range<usize> = first..first;
     for owner in layout.of(Group::Client) {
         let count = match owner {
-            Place::Listener(_) | Place::Shell(_) if owner.uses_agent() => WATCHED_THROUGH_AGENT,
-            Place::Listener(_) | Place::Shell(_) => WATCHED_DIRECTLY,
-            Place::Client(_) | Place::Server(_) | Place::Agent | Place::Etcd => continue,
+            Participant::Listener(_) | Participant::Shell(_) if owner.uses_agent() => {
+                WATCHED_THROUGH_AGENT
+            }
+            Participant::Listener(_) | Participant::Shell(_) => WATCHED_DIRECTLY,
+            Participant::Client(_)
+            | Participant::Server(_)
+            | Participant::Agent
+            | Participant::Etcd => continue,
         };
         owned = owned.end..owned.end + count;
         if owner == client {
             return owned.collect();
         }
     }
-    let visitor = |lock: &usize| Place::Client(lock % layout.clients + 1);
+    let visitor = |lock: &usize| Participant::Client(lock % layout.clients + 1);
     let all = first..owned.end;
     all.filter(|lock| visitor(lock) == client).collect()
 }

@@ -18,9 +18,9 @@
 //! | `disk` | disks that fail |
 //! | `client`, `locks` | the clients and their locks |
 //! | `record`, `heartbeat`, `register` | the files that clients write |
-//! | `history`, `registers` | what must hold of all records and registers together |
-//! | `notices` | the rules for notifications and exit codes |
-//! | `verdict` | the report |
+//! | `history`, `register_checks` | what must hold of all records and registers together |
+//! | `notifications` | the rules for notifications and exit codes |
+//! | `report` | the report |
 //!
 //! **A run** has a faulty phase and a healed one. Nothing that a lock promises may be broken in either. In the second, everybody must get
 //! locks again. The seed fixes the schedule and what clients want; how processes and packets interleave it cannot fix,
@@ -35,15 +35,15 @@ mod heartbeat;
 mod history;
 mod locks;
 mod network;
-mod notices;
-mod place;
+mod notifications;
+mod participant;
 mod process;
 mod record;
 mod register;
-mod registers;
+mod register_checks;
+mod report;
 mod run;
 mod schedule;
-mod verdict;
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -25,12 +25,12 @@ use crate::faults::Fault;
 use crate::heartbeat::Heartbeats;
 use crate::history::{self, Phases, Turn};
 use crate::network::{Network, Wish};
-use crate::place::{Coordinator, Group, Layout};
+use crate::participant::{Coordinator, Group, Layout};
 use crate::record::{self, now};
 use crate::register::Register;
+use crate::report::{Judgment, Report};
 use crate::schedule::Schedule;
-use crate::verdict::{Judgment, Verdict};
-use crate::{disk, notices, registers};
+use crate::{disk, notifications, register_checks};
 
 /// How often the processes are looked at.
 const LOOK: Duration = Duration::from_millis(100);
@@ -128,7 +128,7 @@ impl RunArgs {
     }
 }
 
-/// The place where a run keeps its files.
+/// The directory in which a run keeps its files.
 enum Keep {
     Given(PathBuf),
     Fresh(tempfile::TempDir),
@@ -162,9 +162,9 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
         _ = ctrl_c() => Err("interrupted".into()),
     };
     let is_good = done.map(|(turns, phases, judgment)| {
-        let verdict = Verdict::new(name, seed, &schedule, &turns, phases, judgment);
-        println!("\n{verdict}");
-        verdict.is_good()
+        let report = Report::new(name, seed, &schedule, &turns, phases, judgment);
+        println!("\n{report}");
+        report.is_good()
     });
     if is_good == Ok(true) {
         return Ok(ExitCode::SUCCESS);
@@ -292,7 +292,7 @@ fn judge(
     dir: &Path,
 ) -> Result<Judgment, String> {
     let mut judgment = judge_records(turns, heartbeats, dir)?;
-    let wanted = notices::judge_wanted(turns, heartbeats, phases, lease);
+    let wanted = notifications::judge_wanted(turns, heartbeats, phases, lease);
     judgment.add("holds that had to hear of a waiter", wanted);
     for server in layout.of(Group::Server) {
         for call in disk::failed_calls(dir, server) {
@@ -303,13 +303,13 @@ fn judge(
     let clients = layout.of(Group::Client);
     let clients: Vec<String> = clients.iter().map(ToString::to_string).collect();
     violations.extend(history::judge_healing(turns, &clients, phases, lease));
-    for place in layout.places() {
-        let log = log_path(dir, place);
+    for participant in layout.participants() {
+        let log = log_path(dir, participant);
         let text = fs::read(&log);
         let text = text.map_err(|error| format!("cannot read {}: {error}", log.display()))?;
         let text = String::from_utf8_lossy(&text);
         if let Some(line) = text.lines().find(|line| line.contains("panicked at")) {
-            violations.push(format!("{place}: {line}"));
+            violations.push(format!("{participant}: {line}"));
         }
     }
     Ok(judgment)
@@ -324,12 +324,12 @@ fn judge_records(turns: &[Turn], heartbeats: &Heartbeats, dir: &Path) -> Result<
     let locks: BTreeSet<&str> = turns.iter().map(|turn| &*turn.lock).collect();
     for lock in locks {
         let entries = Register::of(dir, lock).history()?;
-        let violations = registers::judge(lock, &entries, turns);
+        let violations = register_checks::judge(lock, &entries, turns);
         judgment.violations.extend(violations);
     }
-    let losses = notices::judge_losses(turns, heartbeats);
+    let losses = notifications::judge_losses(turns, heartbeats);
     judgment.add("holds that had to end before the next grant", losses);
-    judgment.add("exit codes of rmctl", notices::judge_exits(turns));
+    judgment.add("exit codes of rmctl", notifications::judge_exits(turns));
     Ok(judgment)
 }
 

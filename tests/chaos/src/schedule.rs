@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::disk::DiskFault;
 use crate::faults::{Abilities, Fault, Kind, Way};
-use crate::place::{Coordinator, DIRECT_LISTENER, DIRECT_SHELL, Group, Layout, Place};
+use crate::participant::{Coordinator, DIRECT_LISTENER, DIRECT_SHELL, Group, Layout, Participant};
 
 // All durations in this file are in thousandths of a lease.
 
@@ -158,7 +158,7 @@ impl Planner {
                 self.random.shuffle(&mut hand);
             }
             let scenario = hand.pop().expect("no deck is empty");
-            let faults = self.place(scenario);
+            let faults = self.participant(scenario);
             let end = last_end(&faults);
             // The healing may shorten a single fault, but a combination must run to its end.
             let is_single = matches!(scenario, Scenario::Single(_));
@@ -179,7 +179,7 @@ impl Planner {
     }
 
     /// Advances to the first time at which `scenario` can begin, and returns its faults.
-    fn place(&mut self, scenario: Scenario) -> Vec<Fault> {
+    fn participant(&mut self, scenario: Scenario) -> Vec<Fault> {
         if scenario.runs_alone() {
             self.at = self.at.max(last_end(&self.faults));
         }
@@ -223,7 +223,7 @@ impl Planner {
             Scenario::ClientCutThenKill => vec![
                 self.cut(0..3_700, DIRECT_LISTENER, servers[0]),
                 self.cut(0..3_700, DIRECT_SHELL, servers[0]),
-                self.cut(0..3_700, Place::Agent, servers[0]),
+                self.cut(0..3_700, Participant::Agent, servers[0]),
                 self.fault(1_300..3_700, Kind::Kill(Server), servers[1]),
             ],
             // A recorded client that is gone makes the server wait a whole lease after the restart,
@@ -246,7 +246,7 @@ impl Planner {
     fn draw_single(&mut self, kind: Kind) -> Vec<Fault> {
         let lengths = if self.random.bool() { SHORT } else { LONG };
         let during = 0..self.random.u32(lengths);
-        let mut places = match kind {
+        let mut participants = match kind {
             Kind::Kill(group) | Kind::Restart(group) | Kind::Pause(group) => self.layout.of(group),
             Kind::CutOff(group, _) | Kind::CutApart(group, ..) | Kind::Slow(group) => {
                 self.layout.networked(group)
@@ -256,43 +256,43 @@ impl Planner {
                 servers.filter(|server| server.has_disk()).collect()
             }
         };
-        self.random.shuffle(&mut places);
+        self.random.shuffle(&mut participants);
         // A third of the clients fail together, as if they shared a machine. Another client then
         // probably wants a lock that one of them holds.
         let count = match kind {
             Kind::Kill(Group::Client)
             | Kind::Pause(Group::Client)
-            | Kind::CutOff(Group::Client, _) => places.len().div_ceil(3),
+            | Kind::CutOff(Group::Client, _) => participants.len().div_ceil(3),
             _ => 1,
         };
-        let draw = |&place: &Place| {
-            let mut fault = self.fault(during.clone(), kind, place);
+        let draw = |&participant: &Participant| {
+            let mut fault = self.fault(during.clone(), kind, participant);
             if let Kind::CutApart(_, group, _) = kind {
                 let mut others = self.layout.of(group);
-                others.retain(|&other| other != place);
+                others.retain(|&other| other != participant);
                 fault.other = self.random.choice(others);
             }
             fault
         };
-        places[..count].iter().map(draw).collect()
+        participants[..count].iter().map(draw).collect()
     }
 
     /// Returns a fault whose times are relative to the start of the current scenario.
-    fn fault(&self, during: Range<u32>, kind: Kind, place: Place) -> Fault {
+    fn fault(&self, during: Range<u32>, kind: Kind, participant: Participant) -> Fault {
         Fault {
             at: self.at + self.time(during.start),
             lasts: self.time(during.end - during.start),
             kind,
-            place,
+            participant,
             other: None,
         }
     }
 
-    fn cut(&self, during: Range<u32>, place: Place, other: Place) -> Fault {
-        let kind = Kind::CutApart(place.group(), other.group(), Way::Both);
+    fn cut(&self, during: Range<u32>, participant: Participant, other: Participant) -> Fault {
+        let kind = Kind::CutApart(participant.group(), other.group(), Way::Both);
         Fault {
             other: Some(other),
-            ..self.fault(during, kind, place)
+            ..self.fault(during, kind, participant)
         }
     }
 
@@ -384,7 +384,10 @@ mod tests {
             faults.retain(selected);
             for (index, fault) in faults.iter().enumerate() {
                 let mut later = faults[index + 1..].iter();
-                assert!(later.all(|next| next.place != fault.place || next.at > fault.end()));
+                assert!(
+                    later
+                        .all(|next| next.participant != fault.participant || next.at > fault.end())
+                );
             }
         }
     }
@@ -396,7 +399,8 @@ mod tests {
             slow: false,
         };
         let faults = Schedule::plan(1, &STANDALONE, none, LEASE, LEASE * 200).faults;
-        let needs_no_link = |fault: &Fault| fault.other.is_none() && fault.place != Place::Etcd;
+        let needs_no_link =
+            |fault: &Fault| fault.other.is_none() && fault.participant != Participant::Etcd;
         assert!(faults.iter().all(needs_no_link));
         assert!(faults.len() > 100);
     }

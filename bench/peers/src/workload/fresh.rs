@@ -1,6 +1,6 @@
 //! The workload of locks that are new to a client: the case in which a cache of credit is worth nothing.
 //!
-//! No lock is taken twice at a time here, so there is nothing to witness.
+//! No lock is taken twice at a time here, so there is no exclusion to check.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
 
-use super::pace::Pace;
+use super::timer::LoopTimer;
 use super::{Round, Sample, average};
 use crate::peer::{Mode, Peer};
 
@@ -25,11 +25,11 @@ pub(super) async fn first_use<P: Peer>(
     for task in 0..at_a_time {
         let client = Arc::clone(client);
         tasks.spawn(async move {
-            let mut pace = Pace::new(round.span);
+            let mut timer = LoopTimer::new(round.span);
             for number in 0_u64.. {
                 let lock = client.lock(&format!("first-{}-{task}-{number}", round.number));
                 use_once(&*client, &lock).await?;
-                if let Some(lap) = pace.turned() {
+                if let Some(lap) = timer.turned() {
                     return Ok(lap);
                 }
                 consume_budget().await;

@@ -10,9 +10,9 @@
 
 mod fresh;
 mod hold;
-mod pace;
 mod picks;
 mod starve;
+mod timer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -24,10 +24,10 @@ use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
 
-use self::pace::{Lap, Pace};
 use self::picks::{Mix, Pick};
+use self::timer::{Lap, LoopTimer};
+use crate::exclusion::ExclusionChecker;
 use crate::peer::{Mode, Modes, Peer};
-use crate::witness::Witness;
 
 pub(crate) use self::hold::hold;
 
@@ -140,7 +140,7 @@ impl Workload {
 /// The context that all tasks of a round share.
 #[derive(Debug)]
 struct Stage {
-    witness: Witness,
+    checker: ExclusionChecker,
     start: Barrier,
     span: Duration,
     /// The client that wrote last, and how often that changed.
@@ -151,7 +151,7 @@ struct Stage {
 impl Stage {
     fn new(locks: usize, tasks: usize, span: Duration) -> Self {
         Self {
-            witness: Witness::new(locks),
+            checker: ExclusionChecker::new(locks),
             start: Barrier::new(tasks),
             span,
             last: AtomicUsize::new(usize::MAX),
@@ -208,13 +208,13 @@ async fn visit<P: Peer>(
     stage: Arc<Stage>,
 ) -> Result<Lap, String> {
     stage.start.wait().await;
-    let mut pace = Pace::new(stage.span);
+    let mut timer = LoopTimer::new(stage.span);
     for &Pick { lock, mode } in picks.iter().cycle() {
         let guard = client.acquire(&locks[lock], mode).await?;
-        stage.witness.enter(lock, mode)?;
-        stage.witness.leave(lock, mode);
+        stage.checker.enter(lock, mode)?;
+        stage.checker.leave(lock, mode);
         client.release(guard).await?;
-        if let Some(lap) = pace.turned() {
+        if let Some(lap) = timer.turned() {
             return Ok(lap);
         }
         consume_budget().await;
@@ -231,17 +231,17 @@ async fn ping_pong<P: Peer>(clients: &[Arc<P>], round: Round) -> Result<Sample, 
         tasks.spawn(async move {
             let lock = client.lock("ping-pong");
             stage.start.wait().await;
-            let mut pace = Pace::new(stage.span);
+            let mut timer = LoopTimer::new(stage.span);
             loop {
                 let guard = client.acquire(&lock, Mode::Write).await?;
-                stage.witness.enter(0, Mode::Write)?;
+                stage.checker.enter(0, Mode::Write)?;
                 // The lock orders it, and the counts are read when all have ended.
                 if stage.last.swap(number, Ordering::Relaxed) != number {
                     stage.changes.fetch_add(1, Ordering::Relaxed);
                 }
-                stage.witness.leave(0, Mode::Write);
+                stage.checker.leave(0, Mode::Write);
                 client.release(guard).await?;
-                if let Some(lap) = pace.turned() {
+                if let Some(lap) = timer.turned() {
                     return Ok(lap);
                 }
                 consume_budget().await;

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Round, Sample};
+use crate::exclusion::ExclusionChecker;
 use crate::peer::{Mode, Peer};
-use crate::witness::Witness;
 
 /// For so long a reader has the lock.
 const HOLD: Duration = Duration::from_millis(1);
@@ -40,17 +40,17 @@ pub(super) async fn run<P: Peer>(
     writer: &Arc<P>,
     round: Round,
 ) -> Result<Sample, String> {
-    let witness = Arc::new(Witness::new(1));
+    let checker = Arc::new(ExclusionChecker::new(1));
     let stop = Arc::new(Stop::default());
     let mut tasks = JoinSet::new();
     for reader in readers {
         tasks.spawn(read(
             Arc::clone(reader),
-            Arc::clone(&witness),
+            Arc::clone(&checker),
             Arc::clone(&stop),
         ));
     }
-    let sample = write(writer, &witness, &stop, round.span).await;
+    let sample = write(writer, &checker, &stop, round.span).await;
     stop.set();
     while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| error.to_string())??;
@@ -60,15 +60,15 @@ pub(super) async fn run<P: Peer>(
 
 async fn read<P: Peer>(
     client: Arc<P>,
-    witness: Arc<Witness>,
+    checker: Arc<ExclusionChecker>,
     stop: Arc<Stop>,
 ) -> Result<(), String> {
     let lock = client.lock("starve");
     while !stop.is_set() {
         let guard = client.acquire(&lock, Mode::Read).await?;
-        witness.enter(0, Mode::Read)?;
+        checker.enter(0, Mode::Read)?;
         sleep(HOLD).await;
-        witness.leave(0, Mode::Read);
+        checker.leave(0, Mode::Read);
         client.release(guard).await?;
     }
     Ok(())
@@ -76,7 +76,7 @@ async fn read<P: Peer>(
 
 async fn write<P: Peer>(
     client: &Arc<P>,
-    witness: &Arc<Witness>,
+    checker: &Arc<ExclusionChecker>,
     stop: &Stop,
     span: Duration,
 ) -> Result<Sample, String> {
@@ -84,7 +84,7 @@ async fn write<P: Peer>(
     let began = Instant::now();
     while began.elapsed() < span && !stop.is_set() {
         sleep(PAUSE).await;
-        let mut once = tokio::spawn(write_once(Arc::clone(client), Arc::clone(witness)));
+        let mut once = tokio::spawn(write_once(Arc::clone(client), Arc::clone(checker)));
         let ended = match timeout(ENDLESS, &mut once).await {
             Ok(ended) => ended,
             Err(_) => {
@@ -101,13 +101,16 @@ async fn write<P: Peer>(
 }
 
 /// Returns how long it waited.
-async fn write_once<P: Peer>(client: Arc<P>, witness: Arc<Witness>) -> Result<Duration, String> {
+async fn write_once<P: Peer>(
+    client: Arc<P>,
+    checker: Arc<ExclusionChecker>,
+) -> Result<Duration, String> {
     let lock = client.lock("starve");
     let asked = Instant::now();
     let guard = client.acquire(&lock, Mode::Write).await?;
     let waited = asked.elapsed();
-    witness.enter(0, Mode::Write)?;
-    witness.leave(0, Mode::Write);
+    checker.enter(0, Mode::Write)?;
+    checker.leave(0, Mode::Write);
     client.release(guard).await?;
     Ok(waited)
 }

@@ -8,15 +8,15 @@
 //! ```
 
 mod delay;
-mod open;
-mod place;
-mod short;
+mod fixture;
+mod open_session;
+mod short_lived;
 
 use std::time::Duration;
 
 use rm_bench::stats::median_duration;
 
-use self::place::Place;
+use self::fixture::Fixture;
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -25,10 +25,10 @@ fn main() {
         .build()
         .expect("a runtime");
     runtime.block_on(async {
-        let place = Place::start().await;
-        open::run(&place).await;
-        short::run(&place).await;
-        place.stop().await;
+        let fixture = Fixture::start().await;
+        open_session::run(&fixture).await;
+        short_lived::run(&fixture).await;
+        fixture.stop().await;
     });
 }
 

@@ -12,9 +12,9 @@
 
 mod growth;
 mod instructions;
+mod observer;
 mod subject;
 mod times;
-mod watched;
 mod workload;
 
 use std::process::ExitCode;

@@ -14,7 +14,7 @@ use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
-use crate::watched::Counts;
+use crate::observer::Counts;
 use crate::workload::{Workload, repeat, spent};
 
 /// A lock that is measured.

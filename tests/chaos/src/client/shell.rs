@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Turn, Worker, record_path, told_to_stop};
 use crate::locks::lock_name;
-use crate::notices::COMMAND_EXIT;
+use crate::notifications::COMMAND_EXIT;
 use crate::record::{Event, Mode, Recorder, now};
 use crate::{heartbeat, process};
 

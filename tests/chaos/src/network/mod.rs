@@ -1,6 +1,6 @@
 //! The network between the processes of a run, and what can be done to it.
 //!
-//! A link is directed: from one place to another. A fault drops or delays what goes over some links, and ends later; where
+//! A link is directed: from one participant to another. A fault drops or delays what goes over some links, and ends later; where
 //! faults overlap on a link, it is good again when the last of them is over.
 //!
 //! Two networks do that. [`namespaces`] gives each process a network namespace of its own, joined by a bridge, where any link can
@@ -18,7 +18,7 @@ use tokio::process::Command;
 use self::namespaces::Namespaces;
 use self::proxies::Proxies;
 use crate::faults::{Abilities, Fault, Kind};
-use crate::place::{Layout, Place};
+use crate::participant::{Layout, Participant};
 
 /// The network that is wished for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -31,8 +31,8 @@ pub(crate) enum Wish {
     Proxy,
 }
 
-/// The link from one place to another.
-pub(crate) type Link = (Place, Place);
+/// The link from one participant to another.
+pub(crate) type Link = (Participant, Participant);
 
 /// The condition of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -101,28 +101,32 @@ impl Network {
         }
     }
 
-    /// A command that runs `program` at `place`, tied to this process: it is killed when this one dies.
-    pub(crate) fn command(&self, place: Place, program: &Path) -> Result<Command, String> {
+    /// A command that runs `program` at `participant`, tied to this process: it is killed when this one dies.
+    pub(crate) fn command(
+        &self,
+        participant: Participant,
+        program: &Path,
+    ) -> Result<Command, String> {
         let this = std::env::current_exe();
         let this = this.map_err(|error| format!("cannot find this program: {error}"))?;
         let mut command = match &self.backend {
-            Backend::Namespaces(namespaces) => namespaces.enter(place, &this),
+            Backend::Namespaces(namespaces) => namespaces.enter(participant, &this),
             Backend::Proxies(_) => Command::new(this),
         };
         command.arg("tied").arg(program);
         Ok(command)
     }
 
-    /// Returns where the server or the store at `place` is to listen; port 0 where that is up to the system.
-    pub(crate) fn listen_address(&self, place: Place) -> Result<String, String> {
+    /// Returns where the server or the store at `participant` is to listen; port 0 where that is up to the system.
+    pub(crate) fn listen_address(&self, participant: Participant) -> Result<String, String> {
         match &self.backend {
-            Backend::Namespaces(namespaces) => Ok(namespaces.address(place)),
-            Backend::Proxies(proxies) => proxies.listen_address(place),
+            Backend::Namespaces(namespaces) => Ok(namespaces.address(participant)),
+            Backend::Proxies(proxies) => proxies.listen_address(participant),
         }
     }
 
     /// Returns where `from` finds `to`.
-    pub(crate) fn address(&self, from: Place, to: Place) -> String {
+    pub(crate) fn address(&self, from: Participant, to: Participant) -> String {
         match &self.backend {
             Backend::Namespaces(namespaces) => namespaces.address(to),
             Backend::Proxies(proxies) => proxies.address(from, to),
@@ -130,18 +134,18 @@ impl Network {
     }
 
     /// Returns where everybody else finds `server`, if that is not where it listens.
-    pub(crate) fn advertised(&self, server: Place) -> Option<String> {
+    pub(crate) fn advertised(&self, server: Participant) -> Option<String> {
         match &self.backend {
             Backend::Namespaces(_) => None,
             Backend::Proxies(proxies) => proxies.advertised(server),
         }
     }
 
-    /// The process at `place` listens at `address`.
-    pub(crate) fn on_listening(&self, place: Place, address: &str) {
+    /// The process at `participant` listens at `address`.
+    pub(crate) fn on_listening(&self, participant: Participant, address: &str) {
         match &self.backend {
             Backend::Namespaces(_) => {}
-            Backend::Proxies(proxies) => proxies.on_listening(place, address),
+            Backend::Proxies(proxies) => proxies.on_listening(participant, address),
         }
     }
 

@@ -23,7 +23,7 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 
 use super::{Condition, Link};
-use crate::place::{Group, Layout, Place};
+use crate::participant::{Group, Layout, Participant};
 
 /// A hardware address that no cable here has: locally administered, and outside what the kernel draws.
 const NOBODY: &str = "02:00:00:00:00:ff";
@@ -35,7 +35,7 @@ const ETCD_PORT: u16 = 2_379;
 pub(super) struct Namespaces {
     prefix: String,
     /// The last byte of the address of each.
-    hosts: BTreeMap<Place, usize>,
+    hosts: BTreeMap<Participant, usize>,
     /// Links that are cut at the moment.
     cut: Vec<Link>,
 }
@@ -44,7 +44,8 @@ impl Namespaces {
     /// Makes all of them, or says why that is not permitted.
     pub(super) async fn new(layout: &Layout) -> Result<Self, String> {
         remove_leftovers().await;
-        let hosts: BTreeMap<Place, usize> = layout.places().into_iter().zip(1..).collect();
+        let hosts: BTreeMap<Participant, usize> =
+            layout.participants().into_iter().zip(1..).collect();
         if hosts.len() > 250 {
             return Err("more than 250 processes do not fit into one network".into());
         }
@@ -56,14 +57,14 @@ impl Namespaces {
         let switch = this.switch();
         ip(None, &format!("netns add {switch}\n")).await?;
         ip(Some(&switch), "link add br0 type bridge\nlink set br0 up\n").await?;
-        for (&place, &host) in &this.hosts {
-            let name = this.name(place);
+        for (&participant, &host) in &this.hosts {
+            let name = this.name(participant);
             let cable = format!(
                 "netns add {name}\n\
                  link add port{host} netns {switch} type veth peer name eth0 netns {name}\n"
             );
             ip(None, &cable).await?;
-            let address = this.host_address(place);
+            let address = this.host_address(participant);
             let up = format!("link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\n");
             ip(Some(&name), &up).await?;
         }
@@ -75,21 +76,21 @@ impl Namespaces {
         Ok(this)
     }
 
-    /// A command that runs `program` in the namespace of `place`, under its own process id.
-    pub(super) fn enter(&self, place: Place, program: &Path) -> Command {
+    /// A command that runs `program` in the namespace of `participant`, under its own process id.
+    pub(super) fn enter(&self, participant: Participant, program: &Path) -> Command {
         let mut command = Command::new("ip");
         command
-            .args(["netns", "exec", &self.name(place)])
+            .args(["netns", "exec", &self.name(participant)])
             .arg(program);
         command
     }
 
-    pub(super) fn address(&self, place: Place) -> String {
-        let port = match place.group() {
+    pub(super) fn address(&self, participant: Participant) -> String {
+        let port = match participant.group() {
             Group::Etcd => ETCD_PORT,
             Group::Server | Group::Agent | Group::Client => SERVER_PORT,
         };
-        format!("{}:{port}", self.host_address(place))
+        format!("{}:{port}", self.host_address(participant))
     }
 
     /// Brings `links` into their condition. There is no slow one here.
@@ -98,7 +99,7 @@ impl Namespaces {
         links: &[Link],
         condition: impl Fn(Link) -> Condition,
     ) -> Result<(), String> {
-        let mut changes: BTreeMap<Place, String> = BTreeMap::new();
+        let mut changes: BTreeMap<Participant, String> = BTreeMap::new();
         for &(from, to) in links.iter().filter(|&&link| carries_traffic(link)) {
             let address = self.host_address(to);
             let is_cut = self.cut.contains(&(from, to));
@@ -130,18 +131,18 @@ impl Namespaces {
         format!("{}-sw", self.prefix)
     }
 
-    fn name(&self, place: Place) -> String {
-        format!("{}-{place}", self.prefix)
+    fn name(&self, participant: Participant) -> String {
+        format!("{}-{participant}", self.prefix)
     }
 
-    fn host_address(&self, place: Place) -> String {
-        format!("10.77.0.{}", self.hosts[&place])
+    fn host_address(&self, participant: Participant) -> String {
+        format!("10.77.0.{}", self.hosts[&participant])
     }
 }
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        let names = self.hosts.keys().map(|&place| self.name(place));
+        let names = self.hosts.keys().map(|&participant| self.name(participant));
         for name in names.chain([self.switch()]) {
             // One that was never made cannot be removed, and that is all that can go wrong here.
             let mut remove = std::process::Command::new("ip");

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::{Condition, Link};
-use crate::place::{Coordinator, Group, Layout, Place};
+use crate::participant::{Coordinator, Group, Layout, Participant};
 
 /// How much longer bytes take over a slow link.
 const DELAY: Duration = Duration::from_millis(150);
@@ -36,14 +36,14 @@ pub(super) struct Proxies {
     etcd: Option<SocketAddr>,
 }
 
-/// A port that leads to a place.
+/// A port that leads to a participant.
 #[derive(Debug)]
 struct Proxy {
     /// Whose it is; `None`: anybody's.
-    from: Option<Place>,
-    to: Place,
+    from: Option<Participant>,
+    to: Participant,
     address: SocketAddr,
-    /// Where the place listens at the moment.
+    /// Where the participant listens at the moment.
     target: Arc<Mutex<Option<SocketAddr>>>,
     up: watch::Sender<Condition>,
     down: watch::Sender<Condition>,
@@ -60,13 +60,13 @@ impl Proxies {
             match layout.coordinator {
                 Coordinator::Standalone => {
                     let clients = layout.networked(Group::Client);
-                    for client in clients.into_iter().chain([Place::Agent]) {
+                    for client in clients.into_iter().chain([Participant::Agent]) {
                         proxies.push(Proxy::new(Some(client), server).await?);
                     }
                 }
                 Coordinator::Etcd => {
                     proxies.push(Proxy::new(None, server).await?);
-                    proxies.push(Proxy::new(Some(server), Place::Etcd).await?);
+                    proxies.push(Proxy::new(Some(server), Participant::Etcd).await?);
                 }
             }
         }
@@ -82,8 +82,8 @@ impl Proxies {
         matches!(self.layout.coordinator, Coordinator::Standalone)
     }
 
-    pub(super) fn listen_address(&self, place: Place) -> Result<String, String> {
-        match place.group() {
+    pub(super) fn listen_address(&self, participant: Participant) -> Result<String, String> {
+        match participant.group() {
             Group::Etcd => match self.etcd {
                 Some(address) => Ok(address.to_string()),
                 None => Err("this run has no etcd".into()),
@@ -92,7 +92,7 @@ impl Proxies {
         }
     }
 
-    pub(super) fn address(&self, from: Place, to: Place) -> String {
+    pub(super) fn address(&self, from: Participant, to: Participant) -> String {
         let leads = |proxy: &&Proxy| proxy.leads(from, to);
         let proxy = self.proxies.iter().find(leads);
         let address = proxy.map_or_else(String::new, |proxy| proxy.address.to_string());
@@ -100,15 +100,15 @@ impl Proxies {
         address
     }
 
-    pub(super) fn advertised(&self, server: Place) -> Option<String> {
+    pub(super) fn advertised(&self, server: Participant) -> Option<String> {
         let shared = |proxy: &&Proxy| proxy.from.is_none() && proxy.to == server;
         let proxy = self.proxies.iter().find(shared)?;
         Some(proxy.address.to_string())
     }
 
-    pub(super) fn on_listening(&self, place: Place, address: &str) {
+    pub(super) fn on_listening(&self, participant: Participant, address: &str) {
         let address = address.parse().ok();
-        for proxy in self.proxies.iter().filter(|proxy| proxy.to == place) {
+        for proxy in self.proxies.iter().filter(|proxy| proxy.to == participant) {
             // A target is a word: nothing is half written.
             let mut target = proxy.target.lock().unwrap_or_else(PoisonError::into_inner);
             *target = address;
@@ -117,13 +117,15 @@ impl Proxies {
 
     /// Brings every proxy into the condition of its links. One that is anybody's is in a condition if all its links are.
     pub(super) fn set(&self, condition: impl Fn(Link) -> Condition) {
-        let places = self.layout.places();
+        let participants = self.layout.participants();
         for proxy in &self.proxies {
             let users = || {
-                let is_user = |&&place: &&Place| place != proxy.to && proxy.leads(place, proxy.to);
-                places.iter().filter(is_user)
+                let is_user = |&&participant: &&Participant| {
+                    participant != proxy.to && proxy.leads(participant, proxy.to)
+                };
+                participants.iter().filter(is_user)
             };
-            let all = |link: &dyn Fn(Place) -> Link| {
+            let all = |link: &dyn Fn(Participant) -> Link| {
                 let all_are = |wanted| users().all(|&user| condition(link(user)) == wanted);
                 if all_are(Condition::Cut) {
                     Condition::Cut
@@ -140,7 +142,7 @@ impl Proxies {
 }
 
 impl Proxy {
-    async fn new(from: Option<Place>, to: Place) -> Result<Self, String> {
+    async fn new(from: Option<Participant>, to: Participant) -> Result<Self, String> {
         let failed = |error| format!("cannot listen on this machine: {error}");
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
@@ -158,7 +160,7 @@ impl Proxy {
         })
     }
 
-    fn leads(&self, from: Place, to: Place) -> bool {
+    fn leads(&self, from: Participant, to: Participant) -> bool {
         self.to == to && self.from.is_none_or(|own| own == from)
     }
 }
@@ -235,7 +237,7 @@ mod tests {
             clients: 2,
             coordinator: Coordinator::Standalone,
         };
-        let (client, server) = (Place::Client(1), Place::Server(1));
+        let (client, server) = (Participant::Client(1), Participant::Server(1));
         let proxies = Proxies::new(&layout).await.expect("made");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
@@ -263,13 +265,13 @@ mod tests {
             coordinator: Coordinator::Etcd,
         };
         let proxies = Proxies::new(&layout).await.expect("made");
-        let server = Place::Server(1);
+        let server = Participant::Server(1);
         let is_shared = |proxy: &&Proxy| proxy.from.is_none() && proxy.to == server;
         let up = || {
             let shared = proxies.proxies.iter().find(is_shared);
             *shared.expect("one for each server").up.borrow()
         };
-        proxies.set(|link| cut_if(link == (Place::Client(1), server)));
+        proxies.set(|link| cut_if(link == (Participant::Client(1), server)));
         assert_eq!(up(), Condition::Good);
         proxies.set(|(_, to)| cut_if(to == server));
         assert_eq!(up(), Condition::Cut);

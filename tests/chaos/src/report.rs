@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use crate::history::{End, Outcome, Phases, Turn};
-use crate::notices::Findings;
+use crate::notifications::Findings;
 use crate::record::{Event, Interface, Mode};
 use crate::schedule::{Scenario, Schedule};
 
@@ -30,9 +30,9 @@ impl Judgment {
     }
 }
 
-/// The verdict with which a run ends.
+/// The report with which a run ends.
 #[derive(Debug)]
-pub(crate) struct Verdict {
+pub(crate) struct Report {
     pub(crate) network: &'static str,
     pub(crate) seed: u64,
     pub(crate) lasted: Duration,
@@ -59,7 +59,7 @@ struct Counts {
     longest_wait: [Duration; 3],
 }
 
-impl Verdict {
+impl Report {
     pub(crate) fn new(
         network: &'static str,
         seed: u64,
@@ -137,7 +137,7 @@ fn listed<K: Display>(counts: &BTreeMap<K, u64>) -> String {
     each.join(", ")
 }
 
-impl Display for Verdict {
+impl Display for Report {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Counts {
             turns,

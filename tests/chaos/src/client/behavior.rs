@@ -1,4 +1,4 @@
-//! The habits of a client's tasks: which locks they request, in which mode, and for how long.
+//! The behaviors of a client's tasks: which locks they request, in which mode, and for how long.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use crate::locks::{ARCHIVES, VOLUMES};
 use crate::record::{Interface, Mode};
 
 /// The tasks of a worker, in addition to its visitors.
-const TASKS: [Habit; 5] = [
-    Habit::Busy,
-    Habit::Busy,
-    Habit::Keeper,
-    Habit::Keeper,
-    Habit::Keeper,
+const TASKS: [Behavior; 5] = [
+    Behavior::Busy,
+    Behavior::Busy,
+    Behavior::Keeper,
+    Behavior::Keeper,
+    Behavior::Keeper,
 ];
 // The following constants are percentages of all turns.
 const BUSY_WRITES: u32 = 35;
@@ -34,9 +34,9 @@ const LONG_REST_MS: std::ops::Range<u64> = 300..900;
 /// How long a patient request waits, in leases: longer than anybody may have to wait once all faults are over.
 const PATIENCE_LEASES: u32 = 7;
 
-/// The habit of a task.
+/// The behavior of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Habit {
+pub(super) enum Behavior {
     Busy,
     Keeper,
     /// Takes a watched lock for a moment.
@@ -65,20 +65,23 @@ pub(super) enum Care {
     Careless,
 }
 
-/// Returns the habit of each task of a process.
-pub(super) fn habits(args: &ClientArgs) -> Vec<Habit> {
+/// Returns the behavior of each task of a process.
+pub(super) fn behaviors(args: &ClientArgs) -> Vec<Behavior> {
     use Interface::{Lost, RmctlHold, RmctlLock, Wanted};
     let locks = args.watched.iter().copied();
     let watchers = |interfaces: &'static [Interface]| {
         let pairs = locks.clone().zip(interfaces.iter().cycle());
-        pairs.map(|(lock, &interface)| Habit::Watcher(lock, interface))
+        pairs.map(|(lock, &interface)| Behavior::Watcher(lock, interface))
     };
     match args.role {
-        Role::Worker => TASKS.into_iter().chain(locks.map(Habit::Visitor)).collect(),
+        Role::Worker => TASKS
+            .into_iter()
+            .chain(locks.map(Behavior::Visitor))
+            .collect(),
         Role::Listener => watchers(&[Lost, Wanted]).collect(),
         Role::Shell => {
             let watchers = watchers(&[RmctlHold, RmctlHold, RmctlLock, RmctlHold]);
-            watchers.chain([Habit::Script]).collect()
+            watchers.chain([Behavior::Script]).collect()
         }
     }
 }
@@ -86,10 +89,10 @@ pub(super) fn habits(args: &ClientArgs) -> Vec<Habit> {
 impl Worker {
     /// Returns the length of the pause before the next turn.
     pub(super) fn draw_rest(&mut self) -> Duration {
-        let rest = match self.habit {
-            Habit::Busy | Habit::Keeper => REST_MS,
-            Habit::Watcher(_, Interface::Lost | Interface::Wanted) => REST_MS,
-            Habit::Watcher(..) | Habit::Visitor(_) | Habit::Script => LONG_REST_MS,
+        let rest = match self.behavior {
+            Behavior::Busy | Behavior::Keeper => REST_MS,
+            Behavior::Watcher(_, Interface::Lost | Interface::Wanted) => REST_MS,
+            Behavior::Watcher(..) | Behavior::Visitor(_) | Behavior::Script => LONG_REST_MS,
         };
         Duration::from_millis(self.random.u64(rest))
     }
@@ -97,11 +100,11 @@ impl Worker {
     /// Returns what the next turn is to be.
     pub(super) fn draw(&mut self) -> Turn {
         let lease = Duration::from_millis(self.shared.args.lease_ms);
-        let writes = match self.habit {
-            Habit::Busy | Habit::Script => BUSY_WRITES,
-            Habit::Keeper | Habit::Watcher(..) => KEEPER_WRITES,
+        let writes = match self.behavior {
+            Behavior::Busy | Behavior::Script => BUSY_WRITES,
+            Behavior::Keeper | Behavior::Watcher(..) => KEEPER_WRITES,
             // A visitor must conflict with the holder.
-            Habit::Visitor(_) => 100,
+            Behavior::Visitor(_) => 100,
         };
         let mode = if self.is_one_of(writes) {
             Mode::Write
@@ -118,17 +121,17 @@ impl Worker {
         } else {
             Care::Careful
         };
-        let hold = match self.habit {
-            Habit::Busy | Habit::Visitor(_) | Habit::Script => {
+        let hold = match self.behavior {
+            Behavior::Busy | Behavior::Visitor(_) | Behavior::Script => {
                 Duration::from_millis(self.random.u64(BUSY_HOLD_MS))
             }
-            Habit::Keeper => lease * self.random.u32(KEEPER_HOLD_PERCENT) / 100,
-            Habit::Watcher(..) => lease * self.random.u32(WATCHED_HOLD_PERCENT) / 100,
+            Behavior::Keeper => lease * self.random.u32(KEEPER_HOLD_PERCENT) / 100,
+            Behavior::Watcher(..) => lease * self.random.u32(WATCHED_HOLD_PERCENT) / 100,
         };
-        let interface = match self.habit {
-            Habit::Busy | Habit::Keeper | Habit::Visitor(_) => Interface::Polling,
-            Habit::Watcher(_, interface) => interface,
-            Habit::Script => Interface::RmctlLock,
+        let interface = match self.behavior {
+            Behavior::Busy | Behavior::Keeper | Behavior::Visitor(_) => Interface::Polling,
+            Behavior::Watcher(_, interface) => interface,
+            Behavior::Script => Interface::RmctlLock,
         };
         Turn {
             // Only told apart, so nothing has to be seen with it.
@@ -148,10 +151,10 @@ impl Worker {
     }
 
     fn draw_lock(&mut self) -> usize {
-        match self.habit {
-            Habit::Keeper => VOLUMES + self.random.usize(0..ARCHIVES),
-            Habit::Visitor(lock) | Habit::Watcher(lock, _) => lock,
-            Habit::Busy | Habit::Script => self.draw_volume(),
+        match self.behavior {
+            Behavior::Keeper => VOLUMES + self.random.usize(0..ARCHIVES),
+            Behavior::Visitor(lock) | Behavior::Watcher(lock, _) => lock,
+            Behavior::Busy | Behavior::Script => self.draw_volume(),
         }
     }
 

@@ -9,7 +9,7 @@ use rm_bench::stats::median_duration;
 use rm_net::Node;
 
 use crate::delay::delayed;
-use crate::place::{Place, Way};
+use crate::fixture::{Fixture, Way};
 use crate::{line, median_cell};
 
 /// How long a round trip takes.
@@ -22,25 +22,25 @@ const ROUND_TRIPS: [Duration; 3] = [
 const TURNS: usize = 51;
 const NAME: &str = "short";
 
-pub(crate) async fn run(place: &Place) {
+pub(crate) async fn run(fixture: &Fixture) {
     println!("connect, take a lock to read, leave: the same lock each time");
     let columns = ["plain", "TLS 1.3", "agent", "plain:agent", "TLS:agent"];
     line("", &columns.map(String::from));
     for round_trip in ROUND_TRIPS {
-        at(place, round_trip).await;
+        at(fixture, round_trip).await;
     }
     let alone = (0..TURNS).map(|_| run_to_end(&mut Command::new("true")));
     line("  the command alone", &[median_cell(alone.collect())]);
 }
 
-async fn at(place: &Place, round_trip: Duration) {
+async fn at(fixture: &Fixture, round_trip: Duration) {
     let far = |address| match round_trip {
         Duration::ZERO => address,
         _ => delayed(address, round_trip / 2).expect("a port"),
     };
-    let plain = place.plain_at(far(place.plain_addr()));
-    let tls = place.tls_at(far(place.tls_addr()));
-    let socket = place.dir.path().join("agent.sock");
+    let plain = fixture.plain_at(far(fixture.plain_addr()));
+    let tls = fixture.tls_at(far(fixture.tls_addr()));
+    let socket = fixture.dir.path().join("agent.sock");
     let socket = format!("unix:{}", socket.display());
     let agent = Node::builder()
         .name("agent")

@@ -10,9 +10,9 @@ const TURNS_MAX: u64 = 1_024;
 /// So many slices between two looks are kept; of a longer loop, the first ones.
 const SLICES_MAX: usize = 1 << 16;
 
-/// A pace, which counts the turns of a loop, and ends it.
+/// A timer that counts the iterations of a loop and decides when the loop ends.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct LoopTimer {
     span: Duration,
     began: Instant,
     looked: Instant,
@@ -31,7 +31,7 @@ pub(super) struct Lap {
     pub(super) slices: Vec<f64>,
 }
 
-impl Pace {
+impl LoopTimer {
     pub(super) fn new(span: Duration) -> Self {
         let now = Instant::now();
         Self {
@@ -79,11 +79,11 @@ mod tests {
     #[test]
     fn a_loop_lasts_as_long_as_it_should_and_counts_all_its_turns() {
         let span = Duration::from_millis(5);
-        let mut pace = Pace::new(span);
+        let mut timer = LoopTimer::new(span);
         let mut turns = 0;
         let lap = loop {
             turns += 1;
-            if let Some(lap) = pace.turned() {
+            if let Some(lap) = timer.turned() {
                 break lap;
             }
         };
@@ -93,9 +93,9 @@ mod tests {
 
     #[test]
     fn the_slices_tell_of_the_whole_loop() {
-        let mut pace = Pace::new(Duration::from_millis(5));
+        let mut timer = LoopTimer::new(Duration::from_millis(5));
         let lap = loop {
-            if let Some(lap) = pace.turned() {
+            if let Some(lap) = timer.turned() {
                 break lap;
             }
         };
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_loop_of_no_length_has_one_turn() {
-        let lap = Pace::new(Duration::ZERO).turned().expect("it ends");
+        let lap = LoopTimer::new(Duration::ZERO).turned().expect("it ends");
         assert_eq!(lap.turns, 1);
     }
 }

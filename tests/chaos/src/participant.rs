@@ -3,22 +3,22 @@
 use std::fmt::{self, Display, Formatter};
 
 /// The listener that connects to the servers directly.
-pub(crate) const DIRECT_LISTENER: Place = Place::Listener(1);
+pub(crate) const DIRECT_LISTENER: Participant = Participant::Listener(1);
 /// The shell whose commands connect to the servers directly.
-pub(crate) const DIRECT_SHELL: Place = Place::Shell(1);
+pub(crate) const DIRECT_SHELL: Participant = Participant::Shell(1);
 /// The listeners and shells of every run. The second of each uses the agent.
-const LISTENERS_AND_SHELLS: [Place; 4] = [
+const LISTENERS_AND_SHELLS: [Participant; 4] = [
     DIRECT_LISTENER,
-    Place::Listener(2),
+    Participant::Listener(2),
     DIRECT_SHELL,
-    Place::Shell(2),
+    Participant::Shell(2),
 ];
 /// Every fifth worker uses the agent.
 const WORKERS_PER_AGENT_USER: usize = 5;
 
-/// One process of the run, and its place in the network. Numbers start at 1.
+/// One process of the run, and its position in the network. Numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Place {
+pub(crate) enum Participant {
     /// An `rmd`.
     Server(usize),
     /// A worker: a client that takes locks and uses the registers that they guard.
@@ -33,7 +33,7 @@ pub(crate) enum Place {
     Etcd,
 }
 
-impl Place {
+impl Participant {
     /// Returns what kind of process it is.
     pub(crate) const fn group(self) -> Group {
         match self {
@@ -62,7 +62,7 @@ impl Place {
     }
 }
 
-impl Display for Place {
+impl Display for Participant {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server(number) => write!(f, "server-{number}"),
@@ -115,30 +115,30 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// All processes of one kind.
-    pub(crate) fn of(&self, group: Group) -> Vec<Place> {
+    pub(crate) fn of(&self, group: Group) -> Vec<Participant> {
         match group {
-            Group::Agent => vec![Place::Agent],
+            Group::Agent => vec![Participant::Agent],
             Group::Client => {
-                let workers = (1..=self.clients).map(Place::Client);
+                let workers = (1..=self.clients).map(Participant::Client);
                 workers.chain(LISTENERS_AND_SHELLS).collect()
             }
-            Group::Server => (1..=self.servers).map(Place::Server).collect(),
+            Group::Server => (1..=self.servers).map(Participant::Server).collect(),
             Group::Etcd => match self.coordinator {
-                Coordinator::Etcd => vec![Place::Etcd],
+                Coordinator::Etcd => vec![Participant::Etcd],
                 Coordinator::Standalone => Vec::new(),
             },
         }
     }
 
     /// Returns the processes of one kind that have network links.
-    pub(crate) fn networked(&self, group: Group) -> Vec<Place> {
-        let mut places = self.of(group);
-        places.retain(|place| !place.uses_agent());
-        places
+    pub(crate) fn networked(&self, group: Group) -> Vec<Participant> {
+        let mut participants = self.of(group);
+        participants.retain(|participant| !participant.uses_agent());
+        participants
     }
 
     /// All processes, in the order in which they start.
-    pub(crate) fn places(&self) -> Vec<Place> {
+    pub(crate) fn participants(&self) -> Vec<Participant> {
         let groups = [Group::Etcd, Group::Server, Group::Agent, Group::Client];
         groups.iter().flat_map(|&group| self.of(group)).collect()
     }

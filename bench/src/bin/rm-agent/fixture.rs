@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use rm_net::{Client, ClientBuilder, Node, TlsConfig, TlsFiles};
 use tempfile::TempDir;
 
-pub(crate) struct Place {
+pub(crate) struct Fixture {
     pub(crate) dir: TempDir,
     plain: Node,
     tls: Node,
@@ -48,7 +48,7 @@ impl Way {
     }
 }
 
-impl Place {
+impl Fixture {
     pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]);

@@ -1,4 +1,4 @@
-//! A witness of exclusion: holders say when they enter and leave, and whoever finds somebody that must not be there says so.
+//! A mutual exclusion check. Holders record each entry and exit, and a conflicting entry fails.
 //!
 //! One word for each lock: the number of readers, or the bit of the writer. All clients of a run are in this process, so the
 //! words are shared by all of them whatever the lock service does. An entry is one atomic operation and so is leaving; they
@@ -12,11 +12,11 @@ const WRITER: u64 = 1 << 63;
 
 /// The words of so many locks.
 #[derive(Debug)]
-pub(crate) struct Witness {
+pub(crate) struct ExclusionChecker {
     words: Vec<AtomicU64>,
 }
 
-impl Witness {
+impl ExclusionChecker {
     pub(crate) fn new(locks: usize) -> Self {
         Self {
             words: (0..locks).map(|_| AtomicU64::new(0)).collect(),
@@ -62,16 +62,16 @@ mod tests {
 
     #[test]
     fn readers_are_together() {
-        let witness = Witness::new(1);
-        assert_eq!(witness.enter(0, Mode::Read), Ok(()));
-        assert_eq!(witness.enter(0, Mode::Read), Ok(()));
+        let checker = ExclusionChecker::new(1);
+        assert_eq!(checker.enter(0, Mode::Read), Ok(()));
+        assert_eq!(checker.enter(0, Mode::Read), Ok(()));
     }
 
     #[test]
     fn a_reader_beside_a_writer_is_seen() {
-        let witness = Witness::new(1);
-        assert_eq!(witness.enter(0, Mode::Write), Ok(()));
-        let seen = witness.enter(0, Mode::Read).expect_err("a violation");
+        let checker = ExclusionChecker::new(1);
+        assert_eq!(checker.enter(0, Mode::Write), Ok(()));
+        let seen = checker.enter(0, Mode::Read).expect_err("a violation");
         assert!(
             seen.contains("a reader entered lock 0 beside a writer"),
             "{seen}"
@@ -80,9 +80,9 @@ mod tests {
 
     #[test]
     fn a_writer_beside_readers_is_seen() {
-        let witness = Witness::new(1);
-        assert_eq!(witness.enter(0, Mode::Read), Ok(()));
-        let seen = witness.enter(0, Mode::Write).expect_err("a violation");
+        let checker = ExclusionChecker::new(1);
+        assert_eq!(checker.enter(0, Mode::Read), Ok(()));
+        let seen = checker.enter(0, Mode::Write).expect_err("a violation");
         assert!(
             seen.contains("a writer entered lock 0 beside readers"),
             "{seen}"
@@ -91,25 +91,25 @@ mod tests {
 
     #[test]
     fn two_writers_are_seen() {
-        let witness = Witness::new(1);
-        assert_eq!(witness.enter(0, Mode::Write), Ok(()));
-        let seen = witness.enter(0, Mode::Write).expect_err("a violation");
+        let checker = ExclusionChecker::new(1);
+        assert_eq!(checker.enter(0, Mode::Write), Ok(()));
+        let seen = checker.enter(0, Mode::Write).expect_err("a violation");
         assert!(seen.contains("beside another writer"), "{seen}");
     }
 
     #[test]
     fn who_left_is_in_nobodys_way() {
-        let witness = Witness::new(2);
+        let checker = ExclusionChecker::new(2);
         for mode in [Mode::Write, Mode::Read, Mode::Write] {
-            assert_eq!(witness.enter(1, mode), Ok(()));
-            witness.leave(1, mode);
+            assert_eq!(checker.enter(1, mode), Ok(()));
+            checker.leave(1, mode);
         }
     }
 
     #[test]
     fn each_lock_has_a_word_of_its_own() {
-        let witness = Witness::new(2);
-        assert_eq!(witness.enter(0, Mode::Write), Ok(()));
-        assert_eq!(witness.enter(1, Mode::Write), Ok(()));
+        let checker = ExclusionChecker::new(2);
+        assert_eq!(checker.enter(0, Mode::Write), Ok(()));
+        assert_eq!(checker.enter(1, Mode::Write), Ok(()));
     }
 }

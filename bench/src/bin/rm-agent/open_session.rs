@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rm_net::Client;
 
-use crate::place::Place;
+use crate::fixture::Fixture;
 use crate::{line, median_cell};
 
 /// Locks that are taken for the first time.
@@ -13,9 +13,9 @@ const FIRST: u32 = 4_000;
 const CACHED: u32 = 1_000;
 const CACHED_ROUNDS: u32 = 401;
 
-pub(crate) async fn run(place: &Place) {
-    let plain = place.plain_at(place.plain_addr()).client().await;
-    let tls = place.tls_at(place.tls_addr()).client().await;
+pub(crate) async fn run(fixture: &Fixture) {
+    let plain = fixture.plain_at(fixture.plain_addr()).client().await;
+    let tls = fixture.tls_at(fixture.tls_addr()).client().await;
     println!("on a session that is open, over loopback");
     line("", &["plain", "TLS 1.3"].map(String::from));
     let (mut first, mut cached) = ([vec![], vec![]], [vec![], vec![]]);
