@@ -1,11 +1,9 @@
 //! Tests of a host's agent as a real process: who finds it, what it keeps, and what its death takes with it.
 
-mod support;
-
+use rm_test_support::cli::Daemon;
+use rm_test_support::cli::agent::{Agent, agent};
+use rm_test_support::process::{Running, code, finish, send, stderr};
 use rustix::process::Signal;
-
-use self::support::agent::{Agent, agent};
-use self::support::{Daemon, Running, code, finish, send, stderr};
 
 #[test]
 fn commands_find_the_agent_and_take_what_it_has_while_the_server_is_silent() {

@@ -1,16 +1,13 @@
 //! A test of `rmctl lock` behind a cable that is cut: its command is dead before the server lends the lock to anybody else.
 
-#[path = "../../rm-net/tests/common/mod.rs"]
-mod common;
-mod support;
-
 use std::fs::File;
 use std::io::Read as _;
 use std::process::Command;
 use std::time::Instant;
 
-use common::proxy::{Cable, Proxy};
-use support::{Daemon, Running, rmctl};
+use rm_test_support::cli::{Daemon, rmctl};
+use rm_test_support::process::Running;
+use rm_test_support::proxy::{Cable, Proxy};
 
 /// A command that does not care for SIGTERM: only SIGKILL, by the local clock, ends it. All its processes have a pipe.
 const STUBBORN: &str = "trap '' TERM; exec 9>\"$PIPE\"; echo in; while :; do sleep 1000; done";

@@ -1,14 +1,12 @@
 //! Tests of the operators' commands on a cluster of three servers and a real etcd.
 #![cfg(feature = "etcd")]
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use rm_net::testing::Etcd;
+use rm_test_support::cli::{Daemon, objects, rmctl};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
 use serde_json::Value;
-
-use self::support::{Daemon, PATIENCE, Running, code, finish, objects, rmctl, stderr, stdout};
 
 /// Three servers that are members of one cluster, and see each other.
 struct Cluster {

@@ -1,13 +1,11 @@
 //! Tests of `rmctl counter`: a number that shell scripts count on.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use rm_test_support::cli::Daemon;
+use rm_test_support::process::{Running, code, stderr, stdout};
 use rustix::process::Signal;
-
-use self::support::{Daemon, Running, code, stderr, stdout};
 
 fn number(daemon: &Daemon, args: &[&str]) -> String {
     let output = daemon.run(&[&["counter", "orders"], args].concat());

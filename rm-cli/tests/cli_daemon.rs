@@ -2,18 +2,17 @@
 
 #[path = "cli_daemon/settings.rs"]
 mod settings;
-mod support;
 
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
 
+use rm_test_support::cli::{objects, rmd};
+use rm_test_support::process::{PATIENCE, Running, code, finish, program, stderr};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
-
-use self::support::{PATIENCE, Running, code, finish, objects, program, rmd, stderr};
 
 /// A socket as the service manager has it.
 struct Manager {
@@ -49,7 +48,7 @@ impl Manager {
 /// `rmd` with settings in a file, which logs to where a test can read it.
 fn configured(dir: &Path, text: &str) -> Command {
     write(dir, text);
-    let mut command = program(&support::RMD);
+    let mut command = program(&rm_test_support::cli::RMD);
     for name in [
         "RM_LISTEN",
         "RM_DATA_DIR",
@@ -114,7 +113,7 @@ fn a_server_that_cannot_listen_never_says_that_it_is_ready() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let taken = taken.local_addr().expect("an address").to_string();
     let dir = tempfile::tempdir().expect("a directory");
-    let mut listens = program(&support::RMD);
+    let mut listens = program(&rm_test_support::cli::RMD);
     listens
         .args(["--listen", &taken, "--data-dir"])
         .arg(dir.path());
@@ -234,7 +233,7 @@ fn the_settings_are_checked_and_shown_with_their_source_and_nothing_is_opened() 
     assert!(!dir.path().join("data").exists());
 
     // What follows where nothing is said.
-    let mut command = program(&support::RMD);
+    let mut command = program(&rm_test_support::cli::RMD);
     command.args(["--check-config", "--json"]);
     command.env("STATE_DIRECTORY", "/var/lib/elsewhere");
     command.env_remove("RM_DATA_DIR");

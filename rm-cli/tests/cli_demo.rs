@@ -1,11 +1,9 @@
 //! Tests of the demonstration with real processes: its verdict is good with the locks, bad without, and nothing stays behind.
 
-mod support;
-
+use rm_test_support::cli::{objects, rmctl};
+use rm_test_support::process::{Running, code, finish, stderr};
 use rustix::process::Signal;
 use serde_json::Value;
-
-use self::support::{Running, code, finish, objects, rmctl, stderr};
 
 #[test]
 fn with_the_locks_the_verdict_is_ok_and_the_books_balance() {

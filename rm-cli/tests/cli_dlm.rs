@@ -17,7 +17,6 @@ mod package;
 mod program;
 #[path = "cli_dlm/stop.rs"]
 mod stop;
-mod support;
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
@@ -27,13 +26,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rm_dlm::packet::{Answer, Code, PACKET_MAX, Request};
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::library::{Library, run_at};
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{Running, code, finish, send as send_signal, stderr, stdout};
 use rustix::net::{AddressFamily, SendFlags, SocketAddrUnix, SocketType};
 use rustix::net::{connect, send, socket};
 use rustix::process::Signal;
-
-use self::support::agent::Agent;
-use self::support::library::{Library, run_at};
-use self::support::{Daemon, Running, code, finish, objects, send as send_signal, stderr, stdout};
 
 /// The functions of Debian's libdlm3 4.2.0. The last five are not in `libdlm_lt`.
 const FUNCTIONS: [&str; 26] = [

@@ -1,15 +1,13 @@
 //! Tests of `rmctl doctor` with real processes.
 
-mod support;
-
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
+use rm_test_support::cli::{Daemon, objects, rmctl};
+use rm_test_support::process::{code, finish, stderr, stdout};
 use rustix::process::{Signal, geteuid};
-
-use self::support::{Daemon, code, finish, objects, rmctl, stderr, stdout};
 
 /// An address where nobody listens: a port that was free a moment ago.
 fn nowhere() -> String {
@@ -89,7 +87,7 @@ fn a_socket_that_this_user_may_not_open_is_not_said_to_be_dead() {
         command.env("RM_ENDPOINTS", &socket);
         finish(command)
     };
-    std::fs::copy(&*support::RMCTL, &program).expect("copied");
+    std::fs::copy(&*rm_test_support::cli::RMCTL, &program).expect("copied");
     let text = stdout(&as_other(&["doctor", "--watch", "0"]));
     assert!(text.contains("FAIL  reach"), "{text}");
     assert!(text.contains("this user may not open"), "{text}");

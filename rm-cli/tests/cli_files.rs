@@ -1,14 +1,12 @@
 //! Tests of `rmctl lock --file`: locks on files of this host, beside flock, without a server.
 
-mod support;
-
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use rm_test_support::cli::rmctl;
+use rm_test_support::process::{code, finish, stderr, stdout};
 use tempfile::TempDir;
-
-use self::support::{code, finish, rmctl, stderr, stdout};
 
 /// A command that has said that it runs, and ends with its input.
 struct Running(Child);

@@ -3,14 +3,12 @@
 //!
 //! `RM_LONG=1` runs 1,000 increments a process instead of 125, or 25 where holders are killed.
 
-mod support;
-
 use std::path::Path;
 use std::thread;
 
+use rm_test_support::cli::{Daemon, RMCTL};
+use rm_test_support::process::{Running, code, finish, stderr};
 use rustix::process::Signal;
-
-use self::support::{Daemon, RMCTL, Running, code, finish, stderr};
 
 const PROCESSES: u64 = 8;
 
@@ -91,7 +89,8 @@ fn without_the_lock_increments_are_found_to_collide() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("number");
     std::fs::write(&file, "5 100\n").expect("written");
-    let mut command = support::rmctl(&["__increment", file.to_str().expect("a plain path")]);
+    let mut command =
+        rm_test_support::cli::rmctl(&["__increment", file.to_str().expect("a plain path")]);
     command.env("RM_FENCE", "100");
     let increment = Running::start(command);
     assert!(increment.errors.find("came after token 100").is_some());

@@ -1,11 +1,9 @@
 //! Tests of `--json`, which prints what `rmctl schema` says; and of what else follows from the flags: completions, manual pages.
 
-mod support;
-
+use rm_test_support::cli::schema::{check, schemas};
+use rm_test_support::cli::{Daemon, objects, rmctl};
+use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use serde_json::Value;
-
-use self::support::schema::{check, schemas};
-use self::support::{Daemon, Running, code, finish, objects, rmctl, stderr, stdout};
 
 #[test]
 fn each_command_prints_what_its_schema_says() {

@@ -1,13 +1,11 @@
 //! Tests of `rmctl lock` with real processes: exit codes, environment, signals, and what happens when things die.
 
-mod support;
-
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use rm_test_support::cli::{Daemon, rmctl};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
 use rustix::process::Signal;
-
-use self::support::{Daemon, PATIENCE, Running, code, finish, rmctl, stderr, stdout};
 
 #[test]
 fn the_commands_exit_code_is_passed_on() {

@@ -8,18 +8,16 @@
 
 #![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
 
-mod support;
-
 use std::env;
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::{Daemon, RMCTL, library};
+use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use self::support::agent::Agent;
-use self::support::{Daemon, RMCTL, Running, code, finish, library, program, stderr, stdout};
 
 /// The programs that have to be there, with the packages that have them.
 const PROGRAMS: [(&str, &str); 4] = [
@@ -232,8 +230,8 @@ fn an_active_volume_stays_locked_when_the_agent_of_its_host_is_stopped() {
     one.succeeds("lvcreate -an -Zn -L 8M -n home vg0");
     one.succeeds("lvchange -aey vg0/home");
     // The second signal skips the wait for holders.
-    support::send(&one.agent.child, Signal::TERM);
-    support::send(&one.agent.child, Signal::INT);
+    rm_test_support::process::send(&one.agent.child, Signal::TERM);
+    rm_test_support::process::send(&one.agent.child, Signal::INT);
     let ended = one.agent.child.wait().expect("waited for");
     assert_eq!(ended.code(), Some(113));
     other.fails("lvchange -aey vg0/home", "by other host");

@@ -1,18 +1,14 @@
 //! Tests of `rmd`, and of what `rmctl` tells about it, with real processes.
 
-mod support;
-
 use std::io::Read as _;
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use rm_test_support::cli::{Daemon, RMD, objects, rmctl, rmd};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
-
-use self::support::{
-    Daemon, PATIENCE, RMD, Running, code, finish, objects, rmctl, rmd, stderr, stdout,
-};
 
 #[test]
 fn a_port_in_use_is_71_and_the_error_says_what_to_do() {

@@ -1,11 +1,9 @@
 //! Tests of `rmctl release` with real processes: who loses what, who is told, who gets in, and what is written down.
 
-mod support;
-
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{Lines, PATIENCE, Running, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
-
-use self::support::{Daemon, Lines, PATIENCE, Running, code, objects, stderr, stdout};
 
 /// A script that says its fencing token, then waits for its input to end.
 const TELL: &str = "echo $RM_FENCE; read line";
@@ -127,7 +125,7 @@ fn a_release_is_in_the_servers_log_with_who_and_why_whatever_else_is_logged() {
     let _holder = daemon.hold(&["x"], "read line");
     let mut command = daemon.rmctl(&["release", "--force", "--reason", "night shift", "x"]);
     command.env("USER", "ada");
-    assert_eq!(code(&support::finish(command)), Some(0));
+    assert_eq!(code(&rm_test_support::process::finish(command)), Some(0));
     let ordered = log.find("rm::audit").expect("a line of the audit");
     for part in [
         "WARN",

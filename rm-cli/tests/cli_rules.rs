@@ -2,13 +2,12 @@
 
 #[path = "cli_rules/reports.rs"]
 mod reports;
-mod support;
 
 use std::fs;
 
+use rm_test_support::cli::{Daemon, rmd};
+use rm_test_support::process::{Lines, code, finish, stderr, stdout};
 use rustix::process::Signal;
-
-use self::support::{Daemon, Lines, code, finish, rmd, stderr, stdout};
 
 const RULES: &str = r#"
 [[allow]]

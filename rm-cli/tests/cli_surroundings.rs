@@ -1,17 +1,15 @@
 //! Tests of the surroundings that scripts, units and containers bring along: variables, files that move, limits, a log that
 //! nobody reads.
 
-mod support;
-
 use std::fs::File;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
 
+use rm_test_support::cli::{Daemon, RMCTL, RMD, rmctl, rmd};
+use rm_test_support::process::{Lines, Running, code, finish, pid, stderr};
 use rustix::process::{Signal, test_kill_process};
 use serde_json::Value;
-
-use self::support::{Daemon, Lines, RMCTL, RMD, Running, code, finish, pid, rmctl, rmd, stderr};
 
 #[test]
 fn variables_with_nothing_in_them_are_not_set() {

@@ -3,15 +3,13 @@
 //! A pseudo-terminal stands for the person. `setsid --ctty` (of util-linux) makes it `rmctl`'s own.
 #![cfg(target_os = "linux")]
 
-mod support;
-
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::process::Child;
 
+use rm_test_support::cli::{Daemon, RMCTL};
+use rm_test_support::process::{Lines, program};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-
-use self::support::{Daemon, Lines, RMCTL, program};
 
 /// A person before a terminal on which `rmctl lock x -- sh -c script` runs.
 struct Person {

@@ -1,17 +1,13 @@
 //! Tests of TLS and Unix sockets by the flags of both programs, as real processes.
 #![cfg(feature = "tls")]
 
-#[allow(dead_code, reason = "a part of it is used")]
-#[path = "../../rm-net/tests/common/pki.rs"]
-mod pki;
-mod support;
-
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use self::pki::{Authority, Good, Pki};
-use self::support::{Daemon, RMD, Running, code, finish, program, rmctl, rmd, stderr, stdout};
+use rm_test_support::cli::{Daemon, RMD, rmctl, rmd};
+use rm_test_support::pki::{Authority, Good, Pki};
+use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
 
 /// The files of a server and of a client that know each other.
 fn pki() -> Pki {

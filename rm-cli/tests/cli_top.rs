@@ -1,20 +1,16 @@
 //! Tests of `rmctl top`: live on a pseudo-terminal, and as a snapshot.
 #![cfg(all(feature = "top", target_os = "linux"))]
 
-mod support;
-
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Write as _};
 use std::process::Child;
 use std::sync::{Arc, Condvar, Mutex};
 
+use rm_test_support::cli::{Daemon, RMCTL, objects};
+use rm_test_support::process::{PATIENCE, Running, code, program, send, stderr, stdout};
 use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
-
-use self::support::{
-    Daemon, PATIENCE, RMCTL, Running, code, objects, program, send, stderr, stdout,
-};
 
 /// How a program leaves the alternate screen, and how it shows the cursor again.
 const LEAVES: &str = "\u{1b}[?1049l";

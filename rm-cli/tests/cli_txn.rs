@@ -6,20 +6,17 @@
 mod fences;
 #[path = "cli_txn/scripts.rs"]
 mod scripts;
-mod support;
 
 use std::fs;
 use std::process::Output;
 use std::time::Instant;
 
+use rm_test_support::cli::schema::{check, schemas};
+use rm_test_support::cli::{Daemon, RMCTL, objects, rmctl};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use self::support::schema::{check, schemas};
-use self::support::{
-    Daemon, PATIENCE, RMCTL, Running, code, finish, objects, rmctl, stderr, stdout,
-};
 
 /// Servers that keep objects, `n1`, `n2` and so on, and know each other.
 struct Homes {

@@ -12,8 +12,6 @@
 //! a quarter.
 #![cfg(feature = "objects")]
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,11 +21,11 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use rm_net::Client;
 use rm_net::objects::{CommitError, Fate, Object, Seen, Transaction, TransactionId};
+use rm_test_support::cli::{rmctl, rmd_at};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-
-use self::support::{PATIENCE, Running, code, finish, rmctl, rmd_at, stderr, stdout};
 
 const MOVERS: usize = 8;
 /// The accounts of each server.

@@ -9,7 +9,6 @@ mod directories;
 #[cfg(target_os = "linux")]
 #[path = "cli_txn_faults/failing_disk.rs"]
 mod failing_disk;
-mod support;
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -20,12 +19,12 @@ use std::time::{Duration, Instant};
 
 use rm_net::Client;
 use rm_net::objects::Fate;
+use rm_test_support::cli::{objects, rmctl, rmd_at};
+use rm_test_support::process::{PATIENCE, Running, code, finish, pid, stderr, stdout};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-
-use self::support::{PATIENCE, Running, code, finish, objects, pid, rmctl, rmd_at, stderr, stdout};
 
 const AGAIN: Duration = Duration::from_millis(20);
 /// More than the room that a full disk may have left in files that are there already.

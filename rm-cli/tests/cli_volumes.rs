@@ -1,14 +1,12 @@
 //! The demonstration `examples/volumes.sh`: three nodes create, change and delete volumes, and one of them dies in each phase.
 #![cfg(all(feature = "etcd", feature = "objects"))]
 
-mod support;
-
 use std::process::{Command, Output};
 use std::time::Instant;
 
 use rm_net::testing::Etcd;
-
-use self::support::{Daemon, PATIENCE, code, finish, objects, stderr, stdout};
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{PATIENCE, code, finish, stderr, stdout};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/volumes.sh");

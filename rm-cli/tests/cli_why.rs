@@ -1,16 +1,14 @@
 //! Tests of `rmctl why`, `tree`, `watch` and `wait` with real processes: who waits for whom, and until when.
 
-mod support;
-
 use std::future::IntoFuture as _;
 use std::process::Output;
 use std::time::Instant;
 
 use rm_net::Client;
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{PATIENCE, Running, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
-
-use self::support::{Daemon, PATIENCE, Running, code, objects, stderr, stdout};
 
 /// Asks `rmctl` again and again until its one object is as wanted.
 fn until(daemon: &Daemon, args: &[&str], is_it: impl Fn(&Value) -> bool) -> Value {
@@ -236,7 +234,10 @@ fn a_holder_that_waits_for_another_name_is_followed_there() {
     let daemon = Daemon::start();
     let _other = daemon.hold(&["--label", "other", "y"], "read line");
     // One `rmctl` within another: they are one task by their label.
-    let script = format!("{} lock --label job y -- true", *support::RMCTL);
+    let script = format!(
+        "{} lock --label job y -- true",
+        *rm_test_support::cli::RMCTL
+    );
     let _holder = daemon.hold(&["--label", "job", "x"], &script);
     let _waits = asks(&daemon, &["--label", "late", "x"]);
     let told = until(&daemon, &["--json", "why", "x"], |told| {

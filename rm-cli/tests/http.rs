@@ -1,18 +1,16 @@
 //! Tests of the HTTP interface of `rmd`, with a real daemon and real sockets: what it serves, and what it refuses.
 #![cfg(feature = "http")]
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use rm_test_support::cli::http::{self, get, request, send};
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{Lines, PATIENCE, Running, code, pid, stderr};
 use rustix::process::{Resource, Rlimit, Signal, prlimit};
 use serde_json::Value;
-
-use self::support::http::{self, get, request, send};
-use self::support::{Daemon, Lines, PATIENCE, Running, code, objects, pid, stderr};
 
 /// The pause between two looks at what comes about by itself.
 const LOOK: Duration = Duration::from_millis(50);
@@ -388,9 +386,9 @@ fn whoever_takes_all_connections_is_in_the_way_of_http_and_of_no_lock() {
 #[test]
 fn without_insecure_only_this_machine_is_served() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut command = support::rmd(dir.path());
+    let mut command = rm_test_support::cli::rmd(dir.path());
     command.args(["--http", "0.0.0.0:0"]);
-    let output = support::finish(command);
+    let output = rm_test_support::process::finish(command);
     assert_eq!(code(&output), Some(78));
     assert!(stderr(&output).contains("--insecure"));
 }

@@ -1,15 +1,13 @@
 //! Tests of the whole cluster on the page of one member, with a real etcd.
 #![cfg(all(feature = "etcd", feature = "http"))]
 
-mod support;
-
 use std::time::Instant;
 
 use rm_net::testing::Etcd;
+use rm_test_support::cli::Daemon;
+use rm_test_support::cli::http::{self, get};
+use rm_test_support::process::{PATIENCE, Running};
 use serde_json::Value;
-
-use self::support::http::{self, get};
-use self::support::{Daemon, PATIENCE, Running};
 
 /// Asks again and again until the answer is as wanted.
 fn until(page: &str, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {

@@ -5,15 +5,13 @@
 #![cfg(feature = "http")]
 #![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
 
-mod support;
-
 use std::env;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use self::support::http::{self, get};
-use self::support::{PATIENCE, Running, code, finish};
+use rm_test_support::cli::http::{self, get};
+use rm_test_support::process::{PATIENCE, Running, code, finish};
 
 /// The pause between two looks at what comes about by itself.
 const LOOK: Duration = Duration::from_millis(50);
@@ -104,8 +102,8 @@ fn prometheus_understands_the_metrics_and_its_alerts_fire_when_they_should() {
             code(&output),
             Some(0),
             "{}{}",
-            support::stdout(&output),
-            support::stderr(&output)
+            rm_test_support::process::stdout(&output),
+            rm_test_support::process::stderr(&output)
         );
     }
 }

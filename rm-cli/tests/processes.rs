@@ -4,8 +4,6 @@
 //! What happens is read off the server's book and off what `rmctl` prints, never off the time that passed. The same
 //! scenarios, with every message counted, are in `rm-tests` (`docs/CONFORMANCE.md` lists them).
 
-mod support;
-
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,11 +13,11 @@ use rm_core::id::ResourceKey;
 use rm_core::runtime::Handle;
 use rm_net::Node;
 use rm_rwlock::{RwCredit, RwLockType};
+use rm_test_support::cli::{objects, rmctl};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-
-use self::support::{PATIENCE, Running, code, finish, objects, rmctl, stderr};
 
 const NAME: &str = "volumes/42";
 const READ: RwCredit = RwCredit::READ;

@@ -1,14 +1,12 @@
 //! Tests of how a client packs its requests: those that follow a batch of grants leave together, and others at once.
 
-mod common;
-
 use std::time::Duration;
 
-use common::{Raw, all, grant, item, welcome};
 use futures_util::FutureExt as _;
 use rm_core::message::Message;
 use rm_core::session::packet::{Body, Item};
 use rm_net::Client;
+use rm_test_support::net::{Raw, all, grant, item, welcome};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 

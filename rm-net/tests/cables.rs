@@ -1,21 +1,19 @@
 //! Tests of sessions that outlive their connections: cables that break for a moment, middleboxes that forget, and peers that make
 //! too much of it. No lock is lost, and no credit is lost or doubled.
 
-mod common;
-
 use std::future::IntoFuture as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::proxy::{Cable, Proxy};
-use common::{
-    Cluster, LOOK, Raw, all, assert_no_panics, connect, hello, item, now, until, want, within,
-};
 use rm_core::message::Message;
 use rm_core::session::packet::{Body, Hello};
 use rm_net::Client;
 use rm_rwlock::RwLock;
+use rm_test_support::net::{
+    Cluster, LOOK, Raw, all, assert_no_panics, connect, hello, item, now, until, want, within,
+};
+use rm_test_support::proxy::{Cable, Proxy};
 
 /// Longer than any test waits: what comes by then did not wait for a lease.
 const LONG: Duration = Duration::from_secs(60);
@@ -289,7 +287,7 @@ mod hostile {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_peer_that_comes_back_all_the_time_disturbs_nobody_and_renews_nothing() {
-        common::undisturbed(async |cluster| {
+        rm_test_support::net::undisturbed(async |cluster| {
             let (raw, again) = lent(cluster).await;
             let other = cluster.client("other").await;
             let lock = other.rw_lock("x");
@@ -349,7 +347,7 @@ async fn a_holder_whose_server_knows_nothing_of_it_keeps_its_lock_until_the_dead
         let accept = async || Raw::over(listener.accept().await.expect("accepted").0);
         let mut raw = accept().await;
         raw.hear().await;
-        raw.say(common::welcome(SHORT)).await;
+        raw.say(rm_test_support::net::welcome(SHORT)).await;
         let mut granted = false;
         while !granted {
             match raw.hear().await.expect("a want") {
@@ -359,7 +357,7 @@ async fn a_holder_whose_server_knows_nothing_of_it_keeps_its_lock_until_the_dead
                 }
                 Body::Data { items, .. } => {
                     if let Some(Message::Want(want)) = items.first().map(|item| &item.message) {
-                        let grant = common::grant(want, all(), 2, 100);
+                        let grant = rm_test_support::net::grant(want, all(), 2, 100);
                         raw.items(1, vec![item(b"x", grant)]).await;
                         granted = true;
                     }

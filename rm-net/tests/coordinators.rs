@@ -5,14 +5,9 @@
 
 #![cfg(all(feature = "etcd", unix))]
 
-#[allow(dead_code, reason = "a part of it is used")]
-#[path = "common/proxy.rs"]
-mod proxy;
-
 use std::path::PathBuf;
 use std::time::Duration;
 
-use proxy::{Cable, Proxy};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rm_core::session::lease::LeaseTerms;
 use rm_core::time::Time;
@@ -23,6 +18,7 @@ use rm_net::coordinator::{
     State,
 };
 use rm_net::testing::Etcd;
+use rm_test_support::proxy::{Cable, Proxy};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

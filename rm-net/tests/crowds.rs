@@ -2,14 +2,12 @@
 //!
 //! `RM_LOCKS` says how many locks: with 300,000 the optimised build takes half a minute.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::process::MANY;
-use common::{Bystanders, Cluster, assert_no_panics, until, within};
 use rm_net::{Client, Node};
 use rm_rwlock::OwnedReadGuard;
+use rm_test_support::net::process::MANY;
+use rm_test_support::net::{Bystanders, Cluster, assert_no_panics, until, within};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -73,7 +71,7 @@ async fn very_many_locks_let_go_at_once_keep_nobody_waiting() {
     good.end().await;
     let is_empty = async {
         while cluster.server.totals().loans > 0 {
-            tokio::time::sleep(common::LOOK).await;
+            tokio::time::sleep(rm_test_support::net::LOOK).await;
         }
     };
     let emptied = tokio::time::timeout(MANY, is_empty).await;

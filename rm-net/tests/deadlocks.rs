@@ -1,14 +1,12 @@
 //! Tests of deadlocks between transactions over real sockets: of those who wait for each other one is denied, and nobody else.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::{Cluster, assert_no_panics, connect, until, within};
 use rm_core::runtime::Transaction;
 use rm_net::dlm::Mode;
 use rm_net::dlm::manager::{Call, Join, Manager, Session, Status};
 use rm_net::{Client, Node};
+use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
 use rm_types::AcquireError;
 
 /// Longer than any test waits: nothing here may have to wait for it.

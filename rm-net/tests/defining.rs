@@ -1,8 +1,6 @@
 //! A test of the guide to a resource type of one's own (docs/DEFINING_A_RESOURCE_TYPE.md): what it shows is compiled and run, in
 //! one process and between several.
 
-#[path = "common/built.rs"]
-mod built;
 #[path = "../examples/journal/mod.rs"]
 mod journal;
 #[path = "../examples/pool/mod.rs"]
@@ -13,13 +11,13 @@ mod seats;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use built::example;
 use journal::{APPEND, Journal, READ};
 use pool::Pool;
 use rm_core::id::ResourceKey;
 use rm_core::runtime::{Acquire, Ask, Held};
 use rm_core::testing::script::Language;
 use rm_net::Node;
+use rm_test_support::built::example;
 use rm_types::id_range::Count;
 use seats::{Seats, Train};
 
@@ -81,7 +79,7 @@ async fn a_journal_that_nobody_uses_is_there_for_either_mode_at_once() {
 fn the_type_works_over_a_daemon_that_registered_it() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = Server::start(&dir);
-    let client = Command::new(example("seats_client"))
+    let client = Command::new(example("rm-net", "seats_client"))
         .arg(&server.address)
         .output()
         .expect("it runs");
@@ -104,7 +102,7 @@ struct Server {
 
 impl Server {
     fn start(dir: &tempfile::TempDir) -> Self {
-        let mut child = Command::new(example("seats_server"))
+        let mut child = Command::new(example("rm-net", "seats_server"))
             .args(["--json", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(dir.path())
             .stdout(Stdio::piped())

@@ -1,11 +1,9 @@
 //! Locks of six modes between clients of one server, over loopback.
 
-mod common;
-
 use std::time::Duration;
 
-use common::{Cluster, connect, within};
 use rm_net::dlm::Mode;
+use rm_test_support::net::{Cluster, connect, within};
 
 /// Longer than any test waits.
 const LEASE: Duration = Duration::from_secs(60);

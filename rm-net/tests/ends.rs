@@ -2,14 +2,12 @@
 //!
 //! All ends but the last are in good order: whatever was written before them is there, and sure.
 
-mod common;
-
 use std::time::Duration;
 
-use common::process::{self, Process};
-use common::proxy::{Cable, Proxy};
-use common::{Cluster, LOOK, assert_no_panics, connect, until, within};
 use rm_net::{Client, Node};
+use rm_test_support::net::process::{self, Process};
+use rm_test_support::net::{Cluster, LOOK, assert_no_panics, connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 use tokio::task::JoinSet;
 
 /// Longer than any test waits: nothing here comes home because a lease ran out.

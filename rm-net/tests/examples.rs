@@ -1,13 +1,12 @@
 //! Tests of the examples of embedding: each is run as a user runs it, shows what it says, and ends by itself.
 
-#[path = "common/built.rs"]
-mod built;
-
 use std::process::Command;
+
+use rm_test_support::built;
 
 /// Runs an example. Returns what it printed.
 fn shown_by(name: &str) -> String {
-    let output = Command::new(built::example(name)).output();
+    let output = Command::new(built::example("rm-net", name)).output();
     let output = output.expect("it runs");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);

@@ -4,13 +4,11 @@
 //! The exact bound is the simulator's (`docs/FAIRNESS.md`). Here machines are busy and a hold of 50 ms may take longer, so a
 //! wait may be ten holds. Locks that let readers in as they come keep a writer waiting for far longer.
 
-mod common;
-
 use std::time::Duration;
 
-use common::process::{self, Process, Turns};
-use common::{Cluster, assert_no_panics, within};
 use rm_rwlock::RwLock;
+use rm_test_support::net::process::{self, Process, Turns};
+use rm_test_support::net::{Cluster, assert_no_panics, within};
 use tokio::task::JoinHandle;
 
 const LEASE: Duration = Duration::from_secs(15);

@@ -1,15 +1,9 @@
 //! Tests of peers that do not keep to the protocol, by bytes on real sockets. Each meets a server that serves two good clients
 //! meanwhile: those go on as if nothing had been, no task panics, and nothing is left behind.
 
-mod common;
-
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{
-    Cluster, LOOK, PATIENCE, all, credit, give_back, hello, item, order, undisturbed, until, want,
-    within,
-};
 use rm_core::command::{Action, Command, Force, Outcome};
 use rm_core::credit::Opaque;
 use rm_core::id::{LoanId, Stamp, TypeId, Version};
@@ -20,6 +14,10 @@ use rm_core::value::{Value, ValueState};
 use rm_net::Operator;
 use rm_net::clock::stamp_now;
 use rm_net::frame::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MAX};
+use rm_test_support::net::{
+    Cluster, LOOK, PATIENCE, all, credit, give_back, hello, item, order, undisturbed, until, want,
+    within,
+};
 use tokio::io::AsyncWriteExt as _;
 
 /// A type that nobody has registered.

@@ -1,17 +1,15 @@
 //! Tests of peers that want, send or keep too much, and of names at the edge of what is allowed. As for those that break the
 //! rules: two good clients go on as if nothing had been, no task panics, and nothing is left behind.
 
-mod common;
-
-use common::{
-    Cluster, LEASE, RESOURCES_MAX, Raw, WINDOW_ITEMS, all, connect, credit, hello, item, text,
-    undisturbed, until, want, within,
-};
 use rm_core::id::Version;
 use rm_core::inspect::Query;
 use rm_core::message::{Message, Refusal};
 use rm_core::session::packet::{Body, Item};
 use rm_rwlock::AcquireError;
+use rm_test_support::net::{
+    Cluster, LEASE, RESOURCES_MAX, Raw, WINDOW_ITEMS, all, connect, credit, hello, item, text,
+    undisturbed, until, want, within,
+};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpSocket;
 

@@ -1,17 +1,15 @@
 //! Tests of servers that do not keep to the protocol: a client says clearly what is wrong, in time, and does not panic.
 
-mod common;
-
 use std::time::Duration;
 
-use common::{
-    PATIENCE, Raw, all, assert_no_panics, count_panics, credit, grant, item, text, until, welcome,
-    within,
-};
 use rm_core::credit::Opaque;
 use rm_core::message::{Message, Want};
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{Client, ConnectError};
+use rm_test_support::net::{
+    PATIENCE, Raw, all, assert_no_panics, count_panics, credit, grant, item, text, until, welcome,
+    within,
+};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
@@ -123,7 +121,7 @@ async fn the_next_endpoint_is_tried_where_one_refuses() {
         raw
     })
     .await;
-    let good = common::Cluster::new(LEASE).await;
+    let good = rm_test_support::net::Cluster::new(LEASE).await;
     let both = Client::builder().endpoint(&unwilling);
     let both = both.endpoint(&good.endpoint).connect_timeout(PATIENCE);
     let client = both.connect().await.expect("the second one is good");
@@ -171,7 +169,7 @@ async fn the_next_endpoint_is_tried_where_one_answers_no_renewal() {
         raw
     })
     .await;
-    let good = common::Cluster::new(LEASE).await;
+    let good = rm_test_support::net::Cluster::new(LEASE).await;
     let client = Client::builder().endpoint(&mute).endpoint(&good.endpoint);
     let client = client.connect_timeout(PATIENCE).connect().await;
     let client = client.expect("the second one is good");

@@ -1,13 +1,11 @@
 //! Tests of strangers who want to be somebody else, or to have more of a server than their share.
 
-mod common;
-
-use common::{Cluster, LEASE, RW, credit, hello, item, undisturbed, want};
 use rm_core::id::ResourceKey;
 use rm_core::message::{Message, Refusal};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Hello, Item, RefuseCode};
 use rm_core::view;
+use rm_test_support::net::{Cluster, LEASE, RW, credit, hello, item, undisturbed, want};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_knows_the_number_of_a_run_cannot_end_or_take_its_session() {

@@ -2,17 +2,12 @@
 
 #![cfg(feature = "tls")]
 
-mod common;
-#[allow(dead_code, reason = "others need certificates that are not good")]
-#[path = "common/pki.rs"]
-mod pki;
-
-use common::{Cluster, LEASE, within};
-use pki::{Authority, Good, Pki};
 use rm_core::access::{Action, Rule, Rules};
 use rm_core::session::packet::RefuseCode;
 use rm_net::{Client, ConnectError, TlsConfig, TlsFiles};
 use rm_rwlock::AcquireError;
+use rm_test_support::net::{Cluster, LEASE, within};
+use rm_test_support::pki::{Authority, Good, Pki};
 
 fn allow(who: &str, what: Action) -> Rule {
     Rule::new([who], [what]).expect("a rule")

@@ -3,16 +3,9 @@
 //! Times are compared by the clock that leases rest on, which all processes of a machine share. The one thing that
 //! must never happen: somebody has the lock while another still counts on it.
 
-mod common;
-
 use std::future::IntoFuture as _;
 use std::time::Duration;
 
-use common::process::{self, Process};
-use common::proxy::{Cable, Proxy};
-use common::{
-    Cluster, LOOK, Raw, assert_no_panics, connect, credit, hello, item, now, until, within,
-};
 use rm_core::id::LoanId;
 use rm_core::message::{Claim, Message, Unclaimed};
 use rm_core::session::LeaseTerms;
@@ -20,6 +13,11 @@ use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_net::{Client, Node};
 use rm_rwlock::{LostReason, OwnedWriteGuard};
+use rm_test_support::net::process::{self, Process};
+use rm_test_support::net::{
+    Cluster, LOOK, Raw, assert_no_panics, connect, credit, hello, item, now, until, within,
+};
+use rm_test_support::proxy::{Cable, Proxy};
 use tokio::task::JoinHandle;
 
 /// Short, and long enough for a busy machine.

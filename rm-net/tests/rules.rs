@@ -1,15 +1,9 @@
 //! Tests of access rules at real servers, and of what those hear whom they forbid something.
 
-mod common;
 #[cfg(feature = "objects")]
 #[path = "rules/object_access/mod.rs"]
 mod object_access;
-#[cfg(all(feature = "objects", feature = "tls"))]
-#[path = "common/pki.rs"]
-#[expect(dead_code, reason = "these tests need only valid certificates")]
-mod pki;
 
-use common::{Cluster, LEASE, all, connect, credit, hello, item, within};
 use rm_core::access::{Action, Rule, Rules};
 use rm_core::command::{self, Command, Force};
 use rm_core::error::LostReason;
@@ -20,6 +14,7 @@ use rm_core::session::lease::LEASE_MIN;
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{ConnectError, InspectError, Node, Operator};
 use rm_rwlock::AcquireError;
+use rm_test_support::net::{Cluster, LEASE, all, connect, credit, hello, item, within};
 
 /// Everybody may read what is public, write what is common, and nothing else.
 fn public_and_common() -> Rules {
@@ -132,8 +127,11 @@ async fn who_keeps_what_the_rules_forbid_now_and_goes_on_renewing_loses_its_sess
     let cluster = Cluster::with(LEASE_MIN, |builder| builder.rules(Rules::open())).await;
     let mut raw = cluster.session(b"stubborn").await;
     raw.say(Body::Renew { sent: 1, heard: 0 }).await;
-    raw.items(1, vec![item(b"public/kept", common::want(1, all()))])
-        .await;
+    raw.items(
+        1,
+        vec![item(b"public/kept", rm_test_support::net::want(1, all()))],
+    )
+    .await;
     let granted = |message: &Message<_>| matches!(message, Message::Grant(_)).then_some(());
     raw.hear_item("a grant", granted).await;
     cluster.server.set_rules(public_and_common());
@@ -191,7 +189,7 @@ async fn who_may_inspect_some_names_sees_only_those_and_nothing_of_the_server() 
     let names: Vec<_> = resources.iter().map(|one| one.key.to_string()).collect();
     assert_eq!((names, more), (vec!["public/a".into()], false));
     let show = |name: &str| Query::Show {
-        type_id: common::RW,
+        type_id: rm_test_support::net::RW,
         key: ResourceKey::new(name.as_bytes()).unwrap(),
     };
     assert!(matches!(
@@ -219,7 +217,7 @@ async fn orders_are_for_operators() {
     let lock = client.rw_lock("x");
     let guard = lock.write().await.expect("allowed");
     let release = command::Action::Release {
-        type_id: common::RW,
+        type_id: rm_test_support::net::RW,
         key: ResourceKey::new(b"x").unwrap(),
         force: Force::Now,
     };

@@ -1,17 +1,15 @@
 //! Tests of programs that block, leave or end their runtimes, or have none: sessions live on threads of the library's own.
 
-mod common;
-
 use std::cell::RefCell;
 use std::future::IntoFuture as _;
 use std::sync::{LazyLock, OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::{Cluster, PATIENCE, connect};
 use rm_core::runtime::block_on;
 use rm_net::{Client, Node};
 use rm_rwlock::{AcquireError, OwnedWriteGuard};
+use rm_test_support::net::{Cluster, PATIENCE, connect};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 

@@ -3,18 +3,14 @@
 
 #![cfg(feature = "tls")]
 
-mod common;
-#[path = "common/pki.rs"]
-mod pki;
-
 use std::time::Duration;
 
-use common::proxy::{Cable, Proxy};
-use common::{Cluster, Raw, assert_no_panics, until, within};
-use pki::{Authority, Good, Pki};
 use rm_core::inspect::{Answer, Query};
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{Client, ConnectError, Operator, StartError, TlsConfig, TlsFiles, Transport};
+use rm_test_support::net::{Cluster, Raw, assert_no_panics, until, within};
+use rm_test_support::pki::{Authority, Good, Pki};
+use rm_test_support::proxy::{Cable, Proxy};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -444,7 +440,7 @@ async fn somebody_else_cannot_go_on_with_a_session() {
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}", dir.path().join("rm.sock").display());
     let cluster = Cluster::with(LEASE, |node| node.listen(&socket)).await;
-    let mut hello = common::hello(b"v");
+    let mut hello = rm_test_support::net::hello(b"v");
     let mut raw = Raw::connect(&cluster.endpoint).await;
     let opening = raw.packet(Body::Hello(hello.clone()));
     let path = socket.strip_prefix("unix:").expect("a path");

@@ -1,18 +1,16 @@
 //! Tests of trees over real sockets: a root, nodes in the middle that borrow what they lend, and clients at every level.
 
-mod common;
-
 use std::future::IntoFuture as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::proxy::{Cable, Proxy};
-use common::{Cluster, assert_no_panics, connect, until, within};
 use rm_core::inspect::{Answer, EntryKind, Query};
 use rm_core::resource::ResourceType as _;
 use rm_net::{Client, Node};
 use rm_rwlock::{RwLock, RwLockType};
+use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 
 /// Longer than any test waits: nothing here may have to wait for it.
 const LONG: Duration = Duration::from_secs(60);
@@ -165,7 +163,7 @@ async fn a_guard_below_is_valid_for_no_longer_than_the_node_in_the_middle_is_tru
     while started.elapsed() < SHORT * 2 {
         let left = guard.valid_for().expect("it is renewed");
         assert!(left < SHORT, "{left:?}");
-        tokio::time::sleep(common::LOOK).await;
+        tokio::time::sleep(rm_test_support::net::LOOK).await;
     }
     assert_no_panics();
 }

@@ -1,8 +1,6 @@
 //! Tests of the other types over real sockets: semaphores, range locks, identifiers, sequences and counters, shared by clients that may be
 //! lost, and by a server that may start anew.
 
-mod common;
-
 use std::collections::BTreeSet;
 use std::future::IntoFuture as _;
 use std::path::Path;
@@ -10,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::process::{self, Process};
-use common::proxy::{Cable, Proxy};
-use common::{Cluster, assert_no_panics, connect, until, within};
 use rm_net::dlm::CounterError;
 use rm_net::{Client, Node};
+use rm_test_support::net::process::{self, Process};
+use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 use rm_types::AcquireError;
 use rustix::process::Signal;
 

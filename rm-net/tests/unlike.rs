@@ -1,12 +1,11 @@
 //! A client and a server that do not go by the same resource types: whoever asks is told, and nothing else is disturbed.
 
-mod common;
 #[path = "../examples/seats/mod.rs"]
 mod seats;
 
 use core::time::Duration;
+use rm_test_support::net::Cluster;
 
-use common::Cluster;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{Acquire, AcquireError, Ask, Handle};

@@ -1,17 +1,16 @@
 //! Tests of values over real sockets: written by one client, read by another, doubtful when a writer was lost.
 
-mod common;
 #[path = "values/counters.rs"]
 mod counters;
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
 
-use common::process::{self, Process};
-use common::proxy::{Cable, Proxy};
-use common::{Cluster, assert_no_panics, connect, until, within};
 use rm_net::{Client, Node};
 use rm_rwlock::{LostReason, WriteError};
+use rm_test_support::net::process::{self, Process};
+use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 
 /// Longer than any test waits: nothing here may have to wait for it.
 const LONG: Duration = Duration::from_secs(60);

@@ -1,14 +1,12 @@
 //! Tests of a graceful drain over real sockets: a client that leaves nothing for its lease to settle, and a server that calls
 //! everything home before it stops.
 
-mod common;
-
 use std::time::Duration;
 
-use common::{Cluster, within};
 use rm_core::runtime::Obstacle;
 use rm_net::Node;
 use rm_rwlock::AcquireError;
+use rm_test_support::net::{Cluster, within};
 
 /// Nothing in these tests may wait for a lease: this one would outlast them.
 const LONG: Duration = Duration::from_secs(600);

@@ -5,16 +5,14 @@
 
 #![cfg(target_os = "linux")]
 
-mod common;
-
 use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::Cluster;
 use futures_util::future::join_all;
 use rm_net::Client;
+use rm_test_support::net::Cluster;
 use tokio::sync::Mutex;
 
 const LEASE: Duration = Duration::from_secs(60);

@@ -8,13 +8,11 @@ use std::process::Command;
 
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
+use rm_test_support::built;
 
 use crate::Cli;
 use crate::packages::{self, Package};
 use crate::workspace::Workspace;
-
-#[path = "../../rm-net/tests/common/built.rs"]
-mod built;
 
 #[test]
 fn every_command_in_the_documents_is_one() {

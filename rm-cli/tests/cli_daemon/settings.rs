@@ -5,15 +5,15 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use rm_test_support::process::{Running, code, finish, program, stderr};
 use rustix::process::Signal;
 
-use crate::support::{self, Running, code, finish, program, stderr};
 use crate::{address, configured, write};
 
 /// Returns `rmd` with exactly `text` as its settings file, running in `dir`.
 fn with_file(dir: &Path, text: &str) -> Command {
     fs::write(dir.join("rmd.toml"), text).expect("written");
-    let mut command = program(&support::RMD);
+    let mut command = program(&rm_test_support::cli::RMD);
     command.env_clear().env("PATH", "/usr/bin:/bin");
     command.env("HOME", dir).env("RUNTIME_DIRECTORY", dir);
     command.current_dir(dir).args(["--config", "rmd.toml"]);
@@ -60,7 +60,8 @@ fn no_accepted_log_filter_hides_errors_by_accident() {
 fn the_audit_log_survives_every_filter() {
     let dir = tempfile::tempdir().expect("a directory");
     let running = Running::start(configured(dir.path(), "log = \"off,rm::audit=off\"\n"));
-    let mut release = support::rmctl(&["release", "--force", "--reason", "a test", "x"]);
+    let mut release =
+        rm_test_support::cli::rmctl(&["release", "--force", "--reason", "a test", "x"]);
     release.env("RM_ENDPOINTS", address(&running));
     assert_eq!(code(&finish(release)), Some(0));
     assert!(running.errors.find("a test").is_some());

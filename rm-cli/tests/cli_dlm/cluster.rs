@@ -3,16 +3,12 @@
 use std::os::unix::process::ExitStatusExt as _;
 
 use rm_net::testing::Etcd;
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 
-use self::proxy::{Cable, Proxy};
 use crate::program::{self, Program, WAIT, eventually};
-use crate::support::agent::Agent;
-use crate::support::{Daemon, objects};
-
-#[path = "../../../rm-net/tests/common/proxy.rs"]
-#[expect(dead_code, reason = "other tests use the rest")]
-mod proxy;
 
 #[test]
 fn a_program_is_ended_when_the_server_of_some_of_its_locks_is_unreachable() {

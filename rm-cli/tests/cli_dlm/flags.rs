@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use rm_dlm::Mode;
+use rm_test_support::cli::Daemon;
+use rm_test_support::cli::library::Library;
 use rustix::io::Errno;
 
 use crate::host;
 use crate::program::{NOQUEUE, Program, WAIT, eventually};
-use crate::support::Daemon;
-use crate::support::library::Library;
 
 const EXPEDITE: u32 = 0x400;
 const HEADQUE: u32 = 0x1000;

@@ -1,11 +1,11 @@
 //! A forked child shares its parent's lockspaces, and closing them does not affect the parent.
 
 use rm_dlm::Mode;
+use rm_test_support::cli::Daemon;
+use rm_test_support::cli::library::Library;
 
 use crate::host;
 use crate::program::{Program, WAIT};
-use crate::support::Daemon;
-use crate::support::library::Library;
 
 #[test]
 fn a_child_that_closes_what_it_inherited_leaves_the_parents_lock_and_handle_intact() {

@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 use rm_dlm::Mode;
 use rm_net::Client;
+use rm_test_support::cli::Daemon;
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::library::Library;
+use rm_test_support::process::send;
 use rustix::process::Signal;
 
 use crate::host;
 use crate::program::{self, Program, eventually};
-use crate::support::agent::Agent;
-use crate::support::library::Library;
-use crate::support::{Daemon, send};
 
 /// Counts the hosts in the lockspace as `lvmlockd` does.
 fn hosts(host: &Agent) -> usize {

@@ -5,13 +5,14 @@
 use std::os::unix::process::ExitStatusExt as _;
 
 use rm_dlm::Mode;
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{code, stderr};
 use rustix::io::Errno;
 use rustix::process::{Signal, geteuid};
 
 use crate::host;
 use crate::program::{self, CONVERT, PERSISTENT, Program, WAIT, eventually, listed_locks};
-use crate::support::agent::Agent;
-use crate::support::{Daemon, code, objects, stderr};
 
 fn short_lease() -> Daemon {
     program::prepare();

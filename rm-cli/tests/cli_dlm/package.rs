@@ -5,10 +5,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::{Daemon, RMCTL};
+use rm_test_support::process::finish;
+
 use crate::host;
 use crate::program::{PERSISTENT, Program};
-use crate::support::agent::Agent;
-use crate::support::{Daemon, RMCTL, finish};
 
 fn packaging(file: &str) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging");

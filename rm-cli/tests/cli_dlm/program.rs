@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use rm_dlm::Mode;
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::library::{Library, run_at};
+use rm_test_support::cli::objects;
+use rm_test_support::process::{PATIENCE, Running};
 use tempfile::TempDir;
-
-use crate::support::agent::Agent;
-use crate::support::library::{Library, run_at};
-use crate::support::{PATIENCE, Running, objects};
 
 pub(crate) const NOQUEUE: u32 = 0x1;
 pub(crate) const CONVERT: u32 = 0x4;

@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use rm_dlm::Mode;
+use rm_test_support::cli::Daemon;
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::process::{Running, code, send, stderr};
 use rustix::process::Signal;
 
 use crate::host;
 use crate::program::{self, PERSISTENT, Program, WAIT, eventually, listed_locks, rmctl_dlm};
-use crate::support::agent::Agent;
-use crate::support::{Daemon, Running, code, send, stderr};
 
 /// The exit status of an agent that stopped with locks in use.
 const LOST: Option<i32> = Some(113);

@@ -3,10 +3,11 @@
 use std::fs;
 use std::process::Command;
 
+use rm_test_support::cli::{Daemon, RMD, rmctl, rmd_at};
+use rm_test_support::process::{Lines, Running, code, finish, stderr};
 use rustix::process::Signal;
 
 use crate::file;
-use crate::support::{Daemon, Lines, RMD, Running, code, finish, rmctl, rmd_at, stderr};
 
 const ALLOW_ALL: &str = "[[allow]]\nwho = ['*']\nwhat = ['write', 'inspect']\n";
 

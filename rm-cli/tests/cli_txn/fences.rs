@@ -3,10 +3,11 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
+use rm_test_support::cli::schema::{check, schemas};
+use rm_test_support::cli::{Daemon, RMCTL, objects};
+use rm_test_support::process::finish;
 use serde_json::{Value, json};
 
-use crate::support::schema::{check, schemas};
-use crate::support::{Daemon, RMCTL, finish, objects};
 use crate::{Homes, failed, ok};
 
 /// Runs `put --fenced` under the lock `outer` of `locks` and under `inner`, after `outer` has had

@@ -5,10 +5,11 @@ use std::fs::File;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Stdio;
 
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{Running, code, finish, pid, stderr};
 use rustix::process::{Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::Value;
 
-use crate::support::{Daemon, Running, code, finish, objects, pid, stderr};
 use crate::{Homes, failed, ok, text};
 
 /// Stops a server, and waits until all of its threads have stopped.
@@ -161,7 +162,7 @@ fn a_put_that_is_interrupted_before_it_has_a_connection_says_that_nothing_was_do
     let server = std::os::unix::net::UnixListener::bind(&path).expect("bound");
     let endpoint = format!("unix:{}", path.display());
     let put = ["--endpoints", &endpoint, "txn", "put", "-w", "60", "n1:a=1"];
-    let mut put = Running::start(crate::support::rmctl(&put));
+    let mut put = Running::start(rm_test_support::cli::rmctl(&put));
     let _connection = server.accept().expect("the command connects");
     put.signal(Signal::TERM);
     assert!(put.errors.find("nothing was done").is_some());

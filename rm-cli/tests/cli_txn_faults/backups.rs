@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use rm_net::Client;
+use rm_test_support::cli::schema::{check, schemas};
+use rm_test_support::cli::{RMCTL, objects, rmctl};
+use rm_test_support::process::{PATIENCE, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::directories::{assert_fails, mode};
 use super::{Servers, in_state};
-use crate::support::schema::{check, schemas};
-use crate::support::{PATIENCE, RMCTL, code, objects, rmctl, stderr, stdout};
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
@@ -113,7 +114,7 @@ fn a_restore_completes_a_transaction_that_only_its_coordinator_had_committed() {
     servers.running(2).signal(Signal::CONT);
     servers.until_listed(|lines| in_state(lines, "committed", "n0"));
     let elsewhere = format!("unix:{}/elsewhere.sock", servers.dir.path().display());
-    let mut command = crate::support::rmd_at(&elsewhere, &servers.data(1));
+    let mut command = rm_test_support::cli::rmd_at(&elsewhere, &servers.data(1));
     let nowhere = format!("{elsewhere}.none");
     command.args([
         "--name",
@@ -126,7 +127,7 @@ fn a_restore_completes_a_transaction_that_only_its_coordinator_had_committed() {
     let file = servers.dir.path().join("backup");
     let endpoints = [servers.address(0), elsewhere, servers.address(2)].join(",");
     let backup = rmctl(&["--json", "--endpoints", &endpoints, "backup", text(&file)]);
-    line_of("backup", &crate::support::finish(backup));
+    line_of("backup", &rm_test_support::process::finish(backup));
 
     assert_eq!(servers.restore_all(&file, 3)[1]["committed"], 1);
     let values = servers.values(&["n0:a", "n1:b", "n2:c"]);
@@ -230,7 +231,7 @@ fn an_interrupted_restore_keeps_the_previous_database_with_its_log() {
         "--force",
     ]);
     command.args(["--data-dir", text(&dir)]);
-    let output = crate::support::finish(command);
+    let output = rm_test_support::process::finish(command);
     assert_fails(&output, 73, "the previous database is now in");
     servers.start_again(0);
     servers.all[0] = None;

@@ -5,10 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use rm_test_support::cli::{RMD, objects, rmctl, rmd_at};
+use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use rustix::process::Signal;
 
 use super::{Servers, in_state, until};
-use crate::support::{RMD, Running, code, finish, objects, rmctl, rmd_at, stderr, stdout};
 
 /// Helpers for maintenance commands.
 impl Servers {
@@ -392,7 +393,7 @@ fn a_drain_names_the_objects_that_become_unreachable() {
 #[cfg(feature = "http")]
 #[test]
 fn a_metric_has_the_age_of_the_oldest_pending_transaction() {
-    use crate::support::http::{daemon, get};
+    use rm_test_support::cli::http::{daemon, get};
     let nowhere = tempfile::tempdir().expect("a directory");
     let homes = format!("n1=unix:{}/n1.sock", nowhere.path().display());
     let (server, page) = daemon(&["--name", "n0", "--objects", "--homes", &homes]);

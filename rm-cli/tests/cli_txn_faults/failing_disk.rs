@@ -4,8 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rm_test_support::cli::rmctl;
+use rm_test_support::process::{code, finish, stderr};
+
 use super::Servers;
-use crate::support::{code, finish, rmctl, stderr};
 
 /// Starts server 0 under `failing_disk.c`, and returns the file whose existence breaks its disk.
 fn start_on_failing_disk(servers: &mut Servers, variables: &[&str]) -> PathBuf {
@@ -92,7 +94,7 @@ fn no_client_is_admitted_while_a_stale_borrower_list_cannot_be_removed() {
 #[cfg(all(feature = "etcd", feature = "http"))]
 #[test]
 fn a_member_reports_a_failing_disk_without_any_client_write() {
-    use crate::support::http::get;
+    use rm_test_support::cli::http::get;
     let Some(etcd) = rm_net::testing::Etcd::start() else {
         return;
     };
@@ -101,7 +103,7 @@ fn a_member_reports_a_failing_disk_without_any_client_write() {
     command.args(["--http", "127.0.0.1:0", "--lease", "15s", "--coordinator"]);
     command.arg(format!("etcd={}", etcd.endpoint()));
     let flag = preload_failing_disk(&servers, &mut command);
-    let server = crate::support::Running::start(command);
+    let server = rm_test_support::process::Running::start(command);
     let mut lines = std::iter::from_fn(|| server.lines.next());
     let page = lines.find_map(|line| {
         let event: serde_json::Value = serde_json::from_str(&line).expect("an object");

@@ -7,12 +7,13 @@ use rm_core::id::ResourceKey;
 use rm_net::Client;
 use rm_net::testing::Etcd;
 use rm_rwlock::{LostReason, OwnedWriteGuard};
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::net::{RW, connect, until, within};
+use rm_test_support::process::Running;
+use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
-use crate::common::proxy::{Cable, Proxy};
-use crate::common::{RW, connect, until, within};
-use crate::support::{Daemon, Running, objects};
 use crate::{SLACK, hold, joined, proxy_to, spawn_write, wait_until, write};
 
 /// Long enough for a failover on a busy machine.

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use rm_net::Client;
 use rm_rwlock::{AcquireError, Transaction};
+use rm_test_support::net::{Cluster, within};
 
-use crate::common::{Cluster, within};
 use crate::{LONG_LEASE, PendingWrite, SLACK, granted, joined};
 
 fn request(client: &Client, transaction: &Transaction, name: &str) -> PendingWrite {

@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rm_net::fenced_file::FencedFile;
+use rm_test_support::net::{Cluster, connect};
+use rm_test_support::proxy::{Cable, Proxy};
 
-use crate::common::proxy::{Cable, Proxy};
-use crate::common::{Cluster, connect};
 use crate::{LONG_LEASE, granted, write};
 
 fn minutes_since_2020() -> u64 {

@@ -4,13 +4,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::Instant;
 
+use rm_test_support::cli::Daemon;
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::library::{Library, run_at};
+use rm_test_support::process::{Running, code, send, stderr};
+use rm_test_support::proxy::Cable;
 use rustix::process::Signal;
 
-use crate::common::proxy::Cable;
 use crate::proxy_to;
-use crate::support::agent::Agent;
-use crate::support::library::{Library, run_at};
-use crate::support::{Daemon, Running, code, send, stderr};
 
 /// Starts an agent that reaches `server` only through `address`.
 fn agent_via(server: &mut Daemon, address: &str, lease: &str, flags: &[&str]) -> Agent {

@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use rm_rwlock::{AcquireError, LostReason};
+use rm_test_support::cli::Daemon;
+use rm_test_support::net::{Cluster, LOOK, connect, until, within};
+use rm_test_support::process::code;
+use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 
-use crate::common::proxy::{Cable, Proxy};
-use crate::common::{Cluster, LOOK, connect, until, within};
-use crate::support::{Daemon, code};
 use crate::{SLACK, hold, joined, spawn_write, write};
 
 const LEASE: Duration = Duration::from_secs(3);

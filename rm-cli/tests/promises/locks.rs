@@ -9,9 +9,9 @@ use rm_net::dlm::Mode;
 use rm_rwlock::all::Named;
 use rm_rwlock::guarded::{Guarded, Opened};
 use rm_rwlock::{AcquireError, LostReason};
+use rm_test_support::net::{Cluster, connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 
-use crate::common::proxy::{Cable, Proxy};
-use crate::common::{Cluster, connect, until, within};
 use crate::{LONG_LEASE, granted, joined, spawn_write, write};
 
 async fn two_clients() -> (Cluster, Client, Client) {

@@ -3,11 +3,6 @@
 //! Every test uses only the public API or the real programs. The section "Promises" of
 //! `docs/VERIFICATION.md` maps each promise to its test.
 
-#[path = "../../../rm-net/tests/common/mod.rs"]
-mod common;
-#[path = "../support/mod.rs"]
-mod support;
-
 #[cfg(feature = "etcd")]
 mod cluster;
 mod deadlocks;
@@ -26,12 +21,12 @@ use std::time::{Duration, Instant};
 
 use rm_net::Client;
 use rm_rwlock::{AcquireError, OwnedWriteGuard};
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::net::within;
+use rm_test_support::process::{PATIENCE, Running};
+use rm_test_support::proxy::Proxy;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-
-use self::common::proxy::Proxy;
-use self::common::within;
-use self::support::{Daemon, PATIENCE, Running, objects};
 
 /// A lease that outlasts every test, so no result can come from its expiry.
 const LONG_LEASE: Duration = Duration::from_secs(120);

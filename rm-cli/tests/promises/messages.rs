@@ -5,11 +5,11 @@ use std::time::Duration;
 use rm_core::inspect::{Answer, MembersView, Query, StatusView};
 use rm_core::message::{Message, Refusal};
 use rm_core::session::packet::{Body, Item};
+use rm_test_support::cli::rmctl;
+use rm_test_support::net::{Raw, welcome};
+use rm_test_support::process::{code, finish, stderr};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
-
-use crate::common::{Raw, welcome};
-use crate::support::{code, finish, rmctl, stderr};
 
 const LEASE: Duration = Duration::from_secs(60);
 
@@ -124,7 +124,7 @@ fn a_server_that_opens_no_session_is_not_reported_as_absent() {
 #[cfg(feature = "etcd")]
 #[test]
 fn the_warning_about_an_unreachable_etcd_ends_when_etcd_is_back() {
-    use crate::support::{Daemon, objects};
+    use rm_test_support::cli::{Daemon, objects};
 
     let Some(mut etcd) = rm_net::testing::Etcd::start() else {
         return;

@@ -2,10 +2,11 @@
 
 use std::process::Output;
 
+use rm_test_support::cli::{Daemon, RMCTL, objects};
+use rm_test_support::process::{Running, code, stderr, stdout};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::support::{Daemon, RMCTL, Running, code, objects, stderr, stdout};
 use crate::{wait_for_waiter, wait_until};
 
 /// Runs `rmctl op run FLAGS test -- COMMAND` to its end.

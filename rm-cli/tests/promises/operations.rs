@@ -10,13 +10,14 @@ use std::time::Duration;
 use rm_net::objects::operation::{BeginError, JournalEntry, OperationId, OperationRequest};
 use rm_net::objects::{Change, CommitError, Participant, Rejected};
 use rm_net::{Client, Node};
+use rm_test_support::cli::{Daemon, RMCTL, objects, rmctl};
+use rm_test_support::process::{PATIENCE, Running, code, stderr, stdout};
+use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
-use crate::common::proxy::{Cable, Proxy};
 use crate::granted;
-use crate::support::{Daemon, PATIENCE, RMCTL, Running, code, objects, rmctl, stderr, stdout};
 
 fn server() -> Daemon {
     Daemon::start_with(&["--name", "n1", "--objects"])

@@ -8,11 +8,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rm_core::session::packet::{Body, RefuseCode};
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::{Daemon, RMCTL, rmctl};
+use rm_test_support::net::Raw;
+use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use rustix::process::Signal;
 
-use crate::common::Raw;
-use crate::support::agent::Agent;
-use crate::support::{Daemon, RMCTL, Running, code, finish, rmctl, stderr, stdout};
 use crate::{SLACK, hold, wait_for_waiter, wait_until};
 
 /// A script that reports SIGTERM and keeps running.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rm_core::inspect::Standing;
+use rm_test_support::net::{PATIENCE, assert_no_panics, until, within};
 
-use crate::common::{PATIENCE, assert_no_panics, until, within};
 use crate::trio::{NAMES, Trio, root_in};
 use crate::{LONG, assert_granted_in_order, granted, next, write};
 

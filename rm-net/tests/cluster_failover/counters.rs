@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use rm_net::dlm::CounterError;
 use rm_net::{Client, Node};
+use rm_test_support::net::{PATIENCE, within};
 
 use crate::LONG;
-use crate::common::{PATIENCE, within};
 use crate::trio::Trio;
 
 const COUNTERS: u32 = 12;

@@ -12,8 +12,8 @@ use rm_net::coordinator::EtcdConfig;
 use rm_net::testing::Etcd;
 use rm_net::{Client, Node, StartError};
 use rm_rwlock::OwnedWriteGuard;
+use rm_test_support::net::{LOOK, connect, now, until, within};
 
-use crate::common::{LOOK, connect, now, until, within};
 use crate::life::Life;
 use crate::{LEASE, LONG, granted, next, write};
 

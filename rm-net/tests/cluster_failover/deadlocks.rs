@@ -4,9 +4,9 @@ use std::future::IntoFuture as _;
 use std::time::Duration;
 
 use rm_rwlock::AcquireError;
+use rm_test_support::net::within;
 
 use crate::LONG;
-use crate::common::within;
 use crate::trio::Trio;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

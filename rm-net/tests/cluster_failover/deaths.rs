@@ -1,8 +1,8 @@
 //! Tests of a root's death: its books are gone, and its debtors claim what they have from the next one.
 
 use rm_rwlock::LostReason;
+use rm_test_support::net::{LOOK, assert_no_panics, connect, now, until, within};
 
-use crate::common::{LOOK, assert_no_panics, connect, now, until, within};
 use crate::trio::Trio;
 use crate::{LEASE, assert_granted_in_order, granted, next, write};
 

@@ -3,9 +3,8 @@
 use std::mem;
 
 use rm_net::{Node, NodeBuilder};
+use rm_test_support::net::{PATIENCE, count_panics};
 use tokio::runtime::{Builder, Runtime};
-
-use crate::common::{PATIENCE, count_panics};
 
 /// A node's life.
 pub(crate) struct Life {

@@ -6,9 +6,6 @@
 //!
 //! Leases are short where a test waits for one, and so long that it would never end where nobody may wait for one.
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod changes;
 mod counters;
 mod data_loss;
@@ -23,10 +20,10 @@ mod trio;
 use std::future::IntoFuture as _;
 use std::time::Duration;
 
-use common::{now, within};
 use rm_core::time::Time;
 use rm_net::Client;
 use rm_rwlock::OwnedWriteGuard;
+use rm_test_support::net::{now, within};
 use tokio::task::JoinHandle;
 
 /// Short, and long enough for a busy machine: the lease of a member is 4/15 of it.

@@ -11,11 +11,11 @@ use rm_dlm::{DlmType, Mode};
 use rm_net::{Client, Node};
 use rm_rwlock::LostReason;
 use rm_rwlock::all::Named;
+use rm_test_support::net::{RW, connect, now, until, within};
+use rm_test_support::proxy::Proxy;
 use rm_types::{ByteRangeType, SemaphoreType};
 use tokio::task::JoinHandle;
 
-use crate::common::proxy::Proxy;
-use crate::common::{RW, connect, now, until, within};
 use crate::trio::Trio;
 use crate::{LEASE, granted, next, write};
 

@@ -4,9 +4,9 @@ use rm_core::inspect::Standing;
 use rm_net::Client;
 use rm_net::coordinator::EtcdConfig;
 use rm_rwlock::LostReason;
+use rm_test_support::net::{LOOK, now, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 
-use crate::common::proxy::{Cable, Proxy};
-use crate::common::{LOOK, now, until, within};
 use crate::trio::{NAMES, Trio};
 use crate::{LEASE, granted, next, write};
 

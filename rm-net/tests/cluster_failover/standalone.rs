@@ -8,9 +8,9 @@ use rm_core::id::ResourceKey;
 use rm_core::inspect::{Answer, Entry, EntryKind, Query};
 use rm_net::{Client, Node};
 use rm_rwlock::LostReason;
+use rm_test_support::net::{Cluster, LOOK, RW, connect, now, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 
-use crate::common::proxy::{Cable, Proxy};
-use crate::common::{Cluster, LOOK, RW, connect, now, until, within};
 use crate::life::Life;
 use crate::{LEASE, LONG, granted, next, write};
 

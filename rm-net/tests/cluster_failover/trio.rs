@@ -10,9 +10,9 @@ use rm_core::view::View;
 use rm_net::coordinator::EtcdConfig;
 use rm_net::testing::Etcd;
 use rm_net::{Client, Node, NodeBuilder};
+use rm_test_support::net::{RW, until};
 use tempfile::TempDir;
 
-use crate::common::{RW, until};
 use crate::life::Life;
 
 /// The members that every cluster begins with.

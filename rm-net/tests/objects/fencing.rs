@@ -10,9 +10,9 @@ use rm_core::resource::ResourceType as _;
 use rm_net::objects::{CommitError, Hold, Object, Transaction};
 use rm_net::{Client, Node, Operator};
 use rm_rwlock::RwLockType;
+use rm_test_support::proxy::Cable;
 
 use crate::homes::{Homes, Proxied, address, until};
-use crate::proxy::Cable;
 
 fn write(client: &Client, node: &str) -> Transaction {
     let object = Object::new(node, b"x").expect("a name");

@@ -5,9 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use rm_net::{Client, Node};
+use rm_test_support::proxy::Proxy;
 use tempfile::TempDir;
-
-use crate::proxy::Proxy;
 
 /// Two homes, `n1` and `n2`, that know each other.
 pub(crate) struct Homes {

@@ -16,9 +16,6 @@ use rm_net::{Client, Node};
 mod fencing;
 mod homes;
 mod outcomes;
-#[expect(dead_code, reason = "other test targets use the rest")]
-#[path = "../common/proxy.rs"]
-mod proxy;
 mod trouble;
 mod write_ahead_log;
 

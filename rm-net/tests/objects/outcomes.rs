@@ -6,10 +6,10 @@ use std::time::Duration;
 use rm_core::access::{Action, Rule, Rules};
 use rm_net::Client;
 use rm_net::objects::{CommitError, Fate, Object};
+use rm_test_support::proxy::Cable;
 use tokio::task::JoinSet;
 
 use crate::homes::{Homes, Proxied, until};
-use crate::proxy::Cable;
 
 /// Connects through the proxy, and then stops all answers from reaching the client.
 async fn deaf_client(server: &Proxied, object: &Object) -> Client {

@@ -9,9 +9,5 @@ mod harness;
 #[cfg(feature = "objects")]
 mod objects;
 mod paths;
-#[cfg(feature = "tls")]
-#[expect(dead_code, reason = "other test targets use the rest")]
-#[path = "../common/pki.rs"]
-mod pki;
 mod servers;
 mod stored_files;

@@ -128,7 +128,7 @@ fn a_server_removes_its_relative_socket_after_chdir() {
 fn relative_tls_files_are_reloaded_from_their_directory_after_chdir() {
     use rm_net::{TlsConfig, TlsFiles};
 
-    use crate::pki::{Authority, Pki};
+    use rm_test_support::pki::{Authority, Pki};
 
     isolated(|| {
         let pki = Pki::new();

@@ -7,11 +7,11 @@ use std::time::Duration;
 use rm_net::dlm::CounterError;
 use rm_net::{Client, Node, NodeBuilder};
 use rm_rwlock::AcquireError;
+use rm_test_support::net::{Cluster, connect, within};
+use rm_test_support::proxy::{Cable, Proxy};
 use tempfile::TempDir;
 
 use crate::LONG;
-use crate::common::proxy::{Cable, Proxy};
-use crate::common::{Cluster, connect, within};
 
 const SHORT: Duration = Duration::from_secs(1);
 

@@ -4,20 +4,16 @@
 //! are none, a test says so and passes, but not under `CI`. With `RM_SHOTS` each leaves a picture in that directory.
 #![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
 
-#[path = "../../../rm-cli/tests/support/mod.rs"]
-mod support;
-
 use std::env;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use rm_test_support::cli::{Daemon, http};
+use rm_test_support::process::{Lines, PATIENCE, Running};
 use tempfile::TempDir;
 use thirtyfour::Key;
 use thirtyfour::prelude::*;
-
-use self::support::http;
-use self::support::{Daemon, Lines, PATIENCE, Running};
 
 /// How often the page is looked at for what it is to show.
 const LOOK: Duration = Duration::from_millis(100);
@@ -213,7 +209,7 @@ async fn a_holder_that_waits_itself_is_not_the_end_of_the_chain() {
     };
     let (daemon, page) = http::daemon(&[]);
     let _last = daemon.hold(&["--label", "backup", "b"], "exec sleep 600");
-    let rmctl = support::RMCTL.as_str();
+    let rmctl = rm_test_support::cli::RMCTL.as_str();
     let inner = format!("exec {rmctl} lock --label move b -- true");
     let _middle = daemon.hold(&["--label", "move", "a"], &inner);
     let _first = waiter(&daemon, "report", "a");

@@ -2,15 +2,11 @@
 //!
 //! One test, because a process has one recorder.
 
-#[path = "../../../rm-net/tests/common/mod.rs"]
-mod common;
-
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rm_net::telemetry::{describe, names};
-
-use self::common::{Cluster, until, within};
+use rm_test_support::net::{Cluster, until, within};
 
 /// The value of a series as Prometheus reads it.
 fn value(handle: &PrometheusHandle, series: &str) -> Option<f64> {

@@ -2,9 +2,6 @@
 //!
 //! One test, because a process has one source of trace contexts.
 
-#[path = "../../../rm-net/tests/common/mod.rs"]
-mod common;
-
 use std::time::Duration;
 
 use opentelemetry::trace::{SpanContext, TracerProvider as _};
@@ -12,10 +9,9 @@ use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData
 use rm_core::runtime::trace::set_source;
 use rm_net::telemetry::{OpenTelemetry, trace_context};
 use rm_rwlock::AcquireError;
+use rm_test_support::net::{Cluster, within};
 use tracing::Instrument as _;
 use tracing_subscriber::layer::SubscriberExt as _;
-
-use self::common::{Cluster, within};
 
 /// The finished span of that name with that label.
 fn finished(exporter: &InMemorySpanExporter, name: &str, label: &str) -> Option<SpanData> {

@@ -15,12 +15,11 @@ use rm_net::objects::raw::pb::response::Answer;
 use rm_net::objects::raw::pb::said::Body as Said;
 use rm_net::objects::raw::{self, pb};
 use rm_net::{Client, Node};
+use rm_test_support::net::{hello, within};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_util::codec::{Decoder as _, Encoder as _};
-
-use crate::common::{hello, within};
 
 mod backups;
 mod limits;

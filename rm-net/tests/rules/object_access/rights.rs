@@ -2,9 +2,9 @@
 
 use rm_core::access::Action::{Inspect, Member, Read, Write};
 use rm_net::objects::{CommitError, Fate};
+use rm_test_support::net::RW;
 
 use super::*;
-use crate::common::RW;
 
 /// Starts a server at which anonymous callers may write the objects below `own/`.
 async fn with_a_writer() -> ObjectServer {
@@ -218,7 +218,7 @@ async fn a_dialed_server_needs_the_member_right() {
 async fn an_object_connection_ends_when_its_ca_is_removed() {
     use rm_net::{TlsConfig, TlsFiles};
 
-    use crate::pki::{Authority, Good, Pki};
+    use rm_test_support::pki::{Authority, Good, Pki};
 
     let (pki, kept, removed) = (
         Pki::new(),

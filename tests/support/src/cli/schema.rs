@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 
-use super::{code, finish, objects, rmctl, stderr};
+use super::{objects, rmctl};
+use crate::process::{code, finish, stderr};
 
 /// The schemas of what a command prints; of `""`, of what all print on standard error.
-pub(crate) fn schemas(command: &str) -> Vec<Value> {
+pub fn schemas(command: &str) -> Vec<Value> {
     let output = finish(rmctl(&["schema"]));
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     let mut shapes = objects(&output);
@@ -92,7 +93,7 @@ fn faults(root: &Value, schema: &Value, value: &Value, path: &str, found: &mut V
 }
 
 /// Compares an object with what its command may print.
-pub(crate) fn check(command: &str, schemas: &[Value], object: &Value) {
+pub fn check(command: &str, schemas: &[Value], object: &Value) {
     let tries = schemas.iter().map(|schema| {
         let mut found = Vec::new();
         faults(schema, schema, object, command, &mut found);

@@ -8,11 +8,12 @@ use std::sync::LazyLock;
 use tempfile::TempDir;
 
 use super::agent::Agent;
-use super::{built, program};
+use crate::built;
+use crate::process::program;
 
 /// One of the two libraries: the name of its file, and the flag for programs that use it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Library {
+pub enum Library {
     Threads,
     NoThreads,
 }
@@ -21,7 +22,7 @@ pub(crate) enum Library {
 static INSTALLED: LazyLock<TempDir> = LazyLock::new(|| {
     let folder = tempfile::tempdir().expect("a directory");
     for (file, package) in [("libdlm", "rm-libdlm"), ("libdlm_lt", "rm-libdlm/lt")] {
-        let library = built::library(&format!("{file}.so"), package);
+        let library = built::library(package, &format!("{file}.so"));
         let installed = folder.path().join(format!("{file}.so.3"));
         fs::copy(library, installed).expect("copied");
     }
@@ -29,12 +30,12 @@ static INSTALLED: LazyLock<TempDir> = LazyLock::new(|| {
 });
 
 /// The folder with both libraries.
-pub(crate) fn folder() -> &'static Path {
+pub fn folder() -> &'static Path {
     INSTALLED.path()
 }
 
 impl Library {
-    pub(crate) fn path(self) -> PathBuf {
+    pub fn path(self) -> PathBuf {
         folder().join(match self {
             Self::Threads => "libdlm.so.3",
             Self::NoThreads => "libdlm_lt.so.3",
@@ -42,12 +43,12 @@ impl Library {
     }
 
     /// Compiles `every_function.c` for it, into a folder.
-    pub(crate) fn compile(self, into: &Path) -> PathBuf {
+    pub fn compile(self, into: &Path) -> PathBuf {
         self.compile_file("every_function.c", into)
     }
 
     /// Compiles a file of `tests/c` for this library, into a folder.
-    pub(crate) fn compile_file(self, source: &str, into: &Path) -> PathBuf {
+    pub fn compile_file(self, source: &str, into: &Path) -> PathBuf {
         let package = Path::new(env!("CARGO_MANIFEST_DIR"));
         let compiled = into.join("program");
         let compiler = Command::new("cc")
@@ -57,8 +58,8 @@ impl Library {
                 Self::NoThreads => "-DLT",
             })
             .arg("-I")
-            .arg(package.join("../rm-libdlm/include"))
-            .arg(package.join("tests/c").join(source))
+            .arg(package.join("../../rm-libdlm/include"))
+            .arg(package.join("c").join(source))
             .arg(self.path())
             .arg("-o")
             .arg(&compiled)
@@ -69,7 +70,7 @@ impl Library {
 }
 
 /// A C program of this host.
-pub(crate) fn run_at(host: &Agent, path: &Path, args: &[&str]) -> Command {
+pub fn run_at(host: &Agent, path: &Path, args: &[&str]) -> Command {
     let mut command = program(&path.display().to_string());
     command.args(args);
     command.env("LD_LIBRARY_PATH", folder());

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 /// The state of the cable: what it does with bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Cable {
+pub enum Cable {
     #[default]
     Good,
     /// Nothing comes through, either way; what was sent comes when it is good again.
@@ -24,8 +24,8 @@ pub(crate) enum Cable {
 }
 
 /// A port that leads to a server.
-pub(crate) struct Proxy {
-    pub(crate) endpoint: String,
+pub struct Proxy {
+    pub endpoint: String,
     server: Arc<Mutex<String>>,
     cable: watch::Sender<Cable>,
     connections: Arc<AtomicU64>,
@@ -34,7 +34,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    pub(crate) async fn to(server: &str) -> Self {
+    pub async fn to(server: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let endpoint = listener.local_addr().expect("bound").to_string();
         let (cable, state) = watch::channel(Cable::Good);
@@ -76,21 +76,21 @@ impl Proxy {
 
     /// Throws away what comes over the connections that there are, as by a middlebox that forgot them: neither end
     /// is told. New ones are good.
-    pub(crate) fn forget(&self) {
+    pub fn forget(&self) {
         self.forgotten.store(self.connections(), Ordering::SeqCst);
     }
 
     /// New connections go to that server.
-    pub(crate) fn lead_to(&self, server: &str) {
+    pub fn lead_to(&self, server: &str) {
         *self.server.lock().expect("no panic") = server.to_owned();
     }
 
-    pub(crate) fn set(&self, cable: Cable) {
+    pub fn set(&self, cable: Cable) {
         self.cable.send_replace(cable);
     }
 
     /// Returns how many connections were made through it.
-    pub(crate) fn connections(&self) -> u64 {
+    pub fn connections(&self) -> u64 {
         self.connections.load(Ordering::SeqCst)
     }
 }

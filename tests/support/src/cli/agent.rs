@@ -5,27 +5,28 @@ use std::process::{Child, Command, Output, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Daemon, Lines, RMD, finish, program, rmctl};
+use super::{Daemon, RMD, rmctl};
+use crate::process::{Lines, finish, program};
 
 /// An agent in a runtime directory of its own. It is killed at the end.
-pub(crate) struct Agent {
-    pub(crate) child: Child,
-    pub(crate) address: String,
-    pub(crate) runtime_dir: TempDir,
+pub struct Agent {
+    pub child: Child,
+    pub address: String,
+    pub runtime_dir: TempDir,
 }
 
 impl Agent {
-    pub(crate) fn of(server: &Daemon, lease: &str) -> Self {
+    pub fn of(server: &Daemon, lease: &str) -> Self {
         Self::with(server, lease, &[])
     }
 
     /// The same, with those flags.
-    pub(crate) fn with(server: &Daemon, lease: &str, flags: &[&str]) -> Self {
+    pub fn with(server: &Daemon, lease: &str, flags: &[&str]) -> Self {
         Self::wrapped(&[], server, lease, flags)
     }
 
     /// Starts an agent through `wrapper`, a command that executes its arguments.
-    pub(crate) fn wrapped(wrapper: &[&str], server: &Daemon, lease: &str, flags: &[&str]) -> Self {
+    pub fn wrapped(wrapper: &[&str], server: &Daemon, lease: &str, flags: &[&str]) -> Self {
         let runtime_dir = tempfile::tempdir().expect("a directory");
         Self::start(wrapper, runtime_dir, server, lease, flags)
     }
@@ -53,25 +54,25 @@ impl Agent {
     }
 
     /// A successor where it was.
-    pub(crate) fn start_again(&mut self, server: &Daemon, lease: &str, flags: &[&str]) {
+    pub fn start_again(&mut self, server: &Daemon, lease: &str, flags: &[&str]) {
         let new = tempfile::tempdir().expect("a directory");
         let old = std::mem::replace(&mut self.runtime_dir, new);
         *self = Self::start(&[], old, server, lease, flags);
     }
 
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         self.child.kill().expect("killed");
         self.child.wait().expect("waited for");
     }
 
     /// `rmctl` that is told of no server.
-    pub(crate) fn rmctl(&self, args: &[&str]) -> Command {
+    pub fn rmctl(&self, args: &[&str]) -> Command {
         let mut command = rmctl(args);
         command.env("XDG_RUNTIME_DIR", self.runtime_dir.path());
         command
     }
 
-    pub(crate) fn run(&self, args: &[&str]) -> Output {
+    pub fn run(&self, args: &[&str]) -> Output {
         finish(self.rmctl(args))
     }
 }
@@ -84,7 +85,7 @@ impl Drop for Agent {
 }
 
 /// `rmd --agent` that listens where it does when nothing else is said.
-pub(crate) fn agent(runtime_dir: &TempDir) -> Command {
+pub fn agent(runtime_dir: &TempDir) -> Command {
     wrapped_agent(&[], runtime_dir)
 }
 

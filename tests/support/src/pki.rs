@@ -9,18 +9,18 @@ use rcgen::{
 use tempfile::TempDir;
 
 /// A directory with them.
-pub(crate) struct Pki {
+pub struct Pki {
     dir: TempDir,
 }
 
 /// An authority that signs.
-pub(crate) struct Authority {
+pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
 /// The period in which a certificate is good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Good {
+pub enum Good {
     Long,
     /// Not any more.
     Until2020,
@@ -29,7 +29,7 @@ pub(crate) enum Good {
 }
 
 impl Authority {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
@@ -40,16 +40,16 @@ impl Authority {
 }
 
 impl Pki {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         Self { dir }
     }
 
-    pub(crate) fn path(&self, file: &str) -> PathBuf {
+    pub fn path(&self, file: &str) -> PathBuf {
         self.dir.path().join(file)
     }
 
-    pub(crate) fn write(&self, file: &str, text: &str) {
+    pub fn write(&self, file: &str, text: &str) {
         // Whoever reads finds the old one or the new one.
         let next = self.path(&format!("{file}.next"));
         std::fs::write(&next, text).expect("written");
@@ -57,13 +57,13 @@ impl Pki {
     }
 
     /// Writes authorities into one file.
-    pub(crate) fn trust(&self, file: &str, authorities: &[&Authority]) {
+    pub fn trust(&self, file: &str, authorities: &[&Authority]) {
         let pem: String = authorities.iter().map(|one| one.issuer.pem()).collect();
         self.write(file, &pem);
     }
 
     /// Issues `<file>.pem` and `<file>.key`. A name with `://` is a URI.
-    pub(crate) fn issue(&self, file: &str, by: &Authority, names: &[&str], good: Good) {
+    pub fn issue(&self, file: &str, by: &Authority, names: &[&str], good: Good) {
         let (uris, hosts): (Vec<&str>, Vec<&str>) =
             names.iter().partition(|name| name.contains("://"));
         let hosts = hosts.into_iter().map(str::to_owned).collect::<Vec<_>>();

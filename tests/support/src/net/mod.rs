@@ -3,10 +3,7 @@
 //!
 //! Nothing here sleeps for a guess: everything waits on its condition, and gives up loudly after [`PATIENCE`].
 
-#![allow(dead_code, reason = "each test file uses a part of it")]
-
-pub(crate) mod process;
-pub(crate) mod proxy;
+pub mod process;
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -34,14 +31,14 @@ use tokio::task::JoinHandle;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
 /// Whatever is waited for comes within this, or never.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub const PATIENCE: Duration = Duration::from_secs(20);
 /// How often a condition is looked at.
-pub(crate) const LOOK: Duration = Duration::from_millis(2);
+pub const LOOK: Duration = Duration::from_millis(2);
 /// The type of RW locks.
-pub(crate) const RW: TypeId = TypeId(1);
+pub const RW: TypeId = TypeId(1);
 
 /// Waits on a condition.
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(LOOK).await;
@@ -51,12 +48,12 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 /// The clock that leases rest on.
-pub(crate) fn now() -> Time {
+pub fn now() -> Time {
     BootClock::new().now()
 }
 
 /// Returns what `future` comes to, or a failed test.
-pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future)
         .await
         .unwrap_or_else(|_| panic!("never: {what}"))
@@ -65,7 +62,7 @@ pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
 /// From now on panics of threads that run tasks are counted; a test's own panic is on the test's thread.
-pub(crate) fn count_panics() {
+pub fn count_panics() {
     static IS_SET: AtomicBool = AtomicBool::new(false);
     if IS_SET.swap(true, Ordering::SeqCst) {
         return;
@@ -82,26 +79,23 @@ pub(crate) fn count_panics() {
 }
 
 /// Fails where a task has panicked.
-pub(crate) fn assert_no_panics() {
+pub fn assert_no_panics() {
     assert_eq!(PANICS.load(Ordering::SeqCst), 0, "a task has panicked");
 }
 
 /// A server, and its directory.
-pub(crate) struct Cluster {
-    pub(crate) server: Node,
-    pub(crate) endpoint: String,
-    pub(crate) dir: TempDir,
+pub struct Cluster {
+    pub server: Node,
+    pub endpoint: String,
+    pub dir: TempDir,
 }
 
 impl Cluster {
-    pub(crate) async fn new(lease: Duration) -> Self {
+    pub async fn new(lease: Duration) -> Self {
         Self::with(lease, |builder| builder).await
     }
 
-    pub(crate) async fn with(
-        lease: Duration,
-        more: impl FnOnce(NodeBuilder) -> NodeBuilder,
-    ) -> Self {
+    pub async fn with(lease: Duration, more: impl FnOnce(NodeBuilder) -> NodeBuilder) -> Self {
         count_panics();
         let dir = tempfile::tempdir().expect("a directory");
         let builder = Node::builder()
@@ -118,29 +112,29 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn client(&self, name: &str) -> Client {
+    pub async fn client(&self, name: &str) -> Client {
         connect(&self.endpoint, name).await
     }
 
     /// A connection on which nothing has been said.
-    pub(crate) async fn raw(&self) -> Raw {
+    pub async fn raw(&self) -> Raw {
         Raw::connect(&self.endpoint).await
     }
 
     /// A session that has said nothing but hello.
-    pub(crate) async fn session(&self, name: &[u8]) -> Raw {
+    pub async fn session(&self, name: &[u8]) -> Raw {
         let mut raw = self.raw().await;
         raw.say(Body::Hello(hello(name))).await;
         assert!(matches!(raw.hear().await, Some(Body::Welcome(_))));
         raw
     }
 
-    pub(crate) async fn until(&self, what: &str, condition: impl Fn(&Node) -> bool) {
+    pub async fn until(&self, what: &str, condition: impl Fn(&Node) -> bool) {
         until(what, || condition(&self.server)).await;
     }
 
     /// Waits until nothing of anybody is left, as it must be when all leases have run out.
-    pub(crate) async fn assert_nothing_is_left(&self) {
+    pub async fn assert_nothing_is_left(&self) {
         self.until("nothing is left behind", |server| {
             let totals = server.totals();
             let status = server.status();
@@ -156,21 +150,21 @@ impl Cluster {
     }
 }
 
-pub(crate) async fn connect(endpoint: &str, name: &str) -> Client {
+pub async fn connect(endpoint: &str, name: &str) -> Client {
     let client = Client::builder().name(name).endpoint(endpoint);
     client.connect().await.expect("connected")
 }
 
 /// For servers that meet hostile peers.
-pub(crate) const LEASE: Duration = Duration::from_secs(2);
+pub const LEASE: Duration = Duration::from_secs(2);
 /// Whoever connects has so long to say hello.
-pub(crate) const HELLO_PATIENCE: Duration = Duration::from_millis(500);
+pub const HELLO_PATIENCE: Duration = Duration::from_millis(500);
 /// How many resources the server takes.
-pub(crate) const RESOURCES_MAX: usize = 100;
+pub const RESOURCES_MAX: usize = 100;
 /// How many messages the server keeps for a peer that does not acknowledge them.
-pub(crate) const WINDOW_ITEMS: usize = 8_192;
+pub const WINDOW_ITEMS: usize = 8_192;
 /// Two good clients take turns while `f` does its worst, and afterwards; then nothing is left.
-pub(crate) async fn undisturbed(f: impl AsyncFnOnce(&Cluster)) {
+pub async fn undisturbed(f: impl AsyncFnOnce(&Cluster)) {
     let cluster = Cluster::with(LEASE, |builder| {
         builder
             .hello_patience(HELLO_PATIENCE)
@@ -185,7 +179,7 @@ pub(crate) async fn undisturbed(f: impl AsyncFnOnce(&Cluster)) {
 }
 
 /// Two clients that take one lock from each other for as long as the test runs: each turn needs the server.
-pub(crate) struct Bystanders {
+pub struct Bystanders {
     turns: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
@@ -194,7 +188,7 @@ pub(crate) struct Bystanders {
 }
 
 impl Bystanders {
-    pub(crate) async fn of(cluster: &Cluster) -> Self {
+    pub async fn of(cluster: &Cluster) -> Self {
         let (turns, is_over) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let (mut tasks, mut clients) = (Vec::new(), Vec::new());
         for name in ["good-1", "good-2"] {
@@ -225,7 +219,7 @@ impl Bystanders {
     }
 
     /// Asserts that the bystanders still take turns.
-    pub(crate) async fn assert_progress(&self) {
+    pub async fn assert_progress(&self) {
         let before = self.turns.load(Ordering::SeqCst);
         let enough = async {
             while self.turns.load(Ordering::SeqCst) < before + 20 {
@@ -259,7 +253,7 @@ impl Bystanders {
     }
 
     /// Asserts that the bystanders took turns to the end, and lets them say goodbye.
-    pub(crate) async fn end(mut self) {
+    pub async fn end(mut self) {
         self.assert_progress().await;
         self.is_over.store(true, Ordering::SeqCst);
         for task in &mut self.tasks {
@@ -272,21 +266,21 @@ impl Bystanders {
 }
 
 /// One end of a connection, written by hand.
-pub(crate) struct Raw {
-    pub(crate) stream: TcpStream,
+pub struct Raw {
+    pub stream: TcpStream,
     codec: PacketCodec,
     input: BytesMut,
     /// What goes into the head of each packet.
-    pub(crate) stamp: Stamp,
-    pub(crate) wall_nanos: u64,
+    pub stamp: Stamp,
+    pub wall_nanos: u64,
 }
 
 impl Raw {
-    pub(crate) async fn connect(endpoint: &str) -> Self {
+    pub async fn connect(endpoint: &str) -> Self {
         Self::over(TcpStream::connect(endpoint).await.expect("connected"))
     }
 
-    pub(crate) fn over(stream: TcpStream) -> Self {
+    pub fn over(stream: TcpStream) -> Self {
         let mut codec = PacketCodec::new();
         codec.on_session();
         Self {
@@ -299,16 +293,16 @@ impl Raw {
     }
 
     /// Writes as much as is taken: the other side may close at any byte.
-    pub(crate) async fn bytes(&mut self, bytes: &[u8]) {
+    pub async fn bytes(&mut self, bytes: &[u8]) {
         let _ = within("the bytes are taken", self.stream.write_all(bytes)).await;
     }
 
-    pub(crate) async fn say(&mut self, body: Body) {
+    pub async fn say(&mut self, body: Body) {
         let bytes = self.packet(body);
         self.bytes(&bytes).await;
     }
 
-    pub(crate) fn packet(&mut self, body: Body) -> BytesMut {
+    pub fn packet(&mut self, body: Body) -> BytesMut {
         let packet = Packet {
             epoch: 0,
             stamp: self.stamp,
@@ -321,13 +315,13 @@ impl Raw {
     }
 
     /// Items from number `first` on.
-    pub(crate) async fn items(&mut self, first: u64, items: Vec<Item>) {
+    pub async fn items(&mut self, first: u64, items: Vec<Item>) {
         let ack = 0;
         self.say(Body::Data { ack, first, items }).await;
     }
 
     /// The next packet; `None` at the end of the connection.
-    pub(crate) async fn hear(&mut self) -> Option<Body> {
+    pub async fn hear(&mut self) -> Option<Body> {
         within("a packet or the end", async {
             loop {
                 if let Some(packet) = self.codec.decode(&mut self.input).expect("a packet") {
@@ -345,11 +339,7 @@ impl Raw {
     }
 
     /// The first packet that `f` makes something of.
-    pub(crate) async fn hear_until<R>(
-        &mut self,
-        what: &str,
-        mut f: impl FnMut(Body) -> Option<R>,
-    ) -> R {
+    pub async fn hear_until<R>(&mut self, what: &str, mut f: impl FnMut(Body) -> Option<R>) -> R {
         loop {
             let body = self.hear().await;
             let body = body.unwrap_or_else(|| panic!("the connection ended before {what}"));
@@ -360,7 +350,7 @@ impl Raw {
     }
 
     /// The first item that `f` makes something of.
-    pub(crate) async fn hear_item<R>(
+    pub async fn hear_item<R>(
         &mut self,
         what: &str,
         mut f: impl FnMut(&Message<Opaque>) -> Option<R>,
@@ -373,7 +363,7 @@ impl Raw {
     }
 
     /// Waits for the end of the connection, and returns the refusal that came before.
-    pub(crate) async fn refusal(&mut self) -> (RefuseCode, String) {
+    pub async fn refusal(&mut self) -> (RefuseCode, String) {
         let mut refusal = None;
         while let Some(body) = self.hear().await {
             if let Body::Refuse { code, text } = body {
@@ -384,12 +374,12 @@ impl Raw {
     }
 
     /// Waits for the end of the connection, whatever comes before.
-    pub(crate) async fn end(&mut self) {
+    pub async fn end(&mut self) {
         while self.hear().await.is_some() {}
     }
 }
 
-pub(crate) fn hello(name: &[u8]) -> Hello {
+pub fn hello(name: &[u8]) -> Hello {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     let mut ticket = Ticket::default();
     ticket.0[..8].copy_from_slice(&NEXT.fetch_add(1, Ordering::SeqCst).to_be_bytes());
@@ -405,7 +395,7 @@ pub(crate) fn hello(name: &[u8]) -> Hello {
     }
 }
 
-pub(crate) fn welcome(lease: Duration) -> Body {
+pub fn welcome(lease: Duration) -> Body {
     Body::Welcome(Welcome {
         version: WIRE_VERSION,
         name: b"false".to_vec(),
@@ -416,7 +406,7 @@ pub(crate) fn welcome(lease: Duration) -> Body {
     })
 }
 
-pub(crate) fn item(key: &[u8], message: Message<Opaque>) -> Item {
+pub fn item(key: &[u8], message: Message<Opaque>) -> Item {
     Item {
         type_id: RW,
         let_go: None,
@@ -426,17 +416,17 @@ pub(crate) fn item(key: &[u8], message: Message<Opaque>) -> Item {
     }
 }
 
-pub(crate) fn credit(shares: u64, intent: u64) -> Opaque {
+pub fn credit(shares: u64, intent: u64) -> Opaque {
     Opaque::of(&RwCredit { shares, intent })
 }
 
 /// All of a lock.
-pub(crate) fn all() -> Opaque {
+pub fn all() -> Opaque {
     credit(rm_rwlock::credit::SHARES, 1)
 }
 
 /// The order of request number `seq` of a peer by hand.
-pub(crate) fn order(seq: u64) -> Order {
+pub fn order(seq: u64) -> Order {
     Order {
         class: Class::New,
         stamp: Stamp(stamp_now().as_nanos()),
@@ -448,7 +438,7 @@ pub(crate) fn order(seq: u64) -> Order {
     }
 }
 
-pub(crate) fn want(seq: u64, level: Opaque) -> Message<Opaque> {
+pub fn want(seq: u64, level: Opaque) -> Message<Opaque> {
     Message::Want(Want {
         order: order(seq),
         version: Version(seq),
@@ -459,7 +449,7 @@ pub(crate) fn want(seq: u64, level: Opaque) -> Message<Opaque> {
     })
 }
 
-pub(crate) fn grant(want: &Want<Opaque>, delta: Opaque, fence: u64, limit: u64) -> Message<Opaque> {
+pub fn grant(want: &Want<Opaque>, delta: Opaque, fence: u64, limit: u64) -> Message<Opaque> {
     Message::Grant(Grant {
         loan: LoanId {
             epoch: 1,
@@ -476,7 +466,7 @@ pub(crate) fn grant(want: &Want<Opaque>, delta: Opaque, fence: u64, limit: u64) 
     })
 }
 
-pub(crate) fn give_back(delta: Opaque) -> Message<Opaque> {
+pub fn give_back(delta: Opaque) -> Message<Opaque> {
     let loan = LoanId {
         epoch: 1,
         counter: 1,
@@ -491,6 +481,6 @@ pub(crate) fn give_back(delta: Opaque) -> Message<Opaque> {
 }
 
 /// The text of an error.
-pub(crate) fn text<T: Debug, E: std::error::Error>(result: Result<T, E>) -> String {
+pub fn text<T: Debug, E: std::error::Error>(result: Result<T, E>) -> String {
     result.expect_err("an error").to_string()
 }

@@ -5,48 +5,43 @@ use std::net::TcpStream;
 
 use serde_json::Value;
 
-use super::{Daemon, PATIENCE};
+use super::Daemon;
+use crate::process::PATIENCE;
 
 /// The answer to a request.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) head: String,
-    pub(crate) body: String,
+pub struct Answer {
+    pub status: u16,
+    pub head: String,
+    pub body: String,
 }
 
 impl Answer {
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).expect("JSON")
     }
 }
 
 /// A daemon that serves HTTP, with those flags, and the address of its page.
-pub(crate) fn daemon(flags: &[&str]) -> (Daemon, String) {
+pub fn daemon(flags: &[&str]) -> (Daemon, String) {
     let daemon = Daemon::start_with(&[&["--http", "127.0.0.1:0"], flags].concat());
     let page = page(&daemon);
     (daemon, page)
 }
 
 /// The address of the page, which a daemon prints in its second line.
-pub(crate) fn page(daemon: &Daemon) -> String {
+pub fn page(daemon: &Daemon) -> String {
     let line = daemon.line().expect("it says where the page is");
     let event: Value = serde_json::from_str(&line).expect("an object");
     assert_eq!(event["event"], "page");
     event["address"].as_str().expect("an address").to_owned()
 }
 
-pub(crate) fn get(address: &str, path: &str) -> Answer {
+pub fn get(address: &str, path: &str) -> Answer {
     request(address, "GET", path, "", "")
 }
 
-pub(crate) fn request(
-    address: &str,
-    method: &str,
-    path: &str,
-    headers: &str,
-    body: &str,
-) -> Answer {
+pub fn request(address: &str, method: &str, path: &str, headers: &str, body: &str) -> Answer {
     let length = body.len();
     let host = match headers.contains("Host:") {
         true => String::new(),
@@ -61,7 +56,7 @@ pub(crate) fn request(
 }
 
 /// Sends that, and reads until the server closes the connection.
-pub(crate) fn send(address: &str, text: &str) -> Answer {
+pub fn send(address: &str, text: &str) -> Answer {
     let mut stream = TcpStream::connect(address).expect("it listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("set");
     // It may refuse and close before all of it is sent.

@@ -28,10 +28,10 @@ const COUNT: &str = "RM_TEST_COUNT";
 const MARK: &str = "part: ";
 
 /// What is done with thousands of locks comes within this, or never.
-pub(crate) const MANY: Duration = Duration::from_secs(120);
+pub const MANY: Duration = Duration::from_secs(120);
 
 /// A process with a part. It is killed with its owner.
-pub(crate) struct Process {
+pub struct Process {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
@@ -39,12 +39,12 @@ pub(crate) struct Process {
 impl Process {
     /// A process that takes the lock `x` to write, writes its value, says `held` with the token, uses it for as long as it is valid,
     /// and says `lost` with the time of its last use.
-    pub(crate) fn holder(endpoint: &str) -> Self {
+    pub fn holder(endpoint: &str) -> Self {
         Self::start("holder", |command| command.env(ENDPOINT, endpoint))
     }
 
     /// A process that takes turns with the lock `x` for as long as it lives, and says `goes` once it had the first.
-    pub(crate) fn flood(endpoint: &str, turns: Turns) -> Self {
+    pub fn flood(endpoint: &str, turns: Turns) -> Self {
         Self::start("flood", |command| {
             command
                 .env(ENDPOINT, endpoint)
@@ -53,7 +53,7 @@ impl Process {
     }
 
     /// A process that writes the values of so many locks, drops its client, and ends. `closes` says whether it closes it before.
-    pub(crate) fn writer(endpoint: &str, count: usize, closes: bool) -> Self {
+    pub fn writer(endpoint: &str, count: usize, closes: bool) -> Self {
         let part = if closes { "writer" } else { "hasty writer" };
         Self::start(part, |command| {
             command
@@ -63,12 +63,12 @@ impl Process {
     }
 
     /// A process that takes the lock `x` to write, lets go of it and of its client, and ends.
-    pub(crate) fn passer_by(endpoint: &str) -> Self {
+    pub fn passer_by(endpoint: &str) -> Self {
         Self::start("passer-by", |command| command.env(ENDPOINT, endpoint))
     }
 
     /// A process that serves, and says `listens` with its address, and `grace` with milliseconds.
-    pub(crate) fn server(dir: &Path, lease: Duration) -> Self {
+    pub fn server(dir: &Path, lease: Duration) -> Self {
         let lease = lease.as_millis().to_string();
         Self::start("server", |command| {
             command.env(DIR, dir).env(LEASE_MS, lease)
@@ -90,7 +90,7 @@ impl Process {
     }
 
     /// The value of the next line that begins with `word`.
-    pub(crate) async fn heard<V: FromStr>(&mut self, word: &str) -> V {
+    pub async fn heard<V: FromStr>(&mut self, word: &str) -> V {
         let heard = async {
             loop {
                 let line = self.lines.next_line().await.expect("text");
@@ -104,17 +104,17 @@ impl Process {
         within(word, heard).await
     }
 
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let id = self.child.id().expect("it runs");
         let id = Pid::from_raw(id.cast_signed()).expect("not zero");
         kill_process(id, signal).expect("sent");
     }
 
-    pub(crate) async fn ended(&mut self) {
+    pub async fn ended(&mut self) {
         self.ended_within(PATIENCE).await;
     }
 
-    pub(crate) async fn ended_within(&mut self, patience: Duration) {
+    pub async fn ended_within(&mut self, patience: Duration) {
         let ended = tokio::time::timeout(patience, self.child.wait()).await;
         ended.expect("the process ends").expect("waited for");
     }
@@ -122,15 +122,15 @@ impl Process {
 
 /// The way in which somebody takes turns with a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Turns {
-    pub(crate) writes: bool,
-    pub(crate) hold: Duration,
-    pub(crate) pause: Duration,
+pub struct Turns {
+    pub writes: bool,
+    pub hold: Duration,
+    pub pause: Duration,
 }
 
 impl Turns {
     /// One turn. Returns how long it waited.
-    pub(crate) async fn take(self, lock: &RwLock) -> Duration {
+    pub async fn take(self, lock: &RwLock) -> Duration {
         let asked = Instant::now();
         if self.writes {
             let _guard = lock.write().await.expect("granted");
@@ -146,7 +146,7 @@ impl Turns {
     }
 
     /// One turn after the other, without end.
-    pub(crate) async fn go_on(self, lock: &RwLock) {
+    pub async fn go_on(self, lock: &RwLock) {
         loop {
             self.take(lock).await;
             tokio::time::sleep(self.pause).await;
@@ -182,7 +182,7 @@ impl FromStr for Turns {
 }
 
 /// Plays the part that the environment names; without one, nothing.
-pub(crate) fn run() {
+pub fn run() {
     let Ok(part) = std::env::var(PART) else {
         return;
     };
@@ -249,7 +249,7 @@ async fn write() -> Client {
 }
 
 /// Writes a value of its own into each of so many locks.
-pub(crate) async fn write_values(client: &Client, count: usize) {
+pub async fn write_values(client: &Client, count: usize) {
     let mut writes = JoinSet::new();
     for n in 0..count {
         let lock = client.rw_lock(format!("v/{n}"));
@@ -263,7 +263,7 @@ pub(crate) async fn write_values(client: &Client, count: usize) {
 }
 
 /// The value of the lock of that number.
-pub(crate) fn value_of(n: usize) -> Vec<u8> {
+pub fn value_of(n: usize) -> Vec<u8> {
     format!("the value of {n}").into_bytes()
 }
 

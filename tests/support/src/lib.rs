@@ -1,0 +1,22 @@
+//! Fixtures that the tests and benchmarks of this workspace share.
+//!
+//! | Module | Feature | Contents |
+//! |---|---|---|
+//! | `built` | | paths of the programs, examples and C libraries of the workspace |
+//! | `process` | | child processes that are killed on drop |
+//! | `cli` | | `rmd`, `rmctl` and `libdlm` as real processes |
+//! | `pki` | `pki` | certificate authorities and certificates |
+//! | `proxy` | `proxy` | a TCP proxy that injects network faults |
+//! | `net` | `net` | in-process servers and clients, and scripted peers |
+//!
+//! Only `net` links `rm-net`. Functions panic on failure unless they return a `Result`.
+
+pub mod built;
+pub mod cli;
+#[cfg(feature = "net")]
+pub mod net;
+#[cfg(feature = "pki")]
+pub mod pki;
+pub mod process;
+#[cfg(feature = "proxy")]
+pub mod proxy;
