@@ -1,33 +1,17 @@
 //! Tests of `rmctl lock --file`: locks on files of this host, beside flock, without a server.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use rm_test_support::cli::rmctl;
-use rm_test_support::process::{code, finish, stderr, stdout};
+use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use tempfile::TempDir;
 
-/// A command that has said that it runs, and ends with its input.
-struct Running(Child);
-
-impl Running {
-    fn start(mut command: Command) -> Self {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().expect("it runs");
-        let mut line = String::new();
-        let output = child.stdout.take().expect("piped");
-        BufReader::new(output).read_line(&mut line).expect("a line");
-        assert_eq!(line, "runs\n");
-        Self(child)
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop(self.0.stdin.take());
-        self.0.wait().expect("it ends");
-    }
+/// Starts a command, and waits until it reports that it holds its lock.
+fn start(command: Command) -> Running {
+    let running = Running::start(command);
+    assert_eq!(running.lines.next().as_deref(), Some("runs"));
+    running
 }
 
 const HOLD: &str = "echo runs; read line";
@@ -46,7 +30,7 @@ fn lock(flags: &[&str], path: &Path, command: &[&str]) -> Command {
 #[test]
 fn two_scripts_and_flock_exclude_each_other_without_a_server() {
     let (_folder, path) = file();
-    let running = Running::start(lock(&[], &path, &["sh", "-c", HOLD]));
+    let mut running = start(lock(&[], &path, &["sh", "-c", HOLD]));
     let busy = finish(lock(&["-n", "-E", "42"], &path, &["true"]));
     assert_eq!(code(&busy), Some(42), "{}", stderr(&busy));
     assert!(
@@ -62,11 +46,12 @@ fn two_scripts_and_flock_exclude_each_other_without_a_server() {
             .status()
     };
     assert!(!flock("-s").expect("it runs").success());
-    drop(running);
+    running.close_stdin();
+    running.end();
     assert!(flock("-x").expect("it runs").success());
     let mut other = Command::new("flock");
     other.arg("-s").arg(&path).args(["-c", HOLD]);
-    let _other = Running::start(other);
+    let _other = start(other);
     assert_eq!(code(&finish(lock(&["-n"], &path, &["true"]))), Some(1));
     let shared = finish(lock(
         &["-s", "-n"],
@@ -79,8 +64,8 @@ fn two_scripts_and_flock_exclude_each_other_without_a_server() {
 #[test]
 fn when_rmctl_is_killed_the_file_is_free_once_its_command_is_dead() {
     let (_folder, path) = file();
-    let mut running = Running::start(lock(&[], &path, &["sh", "-c", "echo runs; sleep 1000"]));
-    running.0.kill().expect("killed");
+    let mut running = start(lock(&[], &path, &["sh", "-c", "echo runs; sleep 1000"]));
+    running.child.kill().expect("killed");
     let next = finish(lock(&["-w", "20"], &path, &["true"]));
     assert_eq!(code(&next), Some(0), "{}", stderr(&next));
 }

@@ -7,7 +7,8 @@ use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
 
 use rm_test_support::cli::{Daemon, RMCTL, RMD, rmctl, rmd};
-use rm_test_support::process::{Lines, Running, code, finish, pid, stderr};
+use rm_test_support::pki::SelfSigned;
+use rm_test_support::process::{Listening, Running, code, finish, pid, stderr};
 use rustix::process::{Signal, test_kill_process};
 use serde_json::Value;
 
@@ -104,8 +105,8 @@ fn a_file_in_another_encoding_is_to_be_saved_as_utf_8() {
 fn the_command_runs_though_a_file_of_rmctl_was_moved_while_it_waited() {
     let dir = tempfile::tempdir().expect("a directory");
     let (rules, gone) = (dir.path().join("ca.pem"), dir.path().join("gone.pem"));
-    let key = rcgen::generate_simple_self_signed(vec!["localhost".into()]).expect("made");
-    std::fs::write(&rules, key.cert.pem()).expect("written");
+    let certificate = SelfSigned::new(&["localhost"], Some("localhost"));
+    std::fs::write(&rules, certificate.pem).expect("written");
     let socket = format!("unix:{}", dir.path().join("s").display());
     let mut server = Daemon::start_with(&["--listen", &socket]);
     server.address = socket;
@@ -145,21 +146,17 @@ fn a_server_whose_log_nobody_reads_goes_on() {
             "--data-dir",
         ])
         .arg(dir.path())
-        .stdout(Stdio::piped())
         .stderr(log.try_clone().expect("a copy"));
     log.write_all(&vec![b'.'; 60_000]).expect("there is room");
     drop(log);
-    let mut server = command.spawn().expect("started");
-    let lines = Lines::of(server.stdout.take().expect("piped"));
-    let ready: Value = serde_json::from_str(&lines.next().expect("it listens")).expect("an object");
+    let mut server = Listening::start(&mut command).expect("it listens");
     for turn in 0..20 {
         let mut command = rmctl(&["lock", "x", "--", "true"]);
-        command.env("RM_ENDPOINTS", ready["address"].as_str().expect("text"));
+        command.env("RM_ENDPOINTS", &server.address);
         let output = finish(command);
         assert_eq!(code(&output), Some(0), "{turn}: {}", stderr(&output));
     }
-    server.kill().expect("killed");
-    server.wait().expect("waited for");
+    server.child.kill_and_wait();
     drop::<OwnedFd>(unread);
 }
 

@@ -5,17 +5,16 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
-use std::process::Child;
 
 use rm_test_support::cli::{Daemon, RMCTL};
-use rm_test_support::process::{Lines, program};
+use rm_test_support::process::{ChildGuard, Lines, program};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 /// A person before a terminal on which `rmctl lock x -- sh -c script` runs.
 struct Person {
     keys: File,
     screen: Lines,
-    child: Child,
+    child: ChildGuard,
 }
 
 impl Person {
@@ -41,7 +40,7 @@ impl Person {
             .stdin(terminal())
             .stdout(terminal())
             .stderr(terminal());
-        let child = command.spawn().expect("util-linux has setsid");
+        let child = ChildGuard::spawn(&mut command).expect("util-linux has setsid");
         // Else the terminal would stay open as long as the command does.
         drop(command);
         let keys = File::from(master);

@@ -3,11 +3,12 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Write as _};
-use std::process::Child;
 use std::sync::{Arc, Condvar, Mutex};
 
 use rm_test_support::cli::{Daemon, RMCTL, objects};
-use rm_test_support::process::{PATIENCE, Running, code, program, send, stderr, stdout};
+use rm_test_support::process::{
+    ChildGuard, PATIENCE, Running, code, program, send, stderr, stdout,
+};
 use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
@@ -23,7 +24,7 @@ type Drawn = Arc<(Mutex<String>, Condvar)>;
 struct Person {
     keys: File,
     drawn: Drawn,
-    child: Child,
+    child: ChildGuard,
 }
 
 impl Person {
@@ -55,7 +56,7 @@ impl Person {
             .stdin(terminal())
             .stdout(terminal())
             .stderr(terminal());
-        let child = command.spawn().expect("util-linux has setsid");
+        let child = ChildGuard::spawn(&mut command).expect("util-linux has setsid");
         // Else the terminal would stay open as long as the command does.
         drop(command);
         let keys = File::from(master);

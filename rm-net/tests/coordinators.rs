@@ -5,10 +5,8 @@
 
 #![cfg(all(feature = "etcd", unix))]
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rm_core::session::lease::LeaseTerms;
 use rm_core::time::Time;
 use rm_core::view::{MemberState, View};
@@ -18,8 +16,8 @@ use rm_net::coordinator::{
     State,
 };
 use rm_net::testing::Etcd;
+use rm_test_support::pki::{Authority, Good, Pki};
 use rm_test_support::proxy::{Cable, Proxy};
-use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -425,54 +423,36 @@ async fn a_user_logs_in_again_when_its_token_is_void_and_a_wrong_password_is_nam
     assert!(problem.to_string().contains("/elsewhere/"), "{problem}");
 }
 
-/// An authority, and certificates of it, in a directory.
-struct Certificates {
-    dir: TempDir,
+/// Creates a certificate authority, and issues a server and a client certificate.
+fn certificates() -> Pki {
+    let (pki, authority) = (Pki::new(), Authority::new("ca"));
+    pki.trust("ca.pem", &[&authority]);
+    for file in ["server", "client"] {
+        pki.issue(file, &authority, &["localhost", "127.0.0.1"], Good::Long);
+    }
+    pki
 }
 
-impl Certificates {
-    fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        let mut params = CertificateParams::new(Vec::new()).expect("parameters");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("a key");
-        let authority = CertifiedIssuer::self_signed(params, key).expect("an authority");
-        std::fs::write(dir.path().join("ca.pem"), authority.pem()).expect("written");
-        for who in ["server", "client"] {
-            let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-            let params = CertificateParams::new(names).expect("parameters");
-            let key = KeyPair::generate().expect("a key");
-            let certificate = params.signed_by(&key, &authority).expect("signed");
-            let file = |end: &str| dir.path().join(format!("{who}{end}"));
-            std::fs::write(file(".pem"), certificate.pem()).expect("written");
-            std::fs::write(file(".key"), key.serialize_pem()).expect("written");
-        }
-        Self { dir }
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    fn tls(&self) -> EtcdTls {
-        EtcdTls {
-            ca: self.file("ca.pem"),
-            identity: Some((self.file("client.pem"), self.file("client.key"))),
-            server_name: None,
-        }
+fn client_tls(pki: &Pki) -> EtcdTls {
+    EtcdTls {
+        ca: pki.path("ca.pem"),
+        identity: Some((pki.path("client.pem"), pki.path("client.key"))),
+        server_name: None,
     }
 }
 
 #[tokio::test]
 async fn over_tls_both_sides_show_certificates_and_a_stranger_is_named() {
-    let ours = Certificates::new();
+    let ours = certificates();
     let etcd = Etcd::start_tls(
-        &ours.file("ca.pem"),
-        &ours.file("server.pem"),
-        &ours.file("server.key"),
+        &ours.path("ca.pem"),
+        &ours.path("server.pem"),
+        &ours.path("server.key"),
     );
     let Some(etcd) = etcd else { return };
-    let secure = config(&etcd.endpoint()).with_tls(ours.tls()).expect("TLS");
+    let secure = config(&etcd.endpoint())
+        .with_tls(client_tls(&ours))
+        .expect("TLS");
     let mut a = Node::start(secure.clone(), "a");
     a.until_members("a").await;
     let health = EtcdCoordinator::check(&secure).await;
@@ -482,8 +462,8 @@ async fn over_tls_both_sides_show_certificates_and_a_stranger_is_named() {
         !health.version.is_empty() && !health.warnings.iter().any(|it| it.contains("encrypted"))
     );
 
-    let theirs = Certificates::new();
-    let mut strange = theirs.tls();
+    let theirs = certificates();
+    let mut strange = client_tls(&theirs);
     let stranger = config(&etcd.endpoint())
         .with_tls(strange.clone())
         .expect("TLS");
@@ -497,7 +477,7 @@ async fn over_tls_both_sides_show_certificates_and_a_stranger_is_named() {
         matches!(*problem, CoordinatorError::Tls { .. }),
         "{problem}"
     );
-    strange.ca = ours.file("ca.pem");
+    strange.ca = ours.path("ca.pem");
     let unknown = config(&etcd.endpoint()).with_tls(strange).expect("TLS");
     let mut c = Node::start(unknown, "c");
     let problem = c

@@ -8,8 +8,7 @@ mod pool;
 #[path = "../examples/seats/mod.rs"]
 mod seats;
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use journal::{APPEND, Journal, READ};
 use pool::Pool;
@@ -18,6 +17,7 @@ use rm_core::runtime::{Acquire, Ask, Held};
 use rm_core::testing::script::Language;
 use rm_net::Node;
 use rm_test_support::built::example;
+use rm_test_support::process::Listening;
 use rm_types::id_range::Count;
 use seats::{Seats, Train};
 
@@ -78,7 +78,9 @@ async fn a_journal_that_nobody_uses_is_there_for_either_mode_at_once() {
 #[test]
 fn the_type_works_over_a_daemon_that_registered_it() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut server = Server::start(&dir);
+    let mut command = Command::new(example("rm-net", "seats_server"));
+    command.args(["--json", "--listen", "127.0.0.1:0", "--data-dir"]);
+    let mut server = Listening::start(command.arg(dir.path())).expect("it starts");
     let client = Command::new(example("rm-net", "seats_client"))
         .arg(&server.address)
         .output()
@@ -92,36 +94,6 @@ fn the_type_works_over_a_daemon_that_registered_it() {
     assert!(second.starts_with("seat 2 is held by "), "{second}");
     assert!(third.starts_with("seats 1 to 3, token "), "{third}");
     server.child.kill().expect("it runs");
-}
-
-/// The example daemon, on a port of the system's choice.
-struct Server {
-    child: Child,
-    address: String,
-}
-
-impl Server {
-    fn start(dir: &tempfile::TempDir) -> Self {
-        let mut child = Command::new(example("rm-net", "seats_server"))
-            .args(["--json", "--listen", "127.0.0.1:0", "--data-dir"])
-            .arg(dir.path())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("it starts");
-        let mut line = String::new();
-        let out = child.stdout.as_mut().expect("piped");
-        BufReader::new(out).read_line(&mut line).expect("a line");
-        let ready: serde_json::Value = serde_json::from_str(&line).expect("an object");
-        let address = ready["address"].as_str().expect("an address").to_owned();
-        Self { child, address }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 #[test]

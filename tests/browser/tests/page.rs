@@ -6,11 +6,11 @@
 
 use std::env;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rm_test_support::cli::{Daemon, http};
-use rm_test_support::process::{Lines, PATIENCE, Running};
+use rm_test_support::process::{ChildGuard, PATIENCE, Running};
 use tempfile::TempDir;
 use thirtyfour::Key;
 use thirtyfour::prelude::*;
@@ -22,8 +22,8 @@ const HOSTILE: &str = "<img src=x onerror=\"document.title='owned'\">";
 
 /// A browser and what drives it. Both end with it.
 struct Browser {
+    _process: ChildGuard,
     driver: WebDriver,
-    process: Child,
     _dir: TempDir,
 }
 
@@ -40,13 +40,13 @@ impl Browser {
             return None;
         }
         let dir = tempfile::tempdir().expect("a directory");
-        let mut process = Command::new(&chromedriver)
+        let mut command = Command::new(&chromedriver);
+        command
             .arg("--port=0")
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("started");
-        let lines = Lines::of(process.stdout.take().expect("piped"));
+            .stderr(Stdio::null());
+        let mut process = ChildGuard::spawn(&mut command).expect("started");
+        let lines = process.stdout_lines();
         let line = lines
             .find("started successfully on port")
             .expect("it says its port");
@@ -80,8 +80,8 @@ impl Browser {
         }
         let driver = WebDriver::new(format!("http://127.0.0.1:{port}"), wanted).await;
         Some(Self {
+            _process: process,
             driver: driver.expect("a browser"),
-            process,
             _dir: dir,
         })
     }
@@ -122,13 +122,6 @@ impl Browser {
 
     async fn end(self) {
         self.driver.clone().quit().await.expect("it ends");
-    }
-}
-
-impl Drop for Browser {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
     }
 }
 

@@ -1,6 +1,7 @@
 //! Child processes that are killed on drop, and reads of their output that time out.
 
-use std::io::{BufRead as _, BufReader, Read};
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::ops::{Deref, DerefMut};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver};
@@ -8,23 +9,111 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 
-/// Nothing here takes as long; whoever waits longer has found a fault.
+/// The timeout for a line of output and for the exit of a process.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A process whose output is read line by line. It is killed at the end.
-pub struct Running {
-    pub child: Child,
+/// A child process that is killed and reaped on drop. Dereferences to [`Child`].
+#[derive(Debug)]
+pub struct ChildGuard(Child);
+
+impl ChildGuard {
+    /// Starts `command` with the standard streams that it is configured with.
+    pub fn spawn(command: &mut Command) -> io::Result<Self> {
+        command.spawn().map(Self)
+    }
+
+    /// Takes the standard output of the process, which must be piped.
+    pub fn stdout_lines(&mut self) -> Lines {
+        Lines::of(self.stdout.take().expect("standard output is piped"))
+    }
+
+    /// Sends a signal to the process.
+    pub fn signal(&self, signal: Signal) {
+        send(self, signal);
+    }
+
+    /// Kills the process if it is still running, and waits for it to exit.
+    pub fn kill_and_wait(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+impl Deref for ChildGuard {
+    type Target = Child;
+
+    fn deref(&self) -> &Child {
+        &self.0
+    }
+}
+
+impl DerefMut for ChildGuard {
+    fn deref_mut(&mut self) -> &mut Child {
+        &mut self.0
+    }
+}
+
+impl Drop for ChildGuard {
+    fn drop(&mut self) {
+        self.kill_and_wait();
+    }
+}
+
+/// A server process that has reported its address, as `rmd --json` does. Killed on drop.
+#[derive(Debug)]
+pub struct Listening {
+    /// The process.
+    pub child: ChildGuard,
+    /// The address on which the server listens.
+    pub address: String,
+    /// The first line of standard output.
+    pub event: Value,
+    /// The remaining lines of standard output.
     pub lines: Lines,
+}
+
+impl Listening {
+    /// Starts `command`, and waits for its first line: a JSON object with the field `address`.
+    pub fn start(command: &mut Command) -> Result<Self, String> {
+        let child = ChildGuard::spawn(command.stdout(Stdio::piped()));
+        let mut child = child.map_err(|error| format!("cannot start {command:?}: {error}"))?;
+        let lines = child.stdout_lines();
+        let line = lines.next().unwrap_or_default();
+        let event: Value = serde_json::from_str(&line).unwrap_or_default();
+        let Some(address) = event["address"].as_str().map(str::to_owned) else {
+            return Err(format!(
+                "{command:?} printed {line:?} instead of its address"
+            ));
+        };
+        Ok(Self {
+            child,
+            address,
+            event,
+            lines,
+        })
+    }
+}
+
+/// A process whose standard streams are all piped. Killed on drop.
+#[derive(Debug)]
+pub struct Running {
+    /// The process.
+    pub child: ChildGuard,
+    /// Standard output.
+    pub lines: Lines,
+    /// Standard error.
     pub errors: Lines,
 }
 
 impl Running {
+    /// Starts `command`.
     pub fn start(mut command: Command) -> Self {
         command.stdin(Stdio::piped());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("started");
-        let lines = Lines::of(child.stdout.take().expect("piped"));
+        let mut child = ChildGuard::spawn(&mut command).expect("started");
+        let lines = child.stdout_lines();
         let errors = Lines::of(child.stderr.take().expect("piped"));
         Self {
             child,
@@ -33,34 +122,31 @@ impl Running {
         }
     }
 
+    /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
-        send(&self.child, signal);
+        self.child.signal(signal);
     }
 
+    /// Closes the standard input of the process.
     pub fn close_stdin(&mut self) {
         drop(self.child.stdin.take());
     }
 
-    /// Waits for its end.
+    /// Discards the remaining output, and waits for the process to exit.
     pub fn end(&mut self) -> ExitStatus {
-        // All its output has an end first; then so has it.
+        // Reading has a timeout, and waiting has none.
         while self.lines.next().is_some() {}
         while self.errors.next().is_some() {}
         self.child.wait().expect("waited for")
     }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
-/// Lines that a thread reads.
+/// The lines of a stream, read by a background thread.
+#[derive(Debug)]
 pub struct Lines(Mutex<Receiver<String>>);
 
 impl Lines {
+    /// Starts reading from `source`.
     pub fn of(source: impl Read + Send + 'static) -> Self {
         let (line, lines) = mpsc::channel();
         thread::spawn(move || {
@@ -73,7 +159,9 @@ impl Lines {
         Self(Mutex::new(lines))
     }
 
-    /// The next line; `None` at the end, which comes when the last process that could write has ended.
+    /// Returns the next line, or `None` once every writer has closed the stream.
+    ///
+    /// Panics if neither happens within [`PATIENCE`].
     pub fn next(&self) -> Option<String> {
         let lines = self.0.lock().expect("no reader panicked");
         match lines.recv_timeout(PATIENCE) {
@@ -83,16 +171,16 @@ impl Lines {
         }
     }
 
-    /// The next line with `part` in it.
+    /// Skips to the next line that contains `part`, and returns that line.
     pub fn find(&self, part: &str) -> Option<String> {
         std::iter::from_fn(|| self.next()).find(|line| line.contains(part))
     }
 }
 
-/// A program with Ctrl-C, Ctrl-\ and the hangup as a terminal has them.
+/// Returns a command that runs `path` with default handling of SIGHUP, SIGINT and SIGQUIT.
 ///
-/// A test run in the background of a shell, or by `nohup`, inherits them ignored, and the programs leave alone what was
-/// ignored when they started.
+/// Tests that run in the background of a shell or under `nohup` inherit these signals as ignored,
+/// and `rmd` and `rmctl` keep ignoring such signals.
 pub fn program(path: &str) -> Command {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -106,7 +194,7 @@ pub fn program(path: &str) -> Command {
     command
 }
 
-/// Runs a process to its end, which must come.
+/// Runs `command` to completion. Kills it and panics if it runs longer than [`PATIENCE`].
 pub fn finish(mut command: Command) -> Output {
     command.stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -123,22 +211,27 @@ pub fn finish(mut command: Command) -> Output {
     }
 }
 
+/// Returns the exit code, or `None` if a signal terminated the process.
 pub fn code(output: &Output) -> Option<i32> {
     output.status.code()
 }
 
+/// Returns standard output as text.
 pub fn stdout(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
+/// Returns standard error as text.
 pub fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
+/// Returns the process ID of `child`.
 pub fn pid(child: &Child) -> Pid {
     Pid::from_raw(child.id().cast_signed()).expect("no process has the number 0")
 }
 
+/// Sends a signal to `child`, which must not have been reaped.
 pub fn send(child: &Child, signal: Signal) {
     kill_process(pid(child), signal).expect("it was not waited for yet");
 }

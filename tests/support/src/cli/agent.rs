@@ -1,26 +1,30 @@
-//! Agents of hosts: as many as a test wants, on one machine.
+//! Host agents. A test simulates several hosts by starting one agent for each.
 
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 
-use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{Daemon, RMD, rmctl};
-use crate::process::{Lines, finish, program};
+use crate::process::{ChildGuard, Listening, finish, program};
 
-/// An agent in a runtime directory of its own. It is killed at the end.
+/// An `rmd --agent` process with its own runtime directory. Killed on drop.
+#[derive(Debug)]
 pub struct Agent {
-    pub child: Child,
+    /// The process.
+    pub child: ChildGuard,
+    /// The address on which the agent listens.
     pub address: String,
+    /// The directory that stands in for `XDG_RUNTIME_DIR`.
     pub runtime_dir: TempDir,
 }
 
 impl Agent {
+    /// Starts an agent that borrows from `server`.
     pub fn of(server: &Daemon, lease: &str) -> Self {
         Self::with(server, lease, &[])
     }
 
-    /// The same, with those flags.
+    /// Starts an agent with additional flags.
     pub fn with(server: &Daemon, lease: &str, flags: &[&str]) -> Self {
         Self::wrapped(&[], server, lease, flags)
     }
@@ -41,11 +45,13 @@ impl Agent {
         let mut command = wrapped_agent(wrapper, &runtime_dir);
         command.args(["--creditor", &server.address, "--lease", lease]);
         command.args(flags);
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("started");
-        let line = Lines::of(child.stdout.take().expect("piped")).next();
-        let ready: Value = serde_json::from_str(&line.expect("a line")).expect("an object");
-        assert_eq!(ready["event"], "relaying");
-        let address = ready["address"].as_str().expect("an address").to_owned();
+        let Listening {
+            child,
+            address,
+            event,
+            ..
+        } = Listening::start(&mut command).expect("the agent starts");
+        assert_eq!(event["event"], "relaying");
         Self {
             child,
             address,
@@ -53,38 +59,33 @@ impl Agent {
         }
     }
 
-    /// A successor where it was.
+    /// Replaces the agent with a new process in the same runtime directory.
     pub fn start_again(&mut self, server: &Daemon, lease: &str, flags: &[&str]) {
         let new = tempfile::tempdir().expect("a directory");
         let old = std::mem::replace(&mut self.runtime_dir, new);
         *self = Self::start(&[], old, server, lease, flags);
     }
 
+    /// Kills the agent, and waits for it to exit.
     pub fn kill(&mut self) {
         self.child.kill().expect("killed");
         self.child.wait().expect("waited for");
     }
 
-    /// `rmctl` that is told of no server.
+    /// Returns an `rmctl` command that finds this agent through the runtime directory.
     pub fn rmctl(&self, args: &[&str]) -> Command {
         let mut command = rmctl(args);
         command.env("XDG_RUNTIME_DIR", self.runtime_dir.path());
         command
     }
 
+    /// Runs `rmctl` against this agent to completion.
     pub fn run(&self, args: &[&str]) -> Output {
         finish(self.rmctl(args))
     }
 }
 
-impl Drop for Agent {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
-/// `rmd --agent` that listens where it does when nothing else is said.
+/// Returns an `rmd --agent` command that listens on the default socket in `runtime_dir`.
 pub fn agent(runtime_dir: &TempDir) -> Command {
     wrapped_agent(&[], runtime_dir)
 }

@@ -1,4 +1,4 @@
-//! An HTTP client whose requests are byte for byte as a test wants them.
+//! A minimal HTTP client that lets a test control every byte of a request.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,28 +8,32 @@ use serde_json::Value;
 use super::Daemon;
 use crate::process::PATIENCE;
 
-/// The answer to a request.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
+    /// The status code.
     pub status: u16,
+    /// The status line and the headers, in lowercase.
     pub head: String,
+    /// The body.
     pub body: String,
 }
 
 impl Answer {
+    /// Parses the body as JSON.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).expect("JSON")
     }
 }
 
-/// A daemon that serves HTTP, with those flags, and the address of its page.
+/// Starts a daemon that serves HTTP, and returns it with its HTTP address.
 pub fn daemon(flags: &[&str]) -> (Daemon, String) {
     let daemon = Daemon::start_with(&[&["--http", "127.0.0.1:0"], flags].concat());
     let page = page(&daemon);
     (daemon, page)
 }
 
-/// The address of the page, which a daemon prints in its second line.
+/// Reads the HTTP address from the second line of the daemon's output.
 pub fn page(daemon: &Daemon) -> String {
     let line = daemon.line().expect("it says where the page is");
     let event: Value = serde_json::from_str(&line).expect("an object");
@@ -37,10 +41,12 @@ pub fn page(daemon: &Daemon) -> String {
     event["address"].as_str().expect("an address").to_owned()
 }
 
+/// Sends a `GET` request.
 pub fn get(address: &str, path: &str) -> Answer {
     request(address, "GET", path, "", "")
 }
 
+/// Sends a request. Each line of `headers` must end with CRLF.
 pub fn request(address: &str, method: &str, path: &str, headers: &str, body: &str) -> Answer {
     let length = body.len();
     let host = match headers.contains("Host:") {
@@ -55,11 +61,11 @@ pub fn request(address: &str, method: &str, path: &str, headers: &str, body: &st
     )
 }
 
-/// Sends that, and reads until the server closes the connection.
+/// Sends `text` verbatim, and reads until the server closes the connection.
 pub fn send(address: &str, text: &str) -> Answer {
     let mut stream = TcpStream::connect(address).expect("it listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("set");
-    // It may refuse and close before all of it is sent.
+    // The server may reject the request and close the connection before the write completes.
     let _ = stream.write_all(text.as_bytes());
     let mut bytes = Vec::new();
     let _ = stream.read_to_end(&mut bytes);

@@ -11,14 +11,16 @@ use super::agent::Agent;
 use crate::built;
 use crate::process::program;
 
-/// One of the two libraries: the name of its file, and the flag for programs that use it.
+/// A variant of the C library.
 #[derive(Clone, Copy, Debug)]
 pub enum Library {
+    /// `libdlm`, which uses threads.
     Threads,
+    /// `libdlm_lt`, which does not use threads.
     NoThreads,
 }
 
-/// The folder with both, as an installation has them.
+/// A folder that contains both libraries under their installed names.
 static INSTALLED: LazyLock<TempDir> = LazyLock::new(|| {
     let folder = tempfile::tempdir().expect("a directory");
     for (file, package) in [("libdlm", "rm-libdlm"), ("libdlm_lt", "rm-libdlm/lt")] {
@@ -29,12 +31,13 @@ static INSTALLED: LazyLock<TempDir> = LazyLock::new(|| {
     folder
 });
 
-/// The folder with both libraries.
+/// Returns the folder that contains both libraries.
 pub fn folder() -> &'static Path {
     INSTALLED.path()
 }
 
 impl Library {
+    /// Returns the path of the shared object.
     pub fn path(self) -> PathBuf {
         folder().join(match self {
             Self::Threads => "libdlm.so.3",
@@ -42,12 +45,12 @@ impl Library {
         })
     }
 
-    /// Compiles `every_function.c` for it, into a folder.
+    /// Compiles `every_function.c` against this library, and returns the path of the program.
     pub fn compile(self, into: &Path) -> PathBuf {
         self.compile_file("every_function.c", into)
     }
 
-    /// Compiles a file of `tests/c` for this library, into a folder.
+    /// Compiles a file from this package's `c` folder, and returns the path of the program.
     pub fn compile_file(self, source: &str, into: &Path) -> PathBuf {
         let package = Path::new(env!("CARGO_MANIFEST_DIR"));
         let compiled = into.join("program");
@@ -69,7 +72,7 @@ impl Library {
     }
 }
 
-/// A C program of this host.
+/// Returns a command that runs the C program at `path` against the agent `host`.
 pub fn run_at(host: &Agent, path: &Path, args: &[&str]) -> Command {
     let mut command = program(&path.display().to_string());
     command.args(args);

@@ -1,4 +1,4 @@
-//! Fixtures of the tests with real processes: a daemon of one's own, and waits that end.
+//! Fixtures that run `rmd` and `rmctl` as real processes.
 
 pub mod agent;
 pub mod http;
@@ -6,7 +6,7 @@ pub mod library;
 pub mod schema;
 
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::LazyLock;
 
 use rustix::process::Signal;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::built;
-use crate::process::{Lines, Running, finish, program, send, stdout};
+use crate::process::{ChildGuard, Lines, Listening, Running, finish, program, stdout};
 
 /// The path of `rmctl`.
 pub static RMCTL: LazyLock<String> =
@@ -22,28 +22,35 @@ pub static RMCTL: LazyLock<String> =
 /// The path of `rmd`.
 pub static RMD: LazyLock<String> = LazyLock::new(|| built::program("rmd").display().to_string());
 
-/// A daemon on a port the system picked, with a directory of its own. It is killed at the end.
+/// An `rmd` process on a free port, with a temporary directory. Killed on drop.
+#[derive(Debug)]
 pub struct Daemon {
-    pub child: Child,
+    /// The process.
+    pub child: ChildGuard,
+    /// The address on which the daemon listens.
     pub address: String,
+    /// The temporary directory. The data directory is its subdirectory `data`.
     pub dir: TempDir,
     lines: Lines,
 }
 
 impl Daemon {
+    /// Starts a daemon with a lease of 15 seconds.
     pub fn start() -> Self {
         Self::start_with_lease("15s")
     }
 
+    /// Starts a daemon with the given lease.
     pub fn start_with_lease(lease: &str) -> Self {
         Self::start_with(&["--lease", lease])
     }
 
+    /// Starts a daemon with additional flags.
     pub fn start_with(flags: &[&str]) -> Self {
         Self::start_on(tempfile::tempdir().expect("a directory"), flags)
     }
 
-    /// The same, with its standard error in a pipe.
+    /// Starts a daemon with additional flags, and pipes its standard error.
     pub fn start_heard(flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         Self::start_by(dir, flags, |command| {
@@ -59,11 +66,12 @@ impl Daemon {
         let mut command = rmd(&dir.path().join("data"));
         command.args(flags);
         change(&mut command);
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("started");
-        let lines = Lines::of(child.stdout.take().expect("piped"));
-        let line = lines.next().expect("the daemon says where it listens");
-        let ready: Value = serde_json::from_str(&line).expect("an object");
-        let address = ready["address"].as_str().expect("an address").to_owned();
+        let Listening {
+            child,
+            address,
+            lines,
+            ..
+        } = Listening::start(&mut command).expect("rmd starts");
         Self {
             child,
             address,
@@ -72,12 +80,12 @@ impl Daemon {
         }
     }
 
-    /// Kills it, and starts it again on its directory and another port.
+    /// Kills the daemon, and restarts it with the same directory on another port.
     pub fn kill_and_start_again(&mut self, lease: &str) {
         self.kill_and_start_again_with(&["--lease", lease]);
     }
 
-    /// The same, with those flags.
+    /// Restarts the daemon in the same way, with the given flags.
     pub fn kill_and_start_again_with(&mut self, flags: &[&str]) {
         self.child.kill().expect("killed");
         self.child.wait().expect("waited for");
@@ -85,19 +93,19 @@ impl Daemon {
         *self = Self::start_on(std::mem::replace(&mut self.dir, new), flags);
     }
 
-    /// `rmctl` for this daemon.
+    /// Returns an `rmctl` command that connects to this daemon.
     pub fn rmctl(&self, args: &[&str]) -> Command {
         let mut command = rmctl(args);
         command.env("RM_ENDPOINTS", &self.address);
         command
     }
 
-    /// Runs `rmctl` to its end.
+    /// Runs `rmctl` against this daemon to completion.
     pub fn run(&self, args: &[&str]) -> Output {
         finish(self.rmctl(args))
     }
 
-    /// Starts `rmctl lock .. -- sh -c script`, and waits until the script says `in`.
+    /// Starts `rmctl lock LOCK.. -- sh -c SCRIPT`, and waits until the lock is held.
     pub fn hold(&self, lock: &[&str], script: &str) -> Running {
         let mut args = vec!["lock"];
         args.extend_from_slice(lock);
@@ -108,36 +116,30 @@ impl Daemon {
         running
     }
 
+    /// Sends a signal to the daemon.
     pub fn signal(&self, signal: Signal) {
-        send(&self.child, signal);
+        self.child.signal(signal);
     }
 
-    /// The next line of its standard output.
+    /// Returns the next line of the daemon's standard output.
     pub fn line(&self) -> Option<String> {
         self.lines.next()
     }
 }
 
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
-/// `rmctl` without an environment that would change what it does.
+/// Returns an `rmctl` command that does not inherit `RM_ENDPOINTS`.
 pub fn rmctl(args: &[&str]) -> Command {
     let mut command = program(&RMCTL);
     command.env_remove("RM_ENDPOINTS").args(args);
     command
 }
 
-/// `rmd` on a port the system picks, speaking JSON.
+/// Returns an `rmd` command that listens on a free port and prints JSON.
 pub fn rmd(data: &Path) -> Command {
     rmd_at("127.0.0.1:0", data)
 }
 
-/// The same, at that address.
+/// Returns an `rmd` command that listens on `address` and prints JSON.
 pub fn rmd_at(address: &str, data: &Path) -> Command {
     let mut command = program(&RMD);
     for name in [
@@ -159,7 +161,7 @@ pub fn rmd_at(address: &str, data: &Path) -> Command {
     command
 }
 
-/// The objects in its output, one a line.
+/// Parses each line of standard output as JSON.
 pub fn objects(output: &Output) -> Vec<Value> {
     let text = stdout(output);
     let lines = text.lines();

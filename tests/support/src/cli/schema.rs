@@ -1,11 +1,11 @@
-//! The check of what programs print against `rmctl schema`.
+//! Validation of JSON output against `rmctl schema`.
 
 use serde_json::Value;
 
 use super::{objects, rmctl};
 use crate::process::{code, finish, stderr};
 
-/// The schemas of what a command prints; of `""`, of what all print on standard error.
+/// Returns the schemas of a command's output. `""` selects the schemas of standard error.
 pub fn schemas(command: &str) -> Vec<Value> {
     let output = finish(rmctl(&["schema"]));
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
@@ -17,12 +17,12 @@ pub fn schemas(command: &str) -> Vec<Value> {
         .collect()
 }
 
-/// Collects what is wrong with a value, by as much of JSON Schema as is used here. Fields that the schema does not know are wrong.
+/// Collects violations of the supported subset of JSON Schema. Unknown fields are violations.
 fn faults(root: &Value, schema: &Value, value: &Value, path: &str, found: &mut Vec<String>) {
     if let Some(of) = schema["$ref"].as_str() {
         let pointer = of.trim_start_matches('#');
         let mut target = root.pointer(pointer).expect("a definition").clone();
-        // What stands beside a reference adds to it.
+        // Properties next to a reference extend the referenced definition.
         for (name, property) in schema["properties"].as_object().into_iter().flatten() {
             target["properties"][name] = property.clone();
         }
@@ -92,7 +92,7 @@ fn faults(root: &Value, schema: &Value, value: &Value, path: &str, found: &mut V
     }
 }
 
-/// Compares an object with what its command may print.
+/// Asserts that `object` matches one of the schemas of `command`.
 pub fn check(command: &str, schemas: &[Value], object: &Value) {
     let tries = schemas.iter().map(|schema| {
         let mut found = Vec::new();

@@ -1,6 +1,8 @@
-//! Processes that can be paused and killed: this test's own executable, started again with a part to play.
+//! Clients and servers in child processes, which a test can pause and kill.
 //!
-//! It says what happens in lines of a word and a value. [`run`] is what it runs, from a test called `process`.
+//! Each child is the running test binary, started again with a role. The binary must have a
+//! top-level test named `process` that calls [`run`]. A child reports events as lines that consist
+//! of a word and a value.
 
 use std::fmt::{self, Display, Formatter};
 use std::path::Path;
@@ -24,26 +26,28 @@ const DIR: &str = "RM_TEST_DIR";
 const LEASE_MS: &str = "RM_TEST_LEASE_MS";
 const TURNS: &str = "RM_TEST_TURNS";
 const COUNT: &str = "RM_TEST_COUNT";
-/// Before each line, among what the test harness prints.
+/// The prefix that distinguishes a child's reports from the output of the test harness.
 const MARK: &str = "part: ";
 
-/// What is done with thousands of locks comes within this, or never.
+/// The timeout for operations on thousands of locks.
 pub const MANY: Duration = Duration::from_secs(120);
 
-/// A process with a part. It is killed with its owner.
+/// A child process with a role. Killed on drop.
+#[derive(Debug)]
 pub struct Process {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
 impl Process {
-    /// A process that takes the lock `x` to write, writes its value, says `held` with the token, uses it for as long as it is valid,
-    /// and says `lost` with the time of its last use.
+    /// Starts a client that write-locks `x`, sets its value and reports `held` with the fencing
+    /// token. When the guard becomes invalid, the client reports `lost` with the time of its last
+    /// use.
     pub fn holder(endpoint: &str) -> Self {
         Self::start("holder", |command| command.env(ENDPOINT, endpoint))
     }
 
-    /// A process that takes turns with the lock `x` for as long as it lives, and says `goes` once it had the first.
+    /// Starts a client that acquires `x` repeatedly, and reports `goes` after the first time.
     pub fn flood(endpoint: &str, turns: Turns) -> Self {
         Self::start("flood", |command| {
             command
@@ -52,7 +56,8 @@ impl Process {
         })
     }
 
-    /// A process that writes the values of so many locks, drops its client, and ends. `closes` says whether it closes it before.
+    /// Starts a client that writes the values of `count` locks and exits. If `closes` is `false`,
+    /// the process drops the client without closing it.
     pub fn writer(endpoint: &str, count: usize, closes: bool) -> Self {
         let part = if closes { "writer" } else { "hasty writer" };
         Self::start(part, |command| {
@@ -62,12 +67,12 @@ impl Process {
         })
     }
 
-    /// A process that takes the lock `x` to write, lets go of it and of its client, and ends.
+    /// Starts a client that write-locks `x`, drops the guard and the client, and exits.
     pub fn passer_by(endpoint: &str) -> Self {
         Self::start("passer-by", |command| command.env(ENDPOINT, endpoint))
     }
 
-    /// A process that serves, and says `listens` with its address, and `grace` with milliseconds.
+    /// Starts a server that reports `listens` with its address and `grace` in milliseconds.
     pub fn server(dir: &Path, lease: Duration) -> Self {
         let lease = lease.as_millis().to_string();
         Self::start("server", |command| {
@@ -89,7 +94,7 @@ impl Process {
         Self { child, lines }
     }
 
-    /// The value of the next line that begins with `word`.
+    /// Returns the value of the next report that begins with `word`.
     pub async fn heard<V: FromStr>(&mut self, word: &str) -> V {
         let heard = async {
             loop {
@@ -104,32 +109,38 @@ impl Process {
         within(word, heard).await
     }
 
+    /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
         let id = self.child.id().expect("it runs");
         let id = Pid::from_raw(id.cast_signed()).expect("not zero");
         kill_process(id, signal).expect("sent");
     }
 
+    /// Waits for the process to exit.
     pub async fn ended(&mut self) {
         self.ended_within(PATIENCE).await;
     }
 
+    /// Waits for the process to exit, with a custom timeout.
     pub async fn ended_within(&mut self, patience: Duration) {
         let ended = tokio::time::timeout(patience, self.child.wait()).await;
         ended.expect("the process ends").expect("waited for");
     }
 }
 
-/// The way in which somebody takes turns with a lock.
+/// The pattern in which a client repeatedly acquires a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Turns {
+    /// `true` for write locks, `false` for read locks.
     pub writes: bool,
+    /// How long the client holds the lock.
     pub hold: Duration,
+    /// The pause between a release and the next request.
     pub pause: Duration,
 }
 
 impl Turns {
-    /// One turn. Returns how long it waited.
+    /// Acquires, holds and releases the lock once. Returns the waiting time.
     pub async fn take(self, lock: &RwLock) -> Duration {
         let asked = Instant::now();
         if self.writes {
@@ -145,7 +156,7 @@ impl Turns {
         }
     }
 
-    /// One turn after the other, without end.
+    /// Repeats the pattern forever.
     pub async fn go_on(self, lock: &RwLock) {
         loop {
             self.take(lock).await;
@@ -181,7 +192,7 @@ impl FromStr for Turns {
     }
 }
 
-/// Plays the part that the environment names; without one, nothing.
+/// Runs the role that the environment specifies. Returns immediately if there is none.
 pub fn run() {
     let Ok(part) = std::env::var(PART) else {
         return;
@@ -230,7 +241,7 @@ async fn hold() {
     println!("{MARK}held {}", guard.fence());
     let mut last_valid = Time::ZERO;
     loop {
-        // Before the look: at that time it was valid.
+        // Read the clock first, so that a successful check proves validity at that time.
         let at = now();
         if !guard.is_valid() {
             break;
@@ -248,7 +259,7 @@ async fn write() -> Client {
     client
 }
 
-/// Writes a value of its own into each of so many locks.
+/// Writes a distinct value to each of `count` locks.
 pub async fn write_values(client: &Client, count: usize) {
     let mut writes = JoinSet::new();
     for n in 0..count {
@@ -262,7 +273,7 @@ pub async fn write_values(client: &Client, count: usize) {
     written.expect("all are written");
 }
 
-/// The value of the lock of that number.
+/// Returns the value that [`write_values`] writes to lock number `n`.
 pub fn value_of(n: usize) -> Vec<u8> {
     format!("the value of {n}").into_bytes()
 }

@@ -1,0 +1,126 @@
+//! Well-behaved clients that must not be affected by a misbehaving peer.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use rm_core::runtime::Domain;
+use rm_net::{Client, Node};
+use rm_rwlock::RwLock;
+use tokio::task::JoinHandle;
+
+use super::{Cluster, LOOK, PATIENCE};
+
+/// The lease of the server in [`undisturbed`].
+pub const LEASE: Duration = Duration::from_secs(2);
+/// The handshake timeout of the server in [`undisturbed`].
+pub const HELLO_PATIENCE: Duration = Duration::from_millis(500);
+/// The resource limit of the server in [`undisturbed`].
+pub const RESOURCES_MAX: usize = 100;
+/// The limit on unacknowledged messages per peer of the server in [`undisturbed`].
+pub const WINDOW_ITEMS: usize = 8_192;
+
+/// Runs `f` against a server, and asserts that [`Bystanders`] keep making progress and that the
+/// server retains no state afterward.
+pub async fn undisturbed(f: impl AsyncFnOnce(&Cluster)) {
+    let cluster = Cluster::with(LEASE, |builder| {
+        builder
+            .hello_patience(HELLO_PATIENCE)
+            .resources_max(RESOURCES_MAX)
+            .window_items(WINDOW_ITEMS)
+    })
+    .await;
+    let good = Bystanders::of(&cluster).await;
+    f(&cluster).await;
+    good.end().await;
+    cluster.assert_nothing_is_left().await;
+}
+
+/// Two well-behaved clients that contend for one lock, so that each handover needs the server.
+#[derive(Debug)]
+pub struct Bystanders {
+    turns: Arc<AtomicU64>,
+    is_over: Arc<AtomicBool>,
+    tasks: Vec<JoinHandle<()>>,
+    clients: Vec<Client>,
+    server: Node,
+}
+
+impl Bystanders {
+    /// Starts both clients, and waits until they make progress.
+    pub async fn of(cluster: &Cluster) -> Self {
+        let (turns, is_over) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
+        let (mut tasks, mut clients) = (Vec::new(), Vec::new());
+        for name in ["good-1", "good-2"] {
+            let client = cluster.client(name).await;
+            clients.push(client.clone());
+            let (turns, is_over) = (Arc::clone(&turns), Arc::clone(&is_over));
+            tasks.push(tokio::spawn(async move {
+                let lock = client.rw_lock("undisturbed");
+                while !is_over.load(Ordering::SeqCst) {
+                    let guard = lock.write().await.expect("granted");
+                    assert!(guard.is_valid(), "a good client's guard is lost");
+                    turns.fetch_add(1, Ordering::SeqCst);
+                    drop(guard);
+                    tokio::task::yield_now().await;
+                }
+                client.close().await;
+            }));
+        }
+        let bystanders = Self {
+            turns,
+            is_over,
+            tasks,
+            clients,
+            server: cluster.server.clone(),
+        };
+        bystanders.assert_progress().await;
+        bystanders
+    }
+
+    /// Asserts that the clients still make progress.
+    pub async fn assert_progress(&self) {
+        let before = self.turns.load(Ordering::SeqCst);
+        let enough = async {
+            while self.turns.load(Ordering::SeqCst) < before + 20 {
+                tokio::time::sleep(LOOK).await;
+            }
+        };
+        if tokio::time::timeout(PATIENCE, enough).await.is_err() {
+            let turns = self.turns.load(Ordering::SeqCst);
+            panic!(
+                "never: the good clients take turns (they took {turns}, of which {before} before)\n{}",
+                self.state()
+            );
+        }
+    }
+
+    /// Describes the connections and the ledgers of all nodes, to help diagnose a stall.
+    fn state(&self) -> String {
+        let book = |domain: &Domain| {
+            let lock = RwLock::new(domain, "undisturbed");
+            let resource = lock.resource().expect("a name");
+            resource.with_owner(|owner| format!("{owner:#?}"))
+        };
+        let mut state = format!("server: {:#?}\n", self.server.status());
+        state += &book(self.server.domain());
+        for client in &self.clients {
+            let (name, is_connected) = (client.name(), client.is_connected());
+            state += &format!("\n{name}, connected: {is_connected}\n");
+            state += &book(client.domain());
+        }
+        state
+    }
+
+    /// Asserts that the clients still make progress, and disconnects them.
+    pub async fn end(mut self) {
+        self.assert_progress().await;
+        self.is_over.store(true, Ordering::SeqCst);
+        for task in &mut self.tasks {
+            match tokio::time::timeout(PATIENCE, task).await {
+                Ok(ended) => ended.expect("no panic"),
+                Err(_) => panic!("never: a good client ends\n{}", self.state()),
+            }
+        }
+    }
+}
