@@ -62,26 +62,18 @@ pub(crate) const ALL_TARGETS: [&str; 3] = [
 ];
 
 /// Tests over real sockets that take minutes, with faults or with very many of everything. A plain `cargo test` leaves them out.
-const FAULTS: [&str; 14] = [
-    "cli_increments",
-    "cli_txn_bank",
-    "cli_txn_faults",
+const FAULTS: [&str; 6] = [
     "corpus",
+    "crashes",
     "crowds",
-    "ends",
-    "hostile",
-    "hostile_limits",
-    "hostile_server",
-    // From here on they wait, for leases and for etcd, more than they work.
-    "cables",
-    "cluster_failover",
-    "coordinators",
-    "leases",
+    "stress",
+    // The remaining targets mostly wait for leases and for etcd.
+    "network_faults",
     "promises",
 ];
 
-/// So many of them work.
-const BUSY: usize = 9;
+/// The number of CPU-intensive targets at the start of [`FAULTS`].
+const BUSY: usize = 4;
 
 /// So many tests that wait run at once.
 const WAITING_AT_ONCE: &str = "6";

@@ -12,7 +12,7 @@ use rm_net::{Client, Node, Operator};
 use rm_rwlock::RwLockType;
 use rm_test_support::proxy::Cable;
 
-use crate::homes::{Homes, Proxied, address, until};
+use crate::servers::{Homes, Proxied, address, until};
 
 fn write(client: &Client, node: &str) -> Transaction {
     let object = Object::new(node, b"x").expect("a name");

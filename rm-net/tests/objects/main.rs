@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use self::homes::{Homes, address, jam};
+use self::servers::{Homes, address, jam};
 use rm_net::objects::operation::BeginError;
 use rm_net::objects::{Change, CommitError, Participant, Rejected};
 use rm_net::{Client, Node};
 
+mod faults;
 mod fencing;
-mod homes;
 mod outcomes;
-mod trouble;
+mod servers;
 mod write_ahead_log;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,7 @@ use rm_net::objects::{CommitError, Fate, Object};
 use rm_test_support::proxy::Cable;
 use tokio::task::JoinSet;
 
-use crate::homes::{Homes, Proxied, until};
+use crate::servers::{Homes, Proxied, until};
 
 /// Connects through the proxy, and then stops all answers from reaching the client.
 async fn deaf_client(server: &Proxied, object: &Object) -> Client {

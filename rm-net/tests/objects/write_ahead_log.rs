@@ -4,7 +4,7 @@ use std::fs::OpenOptions;
 
 use rm_net::objects::CommitError;
 
-use crate::homes::{Homes, until};
+use crate::servers::{Homes, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_reader_stops_writes_at_the_limit_and_the_log_shrinks_when_it_ends() {

@@ -110,7 +110,7 @@ mod tests {
         for command in [
             "test --profile explore -p rm-tests --test failover -- heirs_wait",
             "test -p rm-core --features testing --lib a_deadline_moves_on",
-            "test -p rm-net --test leases",
+            "test -p rm-net --test crowds",
             "xtask loom --bound 2 rw::cancel_races_grant",
         ] {
             assert_eq!(checked(command), Ok(()), "{command}");
@@ -130,7 +130,7 @@ mod tests {
                 "rm-core has no test target `leases`",
             ),
             (
-                "test -p rm-net --test leases heirs_wait",
+                "test -p rm-net --test crowds heirs_wait",
                 "no test matches `heirs_wait`",
             ),
             ("xtask loom heirs_wait", "no test matches `heirs_wait`"),

@@ -1,0 +1,16 @@
+//! Tests of the `rmctl` commands with real processes.
+
+mod connection_loss;
+mod counter;
+mod demo;
+mod doctor;
+mod files;
+mod json;
+mod lock;
+mod release;
+mod scenarios;
+#[cfg(target_os = "linux")]
+mod terminal;
+#[cfg(all(feature = "top", target_os = "linux"))]
+mod top;
+mod why;

@@ -1,0 +1,9 @@
+//! CPU-intensive tests of exclusion and durability while processes are killed and disks fail.
+//!
+//! A plain `cargo test` leaves this target out. Run `cargo xtask verify --only faults`.
+
+mod increments;
+#[cfg(feature = "objects")]
+mod txn_bank;
+#[cfg(feature = "objects")]
+mod txn_faults;

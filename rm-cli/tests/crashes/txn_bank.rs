@@ -1,0 +1,404 @@
+//! Tests of money that moves between accounts at several servers while these are killed, one by one and all at once: none is lost
+//! and none is made, and each transfer is there once or not at all, as its client heard.
+//!
+//! Each transfer also writes a mark at the servers of its two accounts, and an entry in a ledger. Nobody but its mover writes
+//! these, and it expects no version of them: so a transfer that is carried out twice, or late, shows in the marks; one that is
+//! lost, in the ledger.
+//!
+//! Each transfer adds its amount to a counter of its mover. Meanwhile one record moves between two
+//! servers by deletion and creation, and every snapshot must find it exactly once.
+//!
+//! A failure prints `RM_SEED=n`, which draws the same moves and kills again. `RM_LONG=n` goes on for `n` minutes a test instead of
+//! a quarter.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use fastrand::Rng;
+use rm_net::Client;
+use rm_net::objects::{CommitError, Fate, Object, Seen, Transaction, TransactionId};
+use rm_test_support::cli::{rmctl, rmd_at};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+const MOVERS: usize = 8;
+/// The accounts of each server.
+const ACCOUNTS: usize = 4;
+/// The balance of each account at first.
+const MONEY: i64 = 1_000;
+/// The pause before a question that was asked in vain is asked again.
+const AGAIN: Duration = Duration::from_millis(20);
+/// Nothing is under way any more so long after the last kill.
+const SETTLED: Duration = Duration::from_secs(10);
+/// Objects of one read.
+const READ_AT_ONCE: usize = 512;
+
+/// The time that money moves in each test.
+fn duration() -> Duration {
+    let minutes = std::env::var("RM_LONG").ok();
+    let minutes = minutes.map(|text| text.parse().expect("RM_LONG is a number of minutes"));
+    minutes.map_or(Duration::from_secs(15), |minutes: u64| {
+        Duration::from_secs(60 * minutes)
+    })
+}
+
+fn seed() -> u64 {
+    let given = std::env::var("RM_SEED").ok();
+    let given = given.map(|text| text.parse().expect("RM_SEED is a number"));
+    given.unwrap_or_else(|| fastrand::u64(..1 << 32))
+}
+
+fn address(dir: &Path, node: usize) -> String {
+    format!("unix:{}", dir.join(format!("n{node}.sock")).display())
+}
+
+fn object(node: usize, key: &str) -> Object {
+    Object::new(&format!("n{node}"), key.as_bytes()).expect("a good name")
+}
+
+fn account(node: usize, number: usize) -> Object {
+    object(node, &format!("accounts/{number}"))
+}
+
+fn number(seen: &Seen) -> i64 {
+    let text = seen.value.as_deref().map(String::from_utf8_lossy);
+    text.map_or(0, |text| text.parse().expect("a number"))
+}
+
+/// Servers that keep objects and know each other.
+struct Bank {
+    dir: TempDir,
+    servers: Vec<Option<Running>>,
+}
+
+impl Bank {
+    fn start(nodes: usize) -> Self {
+        let mut bank = Self {
+            dir: tempfile::tempdir().expect("a directory"),
+            servers: (0..nodes).map(|_| None).collect(),
+        };
+        (0..nodes).for_each(|node| bank.start_one(node));
+        bank
+    }
+
+    fn start_one(&mut self, node: usize) {
+        let dir = self.dir.path();
+        let mut command = rmd_at(&address(dir, node), &dir.join(format!("n{node}")));
+        let others = (0..self.servers.len()).filter(|other| *other != node);
+        let others = others.map(|other| format!("n{other}={}", address(dir, other)));
+        let homes = others.collect::<Vec<_>>().join(",");
+        command.args(["--name", &format!("n{node}"), "--objects"]);
+        command.args(["--homes", &homes]);
+        let server = Running::start(command);
+        assert!(server.lines.next().is_some(), "{:?}", server.errors.next());
+        self.servers[node] = Some(server);
+    }
+
+    fn kill(&mut self, node: usize) {
+        // Dropped, it is killed and waited for.
+        self.servers[node] = None;
+    }
+
+    /// Kills servers and starts them again until `until`. Returns how many were killed.
+    async fn trouble(mut self, mut random: Rng, until: Instant) -> (Self, usize) {
+        let mut kills = 0;
+        while Instant::now() < until {
+            sleep(Duration::from_millis(random.u64(50..1_200))).await;
+            let mut victims: Vec<_> = (0..self.servers.len()).collect();
+            random.shuffle(&mut victims);
+            victims.truncate(if random.u8(..4) == 0 { 2 } else { 1 });
+            for victim in &victims {
+                self.kill(*victim);
+                kills += 1;
+            }
+            for victim in victims {
+                sleep(Duration::from_millis(random.u64(..500))).await;
+                self.start_one(victim);
+            }
+        }
+        (self, kills)
+    }
+
+    /// `rmctl txn ls`, until no server has anything under way.
+    async fn until_nothing_is_pending(&self) {
+        let start = Instant::now();
+        loop {
+            let endpoint = address(self.dir.path(), 0);
+            let output = finish(rmctl(&["--json", "--endpoints", &endpoint, "txn", "ls"]));
+            if code(&output) == Some(0) && output.stdout.is_empty() {
+                return;
+            }
+            let seen = (stdout(&output), stderr(&output));
+            assert!(start.elapsed() < SETTLED, "still under way: {seen:?}");
+            sleep(AGAIN).await;
+        }
+    }
+}
+
+/// The transfers of a mover, as it knows them.
+#[derive(Default)]
+struct Book {
+    /// Those that were done: what they took from whom, for whom.
+    done: BTreeMap<u64, (Object, Object, i64)>,
+    /// Those that were not, and why.
+    refused: BTreeMap<u64, String>,
+    /// The last one that was done at each server.
+    marks: BTreeMap<usize, u64>,
+    /// Those of which only a later question told what became of them.
+    asked: usize,
+}
+
+/// A client that moves money.
+struct Mover {
+    client: Client,
+    name: usize,
+    nodes: usize,
+    random: Rng,
+    book: Book,
+}
+
+impl Mover {
+    fn entry(&self, node: usize, transfer: u64) -> Object {
+        object(node, &format!("ledger/{}/{transfer}", self.name))
+    }
+
+    fn mark(&self, node: usize) -> Object {
+        object(node, &format!("marks/{}", self.name))
+    }
+
+    fn turnover(&self) -> Object {
+        object(self.name % self.nodes, &format!("turnover/{}", self.name))
+    }
+
+    async fn work(mut self, is_over: Arc<AtomicBool>) -> Self {
+        let mut transfer = 0;
+        // Relaxed: nothing else is read that it would order.
+        while !is_over.load(Ordering::Relaxed) {
+            transfer += 1;
+            self.transfer(transfer).await;
+        }
+        self
+    }
+
+    /// Moves money between two accounts, which mostly are at two servers.
+    async fn transfer(&mut self, transfer: u64) {
+        let places = [0; 2].map(|_| self.random.usize(..self.nodes));
+        let [from, to] = places.map(|node| account(node, self.random.usize(..ACCOUNTS)));
+        if from == to {
+            return;
+        }
+        let marks = places.map(|node| self.mark(node));
+        let objects = [&from, &to, &marks[0], &marks[1]];
+        let Ok(seen) = self.client.snapshot(objects).await else {
+            return sleep(AGAIN).await;
+        };
+        for (place, mark) in places.iter().zip(&seen[2..]) {
+            let last = self.book.marks.get(place).copied().unwrap_or(0);
+            let now = number(mark).cast_unsigned();
+            let why = self.book.refused.get(&now);
+            assert_eq!(now, last, "{}: refused, by {why:?}", mark.object);
+        }
+        let amount = self.random.i64(1..10);
+        let mut change = self.client.transaction().label("transfer");
+        for (seen, amount) in seen.iter().zip([-amount, amount]) {
+            let value = number(seen) + amount;
+            change = change.expect(&seen.object, seen.version);
+            change = change.put(&seen.object, value.to_string());
+        }
+        for mark in &marks {
+            change = change.put(mark, transfer.to_string());
+        }
+        let change = change.put(&self.entry(places[0], transfer), amount.to_string());
+        let change = change.add(&self.turnover(), amount);
+        match self.carry_out(change).await {
+            Ok(()) => {
+                self.book.marks.extend(places.map(|node| (node, transfer)));
+                self.book.done.insert(transfer, (from, to, amount));
+            }
+            Err(why) => drop(self.book.refused.insert(transfer, why)),
+        }
+    }
+
+    /// Carries it out, or gives it up half-way.
+    ///
+    /// # Errors
+    /// The reason, if it was not done.
+    async fn carry_out(&mut self, change: Transaction) -> Result<(), String> {
+        let id = change.id();
+        let patience = match self.random.u8(..8) {
+            0 => Duration::from_micros(self.random.u64(..20_000)),
+            _ => PATIENCE,
+        };
+        match timeout(patience, change.into_future()).await {
+            Ok(Ok(_)) => Ok(()),
+            Err(_) | Ok(Err(CommitError::Unknown { .. })) => {
+                self.book.asked += 1;
+                let was_done = was_done(&self.client, id).await;
+                was_done
+                    .then_some(())
+                    .ok_or_else(|| format!("what was heard of {id} later"))
+            }
+            Ok(Err(CommitError::Invalid { text } | CommitError::NotAllowed { text })) => {
+                panic!("{text}")
+            }
+            Ok(Err(why)) => Err(format!("{id}: {why}")),
+        }
+    }
+
+    /// Compares the ledger with what it heard.
+    async fn check(&self) {
+        let Book { done, refused, .. } = &self.book;
+        let turnover = self
+            .client
+            .snapshot([&self.turnover()])
+            .await
+            .expect("read");
+        let amounts = done.values().map(|(_, _, amount)| amount);
+        assert_eq!(number(&turnover[0]), amounts.sum::<i64>());
+        let transfers: Vec<_> = done.keys().chain(refused.keys()).copied().collect();
+        for transfers in transfers.chunks(READ_AT_ONCE / self.nodes) {
+            let entries = transfers.iter().flat_map(|transfer| {
+                let nodes = 0..self.nodes;
+                nodes.map(|node| (*transfer, self.entry(node, *transfer)))
+            });
+            let (transfers, entries): (Vec<_>, Vec<_>) = entries.unzip();
+            let seen = self.client.snapshot(&entries).await.expect("read");
+            for (transfer, seen) in transfers.iter().zip(seen) {
+                let done = done.get(transfer);
+                let expected = done.filter(|(from, ..)| from.node() == seen.object.node());
+                let expected = expected.map_or(0, |(_, _, amount)| *amount);
+                assert_eq!(number(&seen), expected, "{}: {done:?}", seen.object);
+            }
+        }
+    }
+}
+
+/// Asks until somebody knows what became of a transaction.
+async fn was_done(client: &Client, id: TransactionId) -> bool {
+    let start = Instant::now();
+    loop {
+        match client.outcome(id).await {
+            Ok(Fate::Committed(_)) => return true,
+            Ok(Fate::NotDone) => return false,
+            fate => assert!(start.elapsed() < PATIENCE, "{id}: still {fate:?}"),
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+/// All accounts of that many servers.
+fn accounts(nodes: usize) -> Vec<Object> {
+    let all = (0..nodes).flat_map(|node| (0..ACCOUNTS).map(move |number| account(node, number)));
+    all.collect()
+}
+
+/// Looks at all accounts again and again: at each moment they have the same sum. Returns how often it saw them.
+async fn audit(client: Client, nodes: usize, is_over: Arc<AtomicBool>) -> usize {
+    let accounts = accounts(nodes);
+    let total = MONEY * i64::try_from(accounts.len()).expect("a few");
+    let mut looks = 0;
+    while !is_over.load(Ordering::Relaxed) {
+        if let Ok(seen) = client.snapshot(&accounts).await {
+            assert_eq!(seen.iter().map(number).sum::<i64>(), total, "{seen:?}");
+            looks += 1;
+        }
+        sleep(AGAIN).await;
+    }
+    looks
+}
+
+/// Moves the one `owner` record to the other server, and checks that a snapshot finds it once.
+async fn move_record(client: Client, is_over: Arc<AtomicBool>) {
+    let places = [object(0, "owner"), object(1, "owner")];
+    while !is_over.load(Ordering::Relaxed) {
+        let Ok(seen) = client.snapshot(&places).await else {
+            sleep(AGAIN).await;
+            continue;
+        };
+        let (present, absent): (Vec<_>, Vec<_>) = seen.iter().partition(|seen| seen.version > 0);
+        let ([from], [to]) = (&present[..], &absent[..]) else {
+            panic!("the record must exist exactly once: {seen:?}");
+        };
+        let change = client.transaction().expect(&from.object, from.version);
+        // Any outcome keeps exactly one record.
+        drop(change.delete(&from.object).put(&to.object, b"1").await);
+    }
+}
+
+async fn money_survives(nodes: usize) {
+    let seed = seed();
+    eprintln!("RM_SEED={seed}");
+    let mut random = Rng::with_seed(seed);
+    let bank = Bank::start(nodes);
+    let endpoints: Vec<_> = (0..nodes).map(|n| address(bank.dir.path(), n)).collect();
+    let client = Client::connect(&endpoints[0]).await.expect("connected");
+    let open = accounts(nodes).into_iter();
+    let open = open.fold(client.transaction(), |open, account| {
+        open.put(&account, MONEY.to_string())
+    });
+    open.put(&object(0, "owner"), b"1")
+        .await
+        .expect("committed");
+
+    let is_over = Arc::new(AtomicBool::new(false));
+    let mut movers = JoinSet::new();
+    for name in 0..MOVERS {
+        let client = Client::connect(&endpoints[name % nodes]).await;
+        let mover = Mover {
+            client: client.expect("connected"),
+            name,
+            nodes,
+            random: random.fork(),
+            book: Book::default(),
+        };
+        movers.spawn(mover.work(Arc::clone(&is_over)));
+    }
+    let couriers = (0..3).map(|_| move_record(client.clone(), Arc::clone(&is_over)));
+    let couriers: JoinSet<_> = couriers.collect();
+    let auditor = tokio::spawn(audit(client.clone(), nodes, Arc::clone(&is_over)));
+    let (bank, kills) = bank.trouble(random, Instant::now() + duration()).await;
+    is_over.store(true, Ordering::Relaxed);
+    let movers = timeout(2 * PATIENCE, movers.join_all()).await;
+    let movers = movers.expect("each transfer has an end");
+    let looks = auditor.await.expect("the sum was always the same");
+    couriers.join_all().await;
+    bank.until_nothing_is_pending().await;
+
+    let mut balances: BTreeMap<_, _> = accounts(nodes).into_iter().map(|a| (a, MONEY)).collect();
+    for mover in &movers {
+        mover.check().await;
+        for (from, to, amount) in mover.book.done.values() {
+            *balances.get_mut(from).expect("an account") -= amount;
+            *balances.get_mut(to).expect("an account") += amount;
+        }
+    }
+    let seen = client.snapshot(balances.keys()).await.expect("read");
+    let found: BTreeMap<_, _> = seen.iter().map(|s| (s.object.clone(), number(s))).collect();
+    assert_eq!(found, balances);
+    let count = |f: fn(&Book) -> usize| movers.iter().map(|mover| f(&mover.book)).sum::<usize>();
+    let (done, refused) = (
+        count(|book| book.done.len()),
+        count(|book| book.refused.len()),
+    );
+    let (asked, sum) = (count(|book| book.asked), found.values().sum::<i64>());
+    eprintln!(
+        "{nodes} servers, {kills} kills: {done} transfers done, {refused} not, {asked} asked about later; the sum was {sum} each of \
+         {looks} times"
+    );
+    assert!(done > 0 && looks > 0, "there was work");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn money_at_two_servers_that_are_killed_is_neither_lost_nor_made() {
+    money_survives(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn money_at_three_servers_that_are_killed_is_neither_lost_nor_made() {
+    money_survives(3).await;
+}

@@ -1,0 +1,358 @@
+//! Tests of servers that keep objects while a disk is full or was lost, or another server is away: who is told what, and how it
+//! goes on.
+
+mod backups;
+mod directories;
+#[cfg(target_os = "linux")]
+mod failing_disk;
+
+use std::fs::File;
+use std::io::{ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rm_net::Client;
+use rm_net::objects::Fate;
+use rm_test_support::cli::{objects, rmctl, rmd_at};
+use rm_test_support::process::{PATIENCE, Running, code, finish, pid, stderr, stdout};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+const AGAIN: Duration = Duration::from_millis(20);
+/// More than the room that a full disk may have left in files that are there already.
+const LARGE: usize = 100_000;
+
+/// Servers that keep objects and know each other, by the names `n0`, `n1` and so on.
+struct Servers {
+    dir: TempDir,
+    all: Vec<Option<Running>>,
+}
+
+impl Servers {
+    fn start(count: usize) -> Self {
+        let mut servers = Self::absent(count);
+        for node in 0..count {
+            let command = servers.command(node);
+            servers.start_by(node, command);
+        }
+        servers
+    }
+
+    /// None of them runs yet.
+    fn absent(count: usize) -> Self {
+        Self {
+            dir: tempfile::tempdir().expect("a directory"),
+            all: (0..count).map(|_| None).collect(),
+        }
+    }
+
+    fn address(&self, node: usize) -> String {
+        format!(
+            "unix:{}",
+            self.dir.path().join(format!("n{node}.sock")).display()
+        )
+    }
+
+    fn data(&self, node: usize) -> PathBuf {
+        self.dir.path().join(format!("n{node}"))
+    }
+
+    fn command(&self, node: usize) -> Command {
+        let mut command = rmd_at(&self.address(node), &self.data(node));
+        let others = (0..self.all.len()).filter(|other| *other != node);
+        let others = others.map(|other| format!("n{other}={}", self.address(other)));
+        command.args(["--name", &format!("n{node}"), "--objects"]);
+        command.args(["--homes", &others.collect::<Vec<_>>().join(",")]);
+        command
+    }
+
+    fn start_by(&mut self, node: usize, command: Command) {
+        let server = Running::start(command);
+        assert!(server.lines.next().is_some(), "{:?}", server.errors.next());
+        self.all[node] = Some(server);
+    }
+
+    fn start_again(&mut self, node: usize) {
+        let command = self.command(node);
+        self.start_by(node, command);
+    }
+
+    fn running(&self, node: usize) -> &Running {
+        self.all[node].as_ref().expect("it runs")
+    }
+
+    fn rmctl(&self, node: usize, args: &[&str]) -> Command {
+        let mut command = rmctl(&["--json", "--endpoints", &self.address(node), "txn"]);
+        command.args(args);
+        command
+    }
+
+    fn txn(&self, node: usize, args: &[&str]) -> Output {
+        finish(self.rmctl(node, args))
+    }
+
+    /// The values of these objects; `None` for those that there are not.
+    fn values(&self, names: &[&str]) -> Vec<Option<String>> {
+        let output = self.txn(0, &[&["get"], names].concat());
+        let lines = objects(&output);
+        assert_eq!(lines.len(), names.len(), "{}", stderr(&output));
+        let value = |line: &Value| line["value"].as_str().map(str::to_owned);
+        lines.iter().map(value).collect()
+    }
+
+    /// Asks what is under way until `f` finds what it looks for.
+    fn until_listed<T>(&self, f: impl Fn(&[Value]) -> Option<T>) -> T {
+        let start = Instant::now();
+        loop {
+            let output = self.txn(0, &["ls"]);
+            if let Some(found) = f(&objects(&output)) {
+                return found;
+            }
+            let seen = (stdout(&output), stderr(&output));
+            assert!(start.elapsed() < PATIENCE, "never listed: {seen:?}");
+            thread::sleep(AGAIN);
+        }
+    }
+
+    /// Of three servers, the last one does not answer, and so the second one waits to hear from the first one how a transaction
+    /// ends. Returns its client and its identity.
+    fn leave_in_doubt(&self) -> (Running, String) {
+        self.until_done(0, &["put", "n0:a=1", "n1:b=1", "n2:c=1"]);
+        self.running(2).signal(Signal::STOP);
+        let change = ["put", "n0:a=2", "n1:b=2", "n2:c=2", "--timeout", "60s"];
+        let client = Running::start(self.rmctl(0, &change));
+        let id = self.until_listed(|lines| in_state(lines, "prepared", "n1"));
+        (client, id)
+    }
+
+    /// Runs that until it succeeds.
+    fn until_done(&self, node: usize, args: &[&str]) {
+        let start = Instant::now();
+        loop {
+            let output = self.txn(node, args);
+            if code(&output) == Some(0) {
+                return;
+            }
+            assert!(start.elapsed() < PATIENCE, "{}", stderr(&output));
+            thread::sleep(AGAIN);
+        }
+    }
+}
+
+/// Waits until `is_true` returns `true`.
+#[track_caller]
+fn until(mut is_true: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !is_true() {
+        assert!(start.elapsed() < PATIENCE, "the condition was never met");
+        thread::sleep(AGAIN);
+    }
+}
+
+/// The identity of a transaction that is `state` at `node`.
+fn in_state(lines: &[Value], state: &str, node: &str) -> Option<String> {
+    let mut lines = lines.iter();
+    let line = lines.find(|line| line["state"] == state && line["node"] == node)?;
+    line["id"].as_str().map(str::to_owned)
+}
+
+/// The way in which the disk of a server gets full.
+enum Disk {
+    /// A small file system of its own, which nobody else sees, with a file that takes all the room.
+    Small { ballast: PathBuf },
+    /// No file may grow: where no file system may be mounted.
+    Limited,
+}
+
+impl Disk {
+    /// Starts a server on a disk that can be filled.
+    fn start(servers: &mut Servers, node: usize) -> Self {
+        let data = servers.data(node);
+        std::fs::create_dir(&data).expect("made");
+        let rmd = servers.command(node);
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-c"]);
+        command.arg("mount -t tmpfs -o size=4m tmpfs \"$0\" && exec \"$@\"");
+        command
+            .arg(&data)
+            .arg(rmd.get_program())
+            .args(rmd.get_args());
+        let may_mount = Command::new("unshare")
+            .args([
+                "--map-root-user",
+                "--mount",
+                "sh",
+                "-c",
+                "mount -t tmpfs tmpfs /tmp",
+            ])
+            .output();
+        if !may_mount.is_ok_and(|output| output.status.success()) {
+            // Who is not told by a signal is told by an error.
+            let mut command = Command::new("sh");
+            command.args(["-c", "trap '' XFSZ; exec \"$@\"", "sh"]);
+            command.arg(rmd.get_program()).args(rmd.get_args());
+            servers.start_by(node, command);
+            return Self::Limited;
+        }
+        servers.start_by(node, command);
+        let id = servers.running(node).child.id();
+        let inside = data.strip_prefix("/").expect("absolute");
+        let ballast = Path::new(&format!("/proc/{id}/root"))
+            .join(inside)
+            .join("ballast");
+        Self::Small { ballast }
+    }
+
+    fn fill(&self, server: &Running) {
+        match self {
+            Self::Small { ballast } => {
+                let mut file = File::create(ballast).expect("made");
+                let written = loop {
+                    if let Err(error) = file.write_all(&[0; 4_096]) {
+                        break error;
+                    }
+                };
+                assert_eq!(written.kind(), ErrorKind::StorageFull);
+            }
+            Self::Limited => limit(server, Some(0)),
+        }
+    }
+
+    fn make_room(&self, server: &Running) {
+        match self {
+            Self::Small { ballast } => std::fs::remove_file(ballast).expect("removed"),
+            Self::Limited => limit(server, getrlimit(Resource::Fsize).maximum),
+        }
+    }
+}
+
+/// Sets how far files of a server may grow.
+fn limit(server: &Running, current: Option<u64>) {
+    let maximum = getrlimit(Resource::Fsize).maximum;
+    let limit = Rlimit { current, maximum };
+    prlimit(Some(pid(&server.child)), Resource::Fsize, limit).expect("it is ours");
+}
+
+#[test]
+fn a_full_disk_refuses_what_does_not_fit_and_goes_on_when_there_is_room() {
+    let mut servers = Servers::absent(2);
+    servers.start_again(0);
+    let disk = Disk::start(&mut servers, 1);
+    let output = servers.txn(0, &["put", "n0:a=old", "n1:b=old"]);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    disk.fill(servers.running(1));
+    let large = format!("n1:b={}", "x".repeat(LARGE));
+    // The full one decides, then the other one does.
+    for node in ["n1", "n0"] {
+        let small = "n0:a=new";
+        let changes = if node == "n1" {
+            [&*large, small]
+        } else {
+            [small, &*large]
+        };
+        let output = servers.txn(0, &[&["put"], &changes[..]].concat());
+        assert_eq!(code(&output), Some(75), "{}", stderr(&output));
+        let said = stderr(&output);
+        assert!(said.contains("'n1' cannot write to its disk"), "{said}");
+        let old = Some("old".to_owned());
+        assert_eq!(servers.values(&["n0:a", "n1:b"]), [old.clone(), old]);
+    }
+    disk.make_room(servers.running(1));
+    servers.until_done(0, &["put", "n0:a=new", &large]);
+    assert_eq!(servers.values(&["n0:a"]), [Some("new".into())]);
+}
+
+#[test]
+fn a_server_whose_database_was_deleted_does_not_answer_for_the_former_one() {
+    let mut servers = Servers::start(3);
+    let (_client, id) = servers.leave_in_doubt();
+    servers.all[0] = None;
+    for file in ["objects.db", "objects.db-wal", "objects.db-shm"] {
+        let _ = std::fs::remove_file(servers.data(0).join(file));
+    }
+    servers.start_again(0);
+    servers.running(2).signal(Signal::CONT);
+
+    let output = servers.txn(0, &["show", &id]);
+    assert_eq!(code(&output), Some(114), "{}", stdout(&output));
+    assert_eq!(
+        objects(&output)[0]["fate"],
+        "unknown",
+        "{}",
+        stdout(&output)
+    );
+    let settle = ["settle", &id, "--reason", "its disk is lost"];
+    let output = servers.txn(0, &settle);
+    assert_eq!(code(&output), Some(1), "{}", stderr(&output));
+    // The last one has yet to hear of it, or has it prepared as well.
+    let start = Instant::now();
+    while servers.until_listed(|lines| Some(in_state(lines, "prepared", "n1").is_some())) {
+        let output = servers.txn(0, &[&settle[..], &["--force", "--abort"]].concat());
+        assert!(start.elapsed() < PATIENCE, "{}", stderr(&output));
+    }
+    assert_eq!(code(&servers.run(&["objects", "accept", "n0"])), Some(0));
+    assert_eq!(servers.values(&["n0:a", "n1:b"]), [None, Some("1".into())]);
+}
+
+#[test]
+fn objects_are_free_as_soon_as_their_coordinator_is_back_however_long_it_was_away() {
+    let mut servers = Servers::start(3);
+    let _client = servers.leave_in_doubt();
+    servers.all[0] = None;
+    // By then the second one asks every eight seconds, and later every thirty.
+    thread::sleep(Duration::from_secs(8));
+    servers.start_again(0);
+    let output = servers.txn(1, &["put", "n1:b=3", "--timeout", "5s"]);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+}
+
+#[test]
+fn a_transaction_that_waits_for_a_server_is_listed_and_comes_to_nothing_once_it_is_given_up() {
+    // A database that is newer than the transaction could not say that nothing was done.
+    let mut servers = Servers::start(2);
+    servers.all[1] = None;
+    let runtime = Runtime::new().expect("a runtime");
+    let client = runtime.block_on(Client::connect(&servers.address(0)));
+    let client = client.expect("connected");
+    let [a, b] = ["n0:a", "n1:b"].map(|name| client.object(name).expect("a name"));
+    let change = client.transaction().put(&a, "1").put(&b, "1").label("x");
+    let change = change.timeout(PATIENCE);
+    let id = change.id();
+    let waiting = runtime.spawn(change.into_future());
+    let line = servers.until_listed(|lines| lines.first().cloned());
+    assert_eq!(line["id"], id.to_string());
+    assert_eq!(line["state"], "collecting");
+    assert_eq!(
+        (&line["waits_for"][0], &line["label"]),
+        (&"n1".into(), &"x".into())
+    );
+    let fate = || runtime.block_on(client.outcome(id)).expect("answered");
+    assert_eq!(fate(), Fate::Running);
+
+    waiting.abort();
+    servers.until_listed(|lines| lines.is_empty().then_some(()));
+    servers.start_again(1);
+    servers.until_done(0, &["put", "n0:c=1", "n1:d=1"]);
+    assert_eq!(fate(), Fate::NotDone);
+    assert_eq!(servers.values(&["n0:a", "n1:b"]), [None, None]);
+}
+
+#[test]
+fn a_command_that_is_stopped_leaves_nothing_behind_that_is_done_later() {
+    let servers = Servers::start(2);
+    servers.until_done(0, &["put", "n0:a=1", "n1:b=1"]);
+    servers.running(1).signal(Signal::STOP);
+    let change = ["put", "n0:a=2", "n1:b=2", "--timeout", "60s"];
+    let mut command = Running::start(servers.rmctl(0, &change));
+    servers.until_listed(|lines| in_state(lines, "collecting", "n0"));
+    command.signal(Signal::TERM);
+    assert_eq!(command.end().code(), Some(143));
+    servers.running(1).signal(Signal::CONT);
+    servers.until_done(0, &["put", "n0:c=3", "n1:d=3"]);
+    let old = Some("1".to_owned());
+    assert_eq!(servers.values(&["n0:a", "n1:b"]), [old.clone(), old]);
+}

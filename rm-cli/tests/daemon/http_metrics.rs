@@ -1,0 +1,122 @@
+//! Tests of a server's metrics about its clients, and of the alerts on them.
+//!
+//! `promtool` is the one on the path, or what `RM_PROMTOOL` names. Where there is none, its test says so and passes, but not under
+//! `CI`.
+#![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
+
+use std::env;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rm_test_support::cli::http::{self, get};
+use rm_test_support::process::{PATIENCE, Running, code, finish};
+
+/// The pause between two looks at what comes about by itself.
+const LOOK: Duration = Duration::from_millis(50);
+
+/// The value of a metric, by its name and labels.
+fn value(page: &str, metric: &str) -> f64 {
+    let text = get(page, "/metrics").body;
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(metric)?.strip_prefix(' '));
+    let value = line.and_then(|value| value.parse().ok());
+    value.unwrap_or_else(|| panic!("no {metric} in {text}"))
+}
+
+/// Waits until a metric has that value.
+fn until(page: &str, metric: &str, wanted: f64) {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        let value = value(page, metric);
+        if (value - wanted).abs() < f64::EPSILON {
+            return;
+        }
+        assert!(Instant::now() < end, "{metric} stays at {value}");
+        std::thread::sleep(LOOK);
+    }
+}
+
+#[test]
+fn a_client_that_dies_with_a_lock_is_a_lost_lease_and_one_that_gives_it_back_is_none() {
+    let (daemon, page) = http::daemon(&["--lease", "1s"]);
+    assert_eq!(code(&daemon.run(&["lock", "other", "--", "true"])), Some(0));
+    let mut holder = daemon.hold(&["a"], "exec sleep 600");
+    until(&page, "rmd_leases_lost_total", 0.0);
+    holder.child.kill().expect("killed");
+    until(&page, "rmd_leases_lost_total", 1.0);
+    // Both are over.
+    until(&page, "rmd_sessions", 0.0);
+    until(&page, "rmd_leases_lost_total", 1.0);
+}
+
+#[test]
+fn a_forced_release_and_the_wait_that_it_ends_are_counted() {
+    let (daemon, page) = http::daemon(&[]);
+    let _holder = daemon.hold(&["a"], "exec sleep 600");
+    let mut waiter = Running::start(daemon.rmctl(&["lock", "a", "--", "true"]));
+    until(&page, "rm_lock_waiting{type=\"rw-lock\"}", 1.0);
+    // The second was not granted yet.
+    until(&page, "rmd_wait_seconds_count", 1.0);
+    until(&page, "rmd_wait_seconds_sum", 0.0);
+    let release = ["release", "--force", "--reason", "a test", "a"];
+    assert_eq!(code(&daemon.run(&release)), Some(0));
+    assert!(waiter.end().success());
+    until(&page, "rmd_forced_releases_total", 1.0);
+    until(&page, "rmd_grants_total", 2.0);
+    until(&page, "rmd_wait_seconds_count", 2.0);
+    assert!(value(&page, "rmd_wait_seconds_sum") > 0.0);
+}
+
+#[test]
+fn prometheus_understands_the_metrics_and_its_alerts_fire_when_they_should() {
+    let promtool = env::var("RM_PROMTOOL").unwrap_or_else(|_| "promtool".into());
+    if Command::new(&promtool).arg("--version").output().is_err() {
+        let how = "no promtool: install prometheus (Debian), or set RM_PROMTOOL";
+        assert!(env::var_os("CI").is_none(), "{how}");
+        eprintln!("skipped: {how}");
+        return;
+    }
+    let (daemon, page) = http::daemon(&[]);
+    let _holder = daemon.hold(&["a"], "sleep 600");
+    let mut check = Command::new(&promtool);
+    check.args(["check", "metrics"]).stdin(Stdio::piped());
+    let mut check = Running::start(check);
+    let metrics = get(&page, "/metrics").body;
+    let mut input = check.child.stdin.take().expect("piped");
+    std::io::Write::write_all(&mut input, metrics.as_bytes()).expect("it reads");
+    drop(input);
+    let complaint = check.errors.next();
+    assert!(check.end().success(), "{complaint:?}");
+    let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/prometheus");
+    for args in [
+        ["check", "rules", "alerts.yml"],
+        ["test", "rules", "alerts_test.yml"],
+    ] {
+        let mut command = Command::new(&promtool);
+        command.args(args).current_dir(&alerts);
+        let output = finish(command);
+        assert_eq!(
+            code(&output),
+            Some(0),
+            "{}{}",
+            rm_test_support::process::stdout(&output),
+            rm_test_support::process::stderr(&output)
+        );
+    }
+}
+
+#[cfg(feature = "objects")]
+#[test]
+fn what_becomes_of_transactions_is_counted() {
+    let (daemon, page) = http::daemon(&["--name", "n1", "--objects"]);
+    for change in [&["n1:a=1"][..], &["n1:a=2", "--if", "n1:a@0"]] {
+        daemon.run(&[&["txn", "put"], change].concat());
+    }
+    for outcome in ["committed", "changed"] {
+        let metric = format!("rm_txn_outcomes_total{{outcome=\"{outcome}\"}}");
+        until(&page, &metric, 1.0);
+    }
+    until(&page, "rm_txn_pending", 0.0);
+}

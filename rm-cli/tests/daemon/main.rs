@@ -1,0 +1,13 @@
+//! Tests of `rmd` as a server and as a host agent: settings, access control and HTTP.
+
+mod agent;
+mod environment;
+#[cfg(feature = "http")]
+mod http;
+#[cfg(feature = "http")]
+mod http_metrics;
+mod programs;
+mod rules;
+mod service;
+#[cfg(feature = "tls")]
+mod tls;

@@ -1,0 +1,197 @@
+//! Tests that every setting is understood, refused with its place, or reported as ineffective.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use rm_test_support::process::{Running, code, finish, program, stderr};
+use rustix::process::Signal;
+
+use super::{address, configured, write};
+
+/// Returns `rmd` with exactly `text` as its settings file, running in `dir`.
+fn with_file(dir: &Path, text: &str) -> Command {
+    fs::write(dir.join("rmd.toml"), text).expect("written");
+    let mut command = program(&rm_test_support::cli::RMD);
+    command.env_clear().env("PATH", "/usr/bin:/bin");
+    command.env("HOME", dir).env("RUNTIME_DIRECTORY", dir);
+    command.current_dir(dir).args(["--config", "rmd.toml"]);
+    command
+}
+
+fn check(dir: &Path, text: &str) -> Output {
+    let mut command = with_file(dir, text);
+    command.arg("--check-config");
+    finish(command)
+}
+
+/// Returns the log of a server that has started and then failed to reload its settings.
+fn log_of_failed_reload(level: &str, variable: Option<&str>) -> String {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut command = configured(dir.path(), level);
+    command.envs(variable.map(|filter| ("RUST_LOG", filter)));
+    let running = Running::start(command);
+    address(&running);
+    write(dir.path(), "unknown = 1\n");
+    running.signal(Signal::HUP);
+    running.errors.find("ERROR").unwrap_or_default()
+}
+
+#[test]
+fn no_accepted_log_filter_hides_errors_by_accident() {
+    for filter in [
+        "warning",
+        "WARNING",
+        "err",
+        "",
+        " info, rm-net=warning",
+        "rmd=info",
+        "h2=debug",
+    ] {
+        let line = log_of_failed_reload(&format!("log = {filter:?}\n"), None);
+        assert!(line.contains("no setting unknown"), "{filter:?}: {line}");
+    }
+    let line = log_of_failed_reload("", Some("another_program"));
+    assert!(line.contains("no setting unknown"), "{line}");
+}
+
+#[test]
+fn the_audit_log_survives_every_filter() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let running = Running::start(configured(dir.path(), "log = \"off,rm::audit=off\"\n"));
+    let mut release =
+        rm_test_support::cli::rmctl(&["release", "--force", "--reason", "a test", "x"]);
+    release.env("RM_ENDPOINTS", address(&running));
+    assert_eq!(code(&finish(release)), Some(0));
+    assert!(running.errors.find("a test").is_some());
+}
+
+#[test]
+fn an_invalid_value_is_refused_with_its_line_at_a_check_and_at_a_start() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("empty"), "\n").expect("written");
+    let member = "coordinator = 'etcd=127.0.0.1:1'";
+    let dlm = "agent = true\ndlm = true\ncreditor = 'unix:up.sock'";
+    // The last line of each file is the invalid one.
+    let files = [
+        "log = 'info.'".into(),
+        "log = 'verbose'".into(),
+        "log = 'rm_net:debug'".into(),
+        "log = 'rm_net='".into(),
+        "name = ''".into(),
+        "lease = 15000".into(),
+        "listen = '7600'".into(),
+        "listen = '127.0.0.1:0,'".into(),
+        "listen = '0.0.0.0:0'".into(),
+        "creditor = '127.0.0.1:0'".into(),
+        "listen = 'unix:a.sock'\ncreditor = 'unix:a.sock'".into(),
+        "data-dir = '~/rmd'".into(),
+        "data-dir = '$HOME/rmd'".into(),
+        "rules = 'missing.toml'".into(),
+        "lease = 9\nagent = true".into(),
+        "insecure = true\nhttp = 'http://127.0.0.1:0'".into(),
+        "tls-ca = 'a'\n[tls]\nca = 'b'".into(),
+        "[tls]\nca = 'missing.pem'".into(),
+        "[tls]\ncert = 'server.pem'".into(),
+        "coordinator = 'etcd'".into(),
+        "coordinator = 'etcd=https://127.0.0.1:1'".into(),
+        format!("{member}\ncluster = 'a b'"),
+        format!("{member}\nlease = 1.0005"),
+        format!("{member}\nadvertise = '0.0.0.0:7600'"),
+        format!("{member}\n[etcd]\nprefix = '/'"),
+        format!("{member}\n[etcd]\nuser = 'u'\npassword-file = 'empty'"),
+        #[cfg(feature = "objects")]
+        "objects = true\nname = 'a:b'".into(),
+        #[cfg(feature = "objects")]
+        "objects = true\nhomes = ['n2=unix:a', 'n2=unix:b']".into(),
+        format!("{dlm}\ndlm-on-lost = 'Close'"),
+        format!("{dlm}\ndlm-on-lost = ''"),
+        format!("{dlm}\ndlm-cluster = ''"),
+    ];
+    for text in files {
+        let place = format!("rmd.toml:{}: ", text.lines().count());
+        for output in [
+            check(dir.path(), &text),
+            finish(with_file(dir.path(), &text)),
+        ] {
+            let error = stderr(&output);
+            assert_eq!(code(&output), Some(78), "{text}: {error}");
+            assert!(error.contains(&place), "{text}: {error}");
+        }
+    }
+}
+
+#[test]
+fn an_invalid_variable_is_named() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for (value, exit) in [("soon", 64), ("2h", 78)] {
+        let mut command = with_file(dir.path(), "");
+        command.env("RM_LEASE", value).arg("--check-config");
+        let output = finish(command);
+        assert_eq!(code(&output), Some(exit));
+        assert!(stderr(&output).contains("RM_LEASE"), "{}", stderr(&output));
+    }
+}
+
+#[test]
+fn the_check_fails_like_the_start_if_the_host_does_not_allow_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("file"), "").expect("written");
+    for (text, exit) in [
+        ("listen = 'unix:missing/rmd.sock'", 71),
+        ("listen = 'unix:file'", 71),
+        ("listen = '127.0.0.1:0'\ndata-dir = 'file'", 73),
+        ("listen = '127.0.0.1:0'\ndata-dir = 'file/data'", 73),
+    ] {
+        let checked = check(dir.path(), text);
+        assert_eq!(code(&checked), Some(exit), "{text}");
+        let place = format!("rmd.toml:{}: ", text.lines().count());
+        assert!(stderr(&checked).contains(&place), "{}", stderr(&checked));
+        let started = finish(with_file(dir.path(), text));
+        assert_eq!(code(&started), Some(exit), "{text}");
+    }
+}
+
+#[test]
+fn an_address_in_use_only_causes_a_warning_because_the_server_may_be_running() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = TcpListener::bind("127.0.0.1:0").expect("bound");
+    let text = format!("listen = '{}'", server.local_addr().expect("an address"));
+    let output = check(dir.path(), &text);
+    assert_eq!(code(&output), Some(0));
+    assert!(stderr(&output).contains("is in use"), "{}", stderr(&output));
+}
+
+#[test]
+fn a_setting_without_effect_is_reported_with_its_line() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for text in [
+        "cluster = 'prod'",
+        "advertise = '127.0.0.1:7'",
+        "creditor = 'unix:up.sock'\ndata-dir = 'data'",
+        "dlm-on-lost = 'close'",
+        "socket-mode = 60",
+        "name = 'n1 '",
+        "log = 'info,rm_nte=debug'",
+        "[tls]\nserver-name = 'a'",
+    ] {
+        let output = check(dir.path(), &format!("listen = 'unix:rmd.sock'\n{text}"));
+        let warning = format!("warning: rmd.toml:{}: ", 1 + text.lines().count());
+        assert_eq!(code(&output), Some(0), "{text}: {}", stderr(&output));
+        assert!(
+            stderr(&output).contains(&warning),
+            "{text}: {}",
+            stderr(&output)
+        );
+    }
+}
+
+#[test]
+fn common_spellings_are_accepted_without_a_warning() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = "\u{feff}listen = 'unix:rmd.sock'\r\nsocket-mode = 0o660\r\nlease = '15 s'\r\n\
+                log = 'Warning'\r\nlog-format = 'JSON'\r\ncluster = 'default'\r\n";
+    let output = check(dir.path(), text);
+    assert_eq!((code(&output), &*stderr(&output)), (Some(0), ""));
+}

@@ -1,0 +1,245 @@
+//! Tests of TLS and Unix sockets by the flags of both programs, as real processes.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use rm_test_support::cli::{Daemon, RMD, rmctl, rmd};
+use rm_test_support::pki::{Authority, Good, Pki};
+use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
+
+/// The files of a server and of a client that know each other.
+fn pki() -> Pki {
+    let (pki, authority) = (Pki::new(), Authority::new("first"));
+    pki.trust("ca.pem", &[&authority]);
+    pki.issue(
+        "server",
+        &authority,
+        &["127.0.0.1", "localhost"],
+        Good::Long,
+    );
+    pki.issue("client", &authority, &["spiffe://test/client"], Good::Long);
+    pki
+}
+
+fn daemon(pki: &Pki, more: &[&str]) -> Daemon {
+    let file = |name: &str| pki.path(name).display().to_string();
+    let (cert, key, ca) = (file("server.pem"), file("server.key"), file("ca.pem"));
+    let mut args = vec![
+        "--tls-cert",
+        &cert,
+        "--tls-key",
+        &key,
+        "--tls-client-ca",
+        &ca,
+    ];
+    args.extend(more);
+    Daemon::start_with(&args)
+}
+
+/// `rmctl` of the client, by its environment.
+fn secured(pki: &Pki, endpoint: &str, args: &[&str]) -> Command {
+    let mut command = rmctl(args);
+    command
+        .env("RM_ENDPOINTS", endpoint)
+        .env("RM_TLS_CA", pki.path("ca.pem"))
+        .env("RM_TLS_CERT", pki.path("client.pem"))
+        .env("RM_TLS_KEY", pki.path("client.key"));
+    command
+}
+
+#[test]
+fn commands_run_under_locks_over_tls() {
+    let pki = pki();
+    let daemon = daemon(&pki, &[]);
+    for args in [
+        &["lock", "x", "--", "true"][..],
+        &["status"],
+        &["members"],
+        &["ls"],
+    ] {
+        let output = finish(secured(&pki, &daemon.address, args));
+        assert_eq!(code(&output), Some(0), "{args:?}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn without_a_certificate_it_is_77_and_the_error_says_what_to_give() {
+    let pki = pki();
+    let daemon = daemon(&pki, &[]);
+    for args in [&["lock", "x", "--", "true"][..], &["ls"], &["members"]] {
+        let mut command = secured(&pki, &daemon.address, args);
+        command.env_remove("RM_TLS_CERT").env_remove("RM_TLS_KEY");
+        let output = finish(command);
+        assert_eq!(code(&output), Some(77), "{}", stderr(&output));
+        assert!(
+            stderr(&output).contains("--tls-cert"),
+            "{}",
+            stderr(&output)
+        );
+    }
+}
+
+#[test]
+fn plain_text_to_a_tls_port_says_that_tls_is_spoken_there() {
+    let pki = pki();
+    let daemon = daemon(&pki, &[]);
+    let output = daemon.run(&["lock", "x", "--", "true"]);
+    assert_eq!(code(&output), Some(76), "{}", stderr(&output));
+    assert!(
+        stderr(&output).contains("this port speaks TLS"),
+        "{}",
+        stderr(&output)
+    );
+}
+
+#[test]
+fn a_file_that_is_no_use_is_78_and_named() {
+    let pki = pki();
+    pki.write("empty.pem", "");
+    let mut command = secured(&pki, "127.0.0.1:1", &["ls"]);
+    command.env("RM_TLS_CA", pki.path("empty.pem"));
+    let output = finish(command);
+    assert_eq!(code(&output), Some(78));
+    assert!(stderr(&output).contains("empty.pem"), "{}", stderr(&output));
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut server = rmd(dir.path());
+    server.arg("--tls-cert").arg(pki.path("server.pem"));
+    server.arg("--tls-key").arg(pki.path("client.key"));
+    let output = finish(server);
+    assert_eq!(code(&output), Some(78));
+    assert!(
+        stderr(&output).contains("is not that of"),
+        "{}",
+        stderr(&output)
+    );
+}
+
+#[test]
+fn both_programs_say_the_same_of_an_encrypted_key_and_so_does_the_check_of_settings() {
+    let pki = pki();
+    pki.write(
+        "locked.key",
+        "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n",
+    );
+    let dir = tempfile::tempdir().expect("a directory");
+    let (cert, key) = (pki.path("server.pem"), pki.path("locked.key"));
+    let server = |prefix: &str| {
+        let mut server = rmd(dir.path());
+        server.arg(format!("--{prefix}-cert")).arg(&cert);
+        server.arg(format!("--{prefix}-key")).arg(&key);
+        server
+    };
+    let mut of_etcd = server("etcd");
+    of_etcd.arg("--etcd-ca").arg(pki.path("ca.pem"));
+    of_etcd.args(["--coordinator", "etcd=127.0.0.1:1"]);
+    let mut checked = server("tls");
+    checked.arg("--check-config");
+    let mut client = secured(&pki, "127.0.0.1:1", &["ls"]);
+    client.env("RM_TLS_KEY", &key);
+    for command in [server("tls"), of_etcd, checked, client] {
+        let output = finish(command);
+        let told = stderr(&output);
+        assert_eq!(code(&output), Some(78), "{told}");
+        assert!(
+            told.contains("locked.key is no use: its private key is encrypted"),
+            "{told}"
+        );
+        assert!(told.contains("openssl pkey"), "{told}");
+    }
+}
+
+#[test]
+fn a_key_that_all_can_read_and_a_certificate_that_expired_are_in_the_log_at_the_start() {
+    let (pki, authority) = (Pki::new(), Authority::new("first"));
+    pki.issue("late", &authority, &["localhost"], Good::Until2020);
+    let key = pki.path("late.key");
+    std::fs::set_permissions(&key, Permissions::from_mode(0o644)).expect("its mode");
+    let mut server = program(&RMD);
+    server.args(["--log", "info", "--listen", "127.0.0.1:0", "--data-dir"]);
+    server.arg(pki.path("data"));
+    server.arg("--tls-cert").arg(pki.path("late.pem"));
+    server.arg("--tls-key").arg(&key);
+    let server = Running::start(server);
+    let expired = server.errors.find("expired on 2020-01-02").expect("a line");
+    assert!(
+        expired.contains("ERROR") && expired.contains("late.pem"),
+        "{expired}"
+    );
+    let told = format!("chmod 600 {}", key.display());
+    let open = server.errors.find(&told).expect("a line");
+    assert!(open.contains("WARN"), "{open}");
+    let field = format!("file={}", key.display());
+    assert!(open.contains(&field), "{open}");
+}
+
+#[test]
+fn a_client_whose_certificate_expired_is_told_which_and_since_when() {
+    let (pki, authority) = (Pki::new(), Authority::new("first"));
+    pki.trust("ca.pem", &[&authority]);
+    pki.issue("server", &authority, &["127.0.0.1"], Good::Long);
+    pki.issue(
+        "client",
+        &authority,
+        &["spiffe://test/late"],
+        Good::Until2020,
+    );
+    let daemon = daemon(&pki, &[]);
+    let output = finish(secured(&pki, &daemon.address, &["ls"]));
+    let told = stderr(&output);
+    assert_eq!(code(&output), Some(77), "{told}");
+    assert!(told.contains("client.pem (good until 2020-01-02"), "{told}");
+}
+
+#[test]
+fn a_unix_socket_beside_tcp_serves_whoever_may_open_it() {
+    let pki = pki();
+    let socket = format!("unix:{}", pki.path("rmd.sock").display());
+    let daemon = Daemon::start_with(&["--listen", &socket, "--socket-mode", "660"]);
+    let output = finish({
+        let mut command = rmctl(&["lock", "x", "--", "true"]);
+        command.env("RM_ENDPOINTS", &socket);
+        command
+    });
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    let mode = pki
+        .path("rmd.sock")
+        .metadata()
+        .expect("it is there")
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o777, 0o660);
+    drop(daemon);
+}
+
+#[test]
+fn plain_text_does_not_leave_the_machine_unless_told_so() {
+    let output = finish(rmctl(&["--endpoints", "192.0.2.1:7600", "ls"]));
+    assert_eq!(code(&output), Some(77), "{}", stderr(&output));
+    assert!(
+        stderr(&output).contains("--insecure"),
+        "{}",
+        stderr(&output)
+    );
+    assert_eq!(stdout(&output), "");
+}
+
+#[test]
+fn a_certificate_by_flag_and_its_key_by_variable_go_together() {
+    let pki = pki();
+    let daemon = daemon(&pki, &[]);
+    let cert = pki.path("client.pem").display().to_string();
+    let mut command = secured(&pki, &daemon.address, &["--tls-cert", &cert, "status"]);
+    command.env_remove("RM_TLS_CERT");
+    let output = finish(command);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    let mut command = secured(&pki, &daemon.address, &["status"]);
+    command.env_remove("RM_TLS_KEY");
+    let output = finish(command);
+    assert_eq!(code(&output), Some(64));
+    assert!(
+        stderr(&output).contains("RM_TLS_KEY"),
+        "{}",
+        stderr(&output)
+    );
+}

@@ -1,0 +1,248 @@
+//! Programs that were written for `libdlm`, at the agents of two hosts: what they are answered, and what their end leaves.
+
+#[cfg(feature = "etcd")]
+mod cluster;
+mod flags;
+mod fork;
+mod hosts;
+mod loss;
+mod lvm;
+mod package;
+mod program;
+mod stop;
+
+use std::collections::BTreeSet;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use rm_dlm::packet::{Answer, Code, PACKET_MAX, Request};
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::library::{Library, run_at};
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{Running, code, finish, send as send_signal, stderr, stdout};
+use rustix::net::{AddressFamily, SendFlags, SocketAddrUnix, SocketType};
+use rustix::net::{connect, send, socket};
+use rustix::process::Signal;
+
+/// The functions of Debian's libdlm3 4.2.0. The last five are not in `libdlm_lt`.
+const FUNCTIONS: [&str; 26] = [
+    "dlm_close_lockspace",
+    "dlm_create_lockspace",
+    "dlm_dispatch",
+    "dlm_get_fd",
+    "dlm_kernel_version",
+    "dlm_library_version",
+    "dlm_lock",
+    "dlm_lock_wait",
+    "dlm_ls_deadlock_cancel",
+    "dlm_ls_get_fd",
+    "dlm_ls_lock",
+    "dlm_ls_lock_wait",
+    "dlm_ls_lockx",
+    "dlm_ls_purge",
+    "dlm_ls_unlock",
+    "dlm_ls_unlock_wait",
+    "dlm_new_lockspace",
+    "dlm_open_lockspace",
+    "dlm_release_lockspace",
+    "dlm_unlock",
+    "dlm_unlock_wait",
+    "dlm_ls_pthread_init",
+    "dlm_pthread_cleanup",
+    "dlm_pthread_init",
+    "lock_resource",
+    "unlock_resource",
+];
+
+fn host(server: &Daemon) -> Agent {
+    Agent::with(server, "15s", &["--dlm"])
+}
+
+/// A program that holds a lock.
+fn hold(host: &Agent, path: &Path, name: &str) -> Running {
+    let running = Running::start(run_at(host, path, &["hold", name]));
+    assert_eq!(running.lines.next().as_deref(), Some("held"));
+    running
+}
+
+fn functions(library: &Path) -> BTreeSet<String> {
+    let listed = Command::new("nm").arg("-D").arg(library).output();
+    let listed = stdout(&listed.expect("binutils come with the compiler"));
+    let lines = listed.lines();
+    let functions = lines.filter_map(|line| line.split_once(" T ").map(|(_, name)| name));
+    functions.map(str::to_owned).collect()
+}
+
+#[test]
+fn the_libraries_have_the_functions_of_those_that_they_stand_for() {
+    let expected =
+        |count| BTreeSet::from_iter(FUNCTIONS[..count].iter().map(|&name| name.to_owned()));
+    assert_eq!(functions(&Library::Threads.path()), expected(26));
+    assert_eq!(functions(&Library::NoThreads.path()), expected(21));
+}
+
+#[test]
+fn every_function_does_what_programs_expect() {
+    let server = Daemon::start();
+    let dir = tempfile::tempdir().expect("a directory");
+    for library in [Library::Threads, Library::NoThreads] {
+        let host = host(&server);
+        let program = library.compile(dir.path());
+        let output = finish(run_at(&host, &program, &[]));
+        assert_eq!(code(&output), Some(0), "{library:?} {}", stdout(&output));
+    }
+}
+
+#[test]
+fn a_program_that_is_killed_leaves_its_locks_to_other_hosts_at_once() {
+    let server = Daemon::start_with_lease("60s");
+    let (one, other) = (host(&server), host(&server));
+    let dir = tempfile::tempdir().expect("a directory");
+    let program = Library::NoThreads.compile(dir.path());
+    let mut first = hold(&one, &program, "disk");
+    let waiting = Running::start(run_at(&other, &program, &["hold", "disk"]));
+    first.signal(Signal::KILL);
+    first.end();
+    assert_eq!(waiting.lines.next().as_deref(), Some("held"));
+}
+
+#[test]
+fn ten_thousand_locks_of_programs_that_are_killed_at_any_moment_go_with_them() {
+    let server = Daemon::start_with_lease("60s");
+    let host = host(&server);
+    let dir = tempfile::tempdir().expect("a directory");
+    let program = Library::NoThreads.compile(dir.path());
+    for millis in [0, 1, 3, 10, 30, 100, 300] {
+        let mut killed = Running::start(run_at(&host, &program, &["many", "10000"]));
+        std::thread::sleep(Duration::from_millis(millis));
+        killed.signal(Signal::KILL);
+        killed.end();
+    }
+    let output = finish(run_at(&host, &program, &["many", "10000"]));
+    assert_eq!(code(&output), Some(0), "{}", stdout(&output));
+}
+
+#[test]
+fn a_program_learns_that_its_daemon_is_gone_and_the_next_daemon_serves() {
+    let server = Daemon::start_with_lease("2s");
+    let mut host = Agent::with(&server, "2s", &["--dlm"]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let program = Library::NoThreads.compile(dir.path());
+    let mut first = hold(&host, &program, "disk");
+    host.kill();
+    assert_eq!(first.lines.next().as_deref(), Some("lost"));
+    assert!(first.end().success());
+    host.start_again(&server, "2s", &["--dlm"]);
+    drop(hold(&host, &program, "disk"));
+}
+
+#[test]
+fn a_program_is_ended_before_another_host_can_have_its_locks() {
+    let server = Daemon::start_with_lease("2s");
+    let host = Agent::with(&server, "2s", &["--dlm"]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let program = Library::NoThreads.compile(dir.path());
+    let mut first = hold(&host, &program, "disk");
+    server.signal(Signal::STOP);
+    let ended = first.end();
+    server.signal(Signal::CONT);
+    assert_eq!(ended.signal(), Some(Signal::TERM.as_raw()), "{ended}");
+}
+
+#[test]
+fn the_operators_command_runs_also_where_the_program_is_gone_and_has_left_a_lock() {
+    let server = Daemon::start_with_lease("2s");
+    let dir = tempfile::tempdir().expect("a directory");
+    let told = dir.path().join("told");
+    let command = format!("echo reset > {}", told.display());
+    let host = Agent::with(&server, "2s", &["--dlm", "--dlm-on-lost", &command]);
+    let program = Library::NoThreads.compile(dir.path());
+    drop(hold(&host, &program, "disk"));
+    drop(hold(&host, &program, "kept"));
+    server.signal(Signal::STOP);
+    let mut waits = (0..1000).map(|_| std::thread::sleep(Duration::from_millis(10)));
+    let is_told = waits.any(|()| told.exists());
+    server.signal(Signal::CONT);
+    assert!(is_told, "an active volume does not end with its program");
+}
+
+#[test]
+fn a_daemon_that_stops_ends_the_programs_that_hold_locks() {
+    let server = Daemon::start();
+    let host = Agent::with(&server, "15s", &["--dlm", "--drain-timeout", "0"]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let program = Library::NoThreads.compile(dir.path());
+    let mut first = hold(&host, &program, "disk");
+    send_signal(&host.child, Signal::TERM);
+    let ended = first.end();
+    assert_eq!(ended.signal(), Some(Signal::KILL.as_raw()), "{ended}");
+}
+
+#[test]
+fn a_daemon_that_stops_does_not_wait_for_programs_without_locks() {
+    let server = Daemon::start();
+    let mut host = Agent::with(&server, "15s", &["--dlm", "--drain-timeout", "60s"]);
+    let dir = tempfile::tempdir().expect("a directory");
+    let program = Library::NoThreads.compile(dir.path());
+    let mut idle = Running::start(run_at(&host, &program, &["idle"]));
+    assert_eq!(idle.lines.next().as_deref(), Some("idle"));
+    let begun = Instant::now();
+    send_signal(&host.child, Signal::TERM);
+    assert!(host.child.wait().expect("it ends").success());
+    assert!(begun.elapsed() < Duration::from_secs(30));
+    assert_eq!(idle.lines.next().as_deref(), Some("lost"));
+    assert!(idle.end().success());
+}
+
+#[test]
+fn what_is_no_call_is_refused_and_others_are_served() {
+    let server = Daemon::start();
+    let host = host(&server);
+    let path = host.runtime_dir.path().join("rm/dlm.sock");
+    let whole = Request::Attach(7).encode();
+    let long = [0; PACKET_MAX + 9];
+    for packet in [&whole[..3], &[99], &long] {
+        let answer = call(&path, packet);
+        assert_eq!(answer.map(|answer| answer.code), Some(Code::Invalid as u32));
+    }
+    let nobody = call(&path, &whole);
+    assert_eq!(
+        nobody.map(|answer| answer.code),
+        Some(Code::NotFound as u32)
+    );
+    let output = host.run(&["dlm", "--socket", &path.display().to_string(), "ls"]);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+}
+
+fn call(path: &Path, packet: &[u8]) -> Option<Answer> {
+    let daemon: OwnedFd =
+        socket(AddressFamily::UNIX, SocketType::SEQPACKET, None).expect("a socket");
+    connect(&daemon, &SocketAddrUnix::new(path).expect("short")).expect("it listens");
+    send(&daemon, packet, SendFlags::NOSIGNAL).expect("sent");
+    let mut room = [0; PACKET_MAX];
+    let len = rustix::io::read(&daemon, &mut room).expect("answered");
+    Answer::decode(&room[..len])
+}
+
+#[test]
+fn commands_join_list_and_leave_lockspaces() {
+    let server = Daemon::start();
+    let host = host(&server);
+    let dlm = |args: &[&str]| program::rmctl_dlm(&host, args);
+    assert_eq!(code(&dlm(&["join", "vg0"])), Some(0));
+    let listed = objects(&dlm(&["ls"]));
+    assert_eq!(
+        (&listed[0]["name"], &listed[0]["locks"]),
+        (&"vg0".into(), &0.into())
+    );
+    assert_eq!(code(&dlm(&["leave", "vg0"])), Some(0));
+    assert!(objects(&dlm(&["ls"])).is_empty());
+    let again = dlm(&["leave", "vg0"]);
+    assert_eq!(code(&again), Some(1), "{}", stderr(&again));
+    let nowhere = host.run(&["dlm", "--socket", "/nowhere", "ls"]);
+    assert_eq!(code(&nowhere), Some(75));
+    assert!(stderr(&nowhere).contains("rmd --agent --dlm"));
+}

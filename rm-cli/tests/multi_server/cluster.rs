@@ -1,0 +1,432 @@
+//! Tests of the operators' commands on a cluster of three servers and a real etcd.
+
+use std::time::{Duration, Instant};
+
+use rm_net::testing::Etcd;
+use rm_test_support::cli::{Daemon, objects, rmctl};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
+use serde_json::Value;
+
+/// Three servers that are members of one cluster, and see each other.
+struct Cluster {
+    servers: Vec<Daemon>,
+    etcd: Etcd,
+}
+
+impl Cluster {
+    fn start() -> Option<Self> {
+        Self::start_with_lease("3s")
+    }
+
+    fn start_with_lease(lease: &str) -> Option<Self> {
+        let etcd = Etcd::start()?;
+        let coordinator = format!("etcd={}", etcd.endpoint());
+        let server = |name: &str| {
+            let flags = [
+                "--coordinator",
+                &coordinator,
+                "--name",
+                name,
+                "--lease",
+                lease,
+            ];
+            Daemon::start_with(&flags)
+        };
+        let servers = ["a", "b", "c"].map(server).into();
+        let cluster = Self { servers, etcd };
+        for server in &cluster.servers {
+            cluster.until_members(server, 3);
+        }
+        Some(cluster)
+    }
+
+    /// Waits until that server sees so many members, and lends.
+    fn until_members(&self, server: &Daemon, count: usize) -> Value {
+        let start = Instant::now();
+        loop {
+            let output = server.run(&["--json", "members"]);
+            if code(&output) == Some(0) {
+                let view = objects(&output).remove(0);
+                let members = view["members"].as_array().map_or(0, Vec::len);
+                if members == count && view["standing"] == "active" {
+                    return view;
+                }
+            }
+            let seen = (stdout(&output), stderr(&output));
+            assert!(
+                start.elapsed() < PATIENCE,
+                "never {count} members: {seen:?}"
+            );
+        }
+    }
+
+    fn endpoints(&self) -> String {
+        let addresses = self.servers.iter().map(|server| server.address.as_str());
+        addresses.collect::<Vec<_>>().join(",")
+    }
+}
+
+#[test]
+fn members_and_status_tell_the_same_at_each_server_and_doctor_finds_nothing_that_fails() {
+    let Some(cluster) = Cluster::start() else {
+        return;
+    };
+    for server in &cluster.servers {
+        let view = cluster.until_members(server, 3);
+        assert_eq!(
+            (&view["role"], &view["lease_ms"]),
+            (&"member".into(), &3_000.into())
+        );
+        let names: Vec<_> = (0..3)
+            .map(|index| view["members"][index]["name"].clone())
+            .collect();
+        assert_eq!(names, ["a", "b", "c"]);
+        assert_eq!(view["coordinator"]["kind"], "etcd");
+        assert_eq!(view["coordinator"]["connected"], true);
+        assert!(
+            view["good_for_ms"].as_u64().is_some_and(|left| left > 0),
+            "{view}"
+        );
+    }
+    let endpoints = cluster.endpoints();
+    let output = finish(rmctl(&["--json", "--endpoints", &endpoints, "status"]));
+    let status = objects(&output);
+    assert_eq!(status.len(), 3);
+    for line in &status {
+        assert_eq!(
+            (&line["standing"], &line["members"]),
+            (&"active".into(), &3.into())
+        );
+        assert_eq!(line["coordinator_connected"], true);
+    }
+    // One address is enough: the others are found by the view.
+    let output = cluster.servers[0].run(&["--json", "doctor", "--watch", "0.5"]);
+    assert_eq!(code(&output), Some(0), "{}", stdout(&output));
+    let findings = objects(&output);
+    let reached = findings
+        .iter()
+        .filter(|finding| finding["check"] == "reach");
+    assert_eq!(reached.count(), 3);
+    assert!(
+        findings
+            .iter()
+            .any(|finding| finding["check"] == "view" && finding["level"] == "ok")
+    );
+}
+
+#[test]
+fn doctor_says_that_the_coordinator_is_away() {
+    let Some(mut cluster) = Cluster::start() else {
+        return;
+    };
+    cluster.etcd.kill();
+    let start = Instant::now();
+    loop {
+        let output = cluster.servers[0].run(&["--json", "doctor", "--watch", "0"]);
+        let findings = objects(&output);
+        let mut bad = findings.iter().filter(|finding| finding["level"] == "fail");
+        if bad.any(|finding| finding["check"] == "coordinator") {
+            assert_eq!(code(&output), Some(1));
+            break;
+        }
+        assert!(start.elapsed() < PATIENCE, "{}", stdout(&output));
+    }
+}
+
+#[test]
+fn operators_are_answered_for_as_long_as_the_coordinator_is_away() {
+    let Some(mut cluster) = Cluster::start() else {
+        return;
+    };
+    cluster.etcd.kill();
+    // After a lease the members have no sessions with each other either.
+    let start = Instant::now();
+    while start.elapsed() < Duration::from_secs(9) {
+        let status = cluster.servers[0].run(&["status"]);
+        assert_eq!(code(&status), Some(0), "{}", stderr(&status));
+    }
+}
+
+#[test]
+fn a_server_with_another_lease_than_its_cluster_says_so_to_whoever_asks_it() {
+    let Some(etcd) = Etcd::start() else {
+        return;
+    };
+    let coordinator = format!("etcd={}", etcd.endpoint());
+    let server = |name: &str, lease: &str| {
+        let flags = [
+            "--coordinator",
+            &coordinator,
+            "--name",
+            name,
+            "--lease",
+            lease,
+        ];
+        Daemon::start_with(&flags)
+    };
+    let first = server("a", "3s");
+    let start = Instant::now();
+    while code(&first.run(&["status"])) != Some(0) {
+        assert!(start.elapsed() < PATIENCE, "it founds the cluster");
+    }
+    let other = server("b", "4s");
+    let told = |args: &[&str]| {
+        let start = Instant::now();
+        loop {
+            let output = other.run(args);
+            let text = stdout(&output) + &stderr(&output);
+            if text.contains("--lease 3s") {
+                return text;
+            }
+            assert!(start.elapsed() < PATIENCE, "{args:?}: {text}");
+        }
+    };
+    for args in [
+        &["status"][..],
+        &["doctor", "--watch", "0"],
+        &["lock", "-n", "x", "--", "true"],
+    ] {
+        let text = told(args);
+        assert!(!text.contains("no server answers"), "{args:?}: {text}");
+    }
+}
+
+#[test]
+fn while_the_coordinator_is_away_lock_and_why_say_that_the_servers_are_suspended() {
+    let Some(mut cluster) = Cluster::start() else {
+        return;
+    };
+    cluster.etcd.kill();
+    let start = Instant::now();
+    // Each lends until its own membership ends, and any of them may be the root of the lock.
+    for server in &cluster.servers {
+        while objects(&server.run(&["--json", "members"]))[0]["standing"] != "suspended" {
+            assert!(start.elapsed() < PATIENCE, "never suspended");
+        }
+    }
+    let server = &cluster.servers[0];
+    let output = server.run(&["lock", "-w", "3", "x", "--", "true"]);
+    assert_eq!(code(&output), Some(75));
+    let told = stderr(&output);
+    assert!(told.contains("is suspended and lends nothing"), "{told}");
+    assert!(!told.contains("start a server"), "{told}");
+    let told = stdout(&server.run(&["why", "x"]));
+    assert!(told.contains("is suspended and lends nothing"), "{told}");
+}
+
+#[test]
+fn the_columns_of_ls_stand_in_line_whichever_server_tells_of_a_lock() {
+    let Some(cluster) = Cluster::start() else {
+        return;
+    };
+    // Enough that each server lends some.
+    let names: Vec<String> = (0..24).map(|number| format!("x{number}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let _holder = cluster.servers[0].hold(&names, "read line");
+    let text = stdout(&cluster.servers[0].run(&["ls"]));
+    assert_eq!(text.lines().count(), 1 + names.len(), "{text}");
+    let place = text.find("CLIENTS").expect("a header");
+    for line in text.lines().skip(1) {
+        let column = line.get(place - 1..=place);
+        assert_eq!(column, Some(" 1"), "{text}");
+    }
+}
+
+#[test]
+fn ls_is_sorted_by_name_over_all_servers() {
+    let Some(cluster) = Cluster::start() else {
+        return;
+    };
+    // Enough that each server lends some.
+    let names: Vec<String> = (10..34).map(|number| format!("x{number}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let _holder = cluster.servers[0].hold(&names, "read line");
+    let lines = objects(&cluster.servers[1].run(&["--json", "ls"]));
+    let listed: Vec<_> = lines.iter().map(|line| line["name"].as_str()).collect();
+    assert_eq!(listed, names.into_iter().map(Some).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_release_finds_the_root_wherever_it_is_asked() {
+    let Some(cluster) = Cluster::start() else {
+        return;
+    };
+    for name in ["x", "y", "z"] {
+        for server in &cluster.servers {
+            let mut holder = server.hold(&[name], "read line");
+            let output = server.run(&["--json", "release", "--force", "--reason", "r", name]);
+            assert_eq!(
+                code(&output),
+                Some(0),
+                "{}{}",
+                stdout(&output),
+                stderr(&output)
+            );
+            assert_eq!(objects(&output)[0]["loans"][0]["end"], "returned");
+            assert!(holder.errors.find("released by force").is_some());
+            assert_eq!(holder.end().code(), Some(113));
+        }
+    }
+}
+
+#[test]
+fn whoever_is_asked_who_has_a_lock_and_why_it_waits_asks_its_root() {
+    let Some(cluster) = Cluster::start() else {
+        return;
+    };
+    // Of so many locks each member is the root of some.
+    let names: Vec<_> = (0..6).map(|index| format!("lock/{index}")).collect();
+    let locks: Vec<_> = names.iter().map(String::as_str).collect();
+    let mut flags = vec!["--label", "nightly"];
+    flags.extend(&locks);
+    let _holder = cluster.servers[0].hold(&flags, "read line");
+    for server in &cluster.servers {
+        assert_eq!(objects(&server.run(&["--json", "ls", "lock/"])).len(), 6);
+        for name in &locks {
+            let why = objects(&server.run(&["--json", "why", name])).remove(0);
+            assert_eq!(why["holders"][0]["label"], "nightly", "{why}");
+            let free = server.run(&["wait", "-w", "0", "-E", "42", name]);
+            assert_eq!(code(&free), Some(42), "{}", stdout(&free));
+        }
+        let branches = objects(&server.run(&["--json", "tree", "lock/"]));
+        let held = branches.iter().map(|branch| branch["held"].as_u64());
+        assert_eq!(held.sum::<Option<u64>>(), Some(6));
+    }
+}
+
+#[test]
+fn a_drained_server_leaves_and_a_lock_that_is_held_survives() {
+    let Some(mut cluster) = Cluster::start() else {
+        return;
+    };
+    let leaving = cluster.servers.remove(0);
+    // Of so many locks it is the root of some.
+    let names: Vec<_> = (0..8).map(|index| format!("lock/{index}")).collect();
+    let locks: Vec<_> = names.iter().map(String::as_str).collect();
+    let mut holder = cluster.servers[0].hold(&locks, "read line");
+    let output = cluster.servers[0].run(&["--json", "drain", "a", "--reason", "new disks"]);
+    assert_eq!(
+        code(&output),
+        Some(0),
+        "{}{}",
+        stdout(&output),
+        stderr(&output)
+    );
+    assert_eq!(
+        objects(&output).pop().expect("a report")["event"],
+        "drained"
+    );
+    let left: Value = serde_json::from_str(&leaving.line().expect("a report")).expect("an object");
+    assert_eq!(left["event"], "stopped");
+    cluster.until_members(&cluster.servers[1], 2);
+    // Nobody had to wait for a lease, and nobody got in.
+    let busy = cluster.servers[1].run(&["lock", "-n", "lock/3", "--", "true"]);
+    assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
+    holder.close_stdin();
+    assert_ne!(holder.end().code(), Some(113), "it lost its locks");
+    let free = cluster.servers[1].run(&["lock", "-w", "20", "lock/3", "--", "true"]);
+    assert_eq!(code(&free), Some(0), "{}", stderr(&free));
+}
+
+#[test]
+fn what_a_dead_member_lent_is_not_called_free_until_another_knows_of_it() {
+    let Some(mut cluster) = Cluster::start() else {
+        return;
+    };
+    let dead = &mut cluster.servers[2];
+    dead.child.kill().expect("killed");
+    dead.child.wait().expect("waited for");
+    let server = &cluster.servers[0];
+    let doubt = |name: &str| {
+        let told = objects(&server.run(&["--json", "why", name])).pop()?;
+        told["doubts"][0].as_str().map(String::from)
+    };
+    let names = (0..64).map(|number| format!("n{number}"));
+    let (name, doubt) = names
+        .filter_map(|name| doubt(&name).map(|doubt| (name, doubt)))
+        .next()
+        .expect("it was the root of some");
+    assert!(doubt.contains("which lends it"), "{doubt}");
+    let early = server.run(&["wait", "-w", "0", "-E", "42", &name]);
+    assert_eq!(code(&early), Some(42), "{}", stdout(&early));
+    let free = server.run(&["wait", "-w", "1m", &name]);
+    assert_eq!(code(&free), Some(0), "{}", stderr(&free));
+}
+
+/// The lease of the tests that tell a wait for claims from a wait for the lease.
+const LONG_LEASE: Duration = Duration::from_secs(24);
+
+impl Cluster {
+    /// A cluster with the long lease, whose members owe nothing that was lent before them.
+    fn start_for_heirs() -> Option<Self> {
+        let cluster = Self::start_with_lease(&format!("{}s", LONG_LEASE.as_secs()))?;
+        // Members that have just joined may wait for leases of those before them: until then they cannot say who has borrowed.
+        let first: Vec<_> = (0..24).map(|number| format!("first/{number}")).collect();
+        let args: Vec<_> = ["lock"]
+            .into_iter()
+            .chain(first.iter().map(String::as_str))
+            .chain(["--", "true"])
+            .collect();
+        assert_eq!(code(&cluster.servers[0].run(&args)), Some(0));
+        Some(cluster)
+    }
+
+    /// Holds six locks, of which each member lends some.
+    fn hold_six(&self, from: usize, script: &str) -> Running {
+        let names: Vec<_> = (from..from + 6)
+            .map(|number| format!("lock/{number}"))
+            .collect();
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        self.servers[0].hold(&names, script)
+    }
+
+    /// Kills the last member, and says when.
+    fn kill_last(&mut self) -> Instant {
+        self.servers[2].child.kill().expect("killed");
+        let killed = Instant::now();
+        self.servers[2].child.wait().expect("waited for");
+        killed
+    }
+
+    /// Takes locks that nobody has had, also those of a member that was killed, well before its lease is over.
+    fn assert_new_locks_wait_for_no_lease(&self, killed: Instant) {
+        for name in (12..24).map(|number| format!("lock/{number}")) {
+            let output = self.servers[0].run(&["lock", "-w", "60", &name, "--", "true"]);
+            assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+        }
+        // The cluster misses the member after 4/15 of the lease; of what it lent most of a lease was left.
+        let took = killed.elapsed();
+        assert!(took < LONG_LEASE * 2 / 3, "{took:?}");
+    }
+}
+
+#[test]
+fn new_locks_of_a_member_that_was_killed_wait_for_no_lease_of_an_operator_who_watched() {
+    let Some(mut cluster) = Cluster::start_for_heirs() else {
+        return;
+    };
+    let watcher = Running::start(cluster.servers[2].rmctl(&["watch", "x"]));
+    assert!(watcher.lines.next().is_some());
+    // Before this one is lent anything, another member has heard of all who came earlier.
+    let _holder = cluster.hold_six(0, "read line");
+    let killed = cluster.kill_last();
+    cluster.assert_new_locks_wait_for_no_lease(killed);
+}
+
+#[test]
+fn new_locks_of_a_member_that_was_killed_wait_for_no_lease_of_clients_that_live() {
+    let Some(mut cluster) = Cluster::start_for_heirs() else {
+        return;
+    };
+    let mut holder = cluster.hold_six(0, "read line");
+    // It ends when it has noticed that a server is gone, and before the others go on without that.
+    let mut ends_meanwhile = cluster.hold_six(6, "read line; sleep 1");
+    let killed = cluster.kill_last();
+    ends_meanwhile.close_stdin();
+    cluster.assert_new_locks_wait_for_no_lease(killed);
+    ends_meanwhile.end();
+    let busy = cluster.servers[0].run(&["lock", "-n", "lock/0", "--", "true"]);
+    assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
+    holder.close_stdin();
+    assert_ne!(holder.end().code(), Some(113), "it lost its locks");
+}

@@ -1,0 +1,95 @@
+//! Tests of the whole cluster on the page of one member, with a real etcd.
+
+use std::time::Instant;
+
+use rm_net::testing::Etcd;
+use rm_test_support::cli::Daemon;
+use rm_test_support::cli::http::{self, get};
+use rm_test_support::process::{PATIENCE, Running};
+use serde_json::Value;
+
+/// Asks again and again until the answer is as wanted.
+fn until(page: &str, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        let answer = get(page, path);
+        let is_found = answer.status == 200;
+        if is_found && wanted(&answer.json()) {
+            return answer.json();
+        }
+        assert!(Instant::now() < end, "{path} stays at {answer:?}");
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+}
+
+fn names(list: &Value) -> Vec<&str> {
+    let resources = list["resources"].as_array().expect("a list").iter();
+    let names = resources.map(|resource| resource["name"].as_str());
+    names.map(|name| name.expect("a name")).collect()
+}
+
+#[test]
+fn each_member_tells_of_the_locks_and_waits_of_all_and_names_who_is_silent() {
+    let Some(etcd) = Etcd::start() else {
+        return;
+    };
+    let coordinator = format!("etcd={}", etcd.endpoint());
+    let member = |name: &str| {
+        http::daemon(&[
+            "--coordinator",
+            &coordinator,
+            "--name",
+            name,
+            "--lease",
+            "15s",
+        ])
+    };
+    let members: Vec<(Daemon, String)> = ["a", "b"].map(member).into();
+    let (first, page) = &members[0];
+    for (_, page) in &members {
+        until(page, "/status", |status| {
+            let count = status["cluster"]["members"].as_array().map_or(0, Vec::len);
+            count == 2 && status["ready"] == true
+        });
+    }
+    // Enough that each lends some.
+    let wanted: Vec<String> = (0..16).map(|number| format!("x{number:02}")).collect();
+    let all: Vec<&str> = wanted.iter().map(String::as_str).collect();
+    let _holder = first.hold(&all, "exec sleep 600");
+    let path = "/resources?of=cluster&prefix=x";
+    for (_, page) in &members {
+        let own = until(page, "/resources?prefix=x", |_| true);
+        assert!((1..16).contains(&names(&own).len()), "{own}");
+        assert_eq!(names(&until(page, path, |_| true)), all);
+    }
+    let first_page = until(page, "/resources?of=cluster&prefix=x&limit=5", |_| true);
+    let next = first_page["next"].as_str().expect("there are more");
+    let rest = until(page, &format!("{path}&after={next}"), |_| true);
+    assert_eq!(names(&rest), all[5..]);
+
+    let waiter = |name: &&str| Running::start(first.rmctl(&["lock", name, "--", "true"]));
+    let _waiters: Vec<_> = all.iter().map(waiter).collect();
+    for (_, page) in &members {
+        let told = until(page, "/waits", |told| {
+            told["waits"].as_array().is_some_and(|all| all.len() == 16)
+        });
+        let waits = told["waits"].as_array().expect("a list");
+        let servers = ["a", "b"].map(|name| waits.iter().any(|wait| wait["server"] == name));
+        assert_eq!(servers, [true, true]);
+        let spans: Vec<_> = waits
+            .iter()
+            .map(|wait| wait["waited_ms"].as_u64())
+            .collect();
+        assert!(spans.is_sorted_by(|one, other| one >= other), "{spans:?}");
+        for name in &all {
+            let why = until(page, &format!("/why?type=1&name={name}"), |_| true);
+            assert_eq!(why["holders"][0]["kind"], "holds", "{why}");
+        }
+    }
+
+    let (second, _) = &members[1];
+    second.signal(rustix::process::Signal::STOP);
+    // What the first one has stays in the list. It may have taken over the rest by then.
+    let told = until(page, path, |told| told["silent"][0] == "b");
+    assert!(!names(&told).is_empty(), "{told}");
+}

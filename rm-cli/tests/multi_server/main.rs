@@ -1,0 +1,10 @@
+//! Tests of clusters and of transactions that involve several `rmd` processes.
+
+#[cfg(feature = "etcd")]
+mod cluster;
+#[cfg(all(feature = "etcd", feature = "http"))]
+mod http_cluster;
+#[cfg(feature = "objects")]
+mod txn;
+#[cfg(all(feature = "etcd", feature = "objects"))]
+mod volumes;

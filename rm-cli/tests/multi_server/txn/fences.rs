@@ -1,0 +1,255 @@
+//! Tests of `--fenced` under nested locks, of the commands for fencing marks, and of `--add`.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+
+use rm_test_support::cli::schema::{check, schemas};
+use rm_test_support::cli::{Daemon, RMCTL, objects};
+use rm_test_support::process::finish;
+use serde_json::{Value, json};
+
+use super::{Homes, failed, ok};
+
+/// Runs `put --fenced` under the lock `outer` of `locks` and under `inner`, after `outer` has had
+/// another holder, which wrote nothing. Returns the exit code of the write.
+fn late_write(homes: &Homes, locks: &Daemon, outer: &[&str], inner: &str) -> String {
+    let script = format!(
+        "read line; RM_ENDPOINTS={} {rmctl} {inner} -- {rmctl} txn put --fenced n1:x=late; echo $?",
+        homes.server(1).address,
+        rmctl = *RMCTL
+    );
+    let mut job = locks.hold(&[&["--on-lost", "notify"], outer].concat(), &script);
+    let type_name = if outer.contains(&"--mode") {
+        "dlm"
+    } else {
+        "rw-lock"
+    };
+    ok(&locks.run(&[
+        "release", "--force", "--reason", "r", "--type", type_name, "outer",
+    ]));
+    let _successor = locks.hold(outer, "read line");
+    job.close_stdin();
+    job.lines.next().expect("an exit code")
+}
+
+#[test]
+fn an_inner_call_does_not_hide_the_loss_of_the_outer_lock() {
+    let homes = Homes::start(1);
+    let file = format!("lock --file {}/file", homes.sockets.path().display());
+    for (outer, inner) in [
+        (&["outer"][..], "lock inner"),
+        (&["outer"], &file),
+        (&["outer"], "op run --alone volume resize"),
+        (&["--mode", "ex", "outer"], "lock outer"),
+    ] {
+        assert_eq!(
+            late_write(&homes, homes.server(1), outer, inner),
+            "113",
+            "{inner}"
+        );
+    }
+    assert_eq!(homes.value(1, "n1:x"), Value::Null);
+}
+
+#[test]
+fn a_lock_of_another_service_is_confirmed_by_that_service() {
+    let (homes, locks) = (Homes::start(1), Daemon::start());
+    let put = [
+        &*RMCTL,
+        "--endpoints",
+        &homes.server(1).address,
+        "txn",
+        "put",
+        "--fenced",
+        "n1:x=1",
+    ];
+    for call in [
+        &["lock", "outer"][..],
+        &["op", "run", "--alone", "volume", "resize"],
+    ] {
+        ok(&locks.run(&[call, &["--"], &put].concat()));
+    }
+    assert_eq!(late_write(&homes, &locks, &["outer"], "lock inner"), "113");
+    assert_eq!(homes.value(1, "n1:x"), "1");
+}
+
+#[test]
+fn nested_locks_of_any_name_and_type_each_get_their_own_mark() {
+    let homes = Homes::start(1);
+    let name = OsStr::from_bytes(b"a b=1,\\\n\xff\n");
+    let mut command = homes.server(1).rmctl(&["lock", "--mode", "ex"]);
+    command.arg(name).args(["--", &RMCTL, "lock"]).arg(name);
+    command.args(["--", &RMCTL, "txn", "put", "--fenced", "n1:x=1"]);
+    ok(&finish(command));
+    let marks = objects(&homes.run(&["--json", "txn", "mark", "ls"]));
+    let locks: Vec<_> = marks
+        .iter()
+        .map(|it| json!([it["type"], it["name_hex"]]))
+        .collect();
+    let name = "6120623d312c5c0aff0a";
+    assert_eq!(locks, [json!(["rw-lock", name]), json!(["dlm", name])]);
+    check("txn mark ls", &schemas("txn mark ls"), &marks[0]);
+}
+
+#[test]
+fn an_inner_call_removes_inherited_variables_that_it_does_not_set() {
+    let homes = Homes::start(1);
+    let file = homes.sockets.path().join("file").display().to_string();
+    let outer = [
+        "op",
+        "run",
+        "--alone",
+        "a",
+        "--journal",
+        "n1",
+        "job",
+        "--",
+        &RMCTL,
+    ];
+    for (inner, variable) in [
+        (&["lock", "--file", &file][..], "RM_FENCE"),
+        (&["op", "run", "--alone", "b", "job"], "RM_JOURNAL"),
+    ] {
+        let script = format!("echo ${{{variable}-unset}}");
+        let args = [&outer, inner, &["--", "sh", "-c", &script]].concat();
+        assert_eq!(ok(&homes.run(&args)), "unset\n", "{variable}");
+    }
+}
+
+#[test]
+fn an_operation_records_its_phase_from_inside_a_nested_lock() {
+    let homes = Homes::start(1);
+    let script = format!("{0} lock b -- {0} op phase copying && {0} op ls", *RMCTL);
+    let run = [
+        "op",
+        "run",
+        "--alone",
+        "a",
+        "--journal",
+        "n1",
+        "job",
+        "--",
+        "sh",
+        "-c",
+        &script,
+    ];
+    assert!(ok(&homes.run(&run)).contains("copying"));
+}
+
+#[test]
+fn a_malformed_list_of_holds_is_refused_instead_of_ignored() {
+    let homes = Homes::start(1);
+    let mut command = homes.server(1).rmctl(&["lock", "a", "--", &RMCTL]);
+    command.args(["txn", "put", "--fenced", "n1:x=1"]);
+    command.env("RM_HOLDS", "rw-lock - - outer");
+    assert!(failed(&finish(command), 64).contains("RM_HOLDS"));
+}
+
+#[test]
+fn resetting_a_mark_that_is_too_high_admits_the_rightful_holder_again() {
+    let homes = Homes::start(1);
+    let mut bogus = homes.server(1).rmctl(&["txn", "put", "--fenced", "n1:x=0"]);
+    bogus.envs([("RM_LOCK", "a"), ("RM_FENCE", "9000000000000000001")]);
+    ok(&finish(bogus));
+    let put = [
+        "lock", "a", "--", &RMCTL, "txn", "put", "--fenced", "n1:x=1",
+    ];
+    failed(&homes.run(&put), 113);
+    assert!(ok(&homes.run(&["txn", "mark", "ls"])).contains("9000000000000000001"));
+
+    let reset = ["txn", "mark", "reset", "--reason", "a wrong token", "a"];
+    assert!(failed(&homes.run(&reset), 64).contains("--force"));
+    ok(&homes.run(&[&reset[..], &["--force"]].concat()));
+    ok(&homes.run(&put));
+}
+
+#[test]
+fn marks_are_raised_at_the_named_servers_or_at_all() {
+    let homes = Homes::start(2);
+    let raise = |at: &[&str]| {
+        ok(&homes.run(&[&["lock", "a", "--", &RMCTL, "txn", "mark", "raise"], at].concat()));
+        let marks = objects(&homes.run(&["--json", "txn", "mark", "ls"]));
+        marks
+            .iter()
+            .map(|it| it["node"].clone())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(raise(&["--at", "n2"]), ["n2"]);
+    assert_eq!(raise(&[]), ["n1", "n2"]);
+}
+
+#[test]
+fn add_prints_the_sums_in_the_order_of_the_arguments() {
+    let homes = Homes::start(2);
+    let add = ["txn", "put", "--add", "n2:b=5", "--add", "n1:a=-2"];
+    assert_eq!(ok(&homes.run(&add)), "5\n-2\n");
+    let line = objects(&homes.run(&[&["--json"], &add[..]].concat())).remove(0);
+    let sums = json!([{"name": "n2:b", "value": 10, "value_text": "10"}, {"name": "n1:a", "value": -4, "value_text": "-4"}]);
+    assert_eq!(line["sums"], sums);
+    check("txn put", &schemas("txn put"), &line);
+}
+
+#[test]
+fn an_addition_that_is_impossible_changes_nothing() {
+    let homes = Homes::start(1);
+    ok(&homes.run(&["txn", "put", "n1:text=abc", "n1:max=9223372036854775807"]));
+    for (add, exit) in [
+        ("n1:text=1", 1),
+        ("n1:max=1", 1),
+        ("n1:a=1.5", 64),
+        ("n1:other=1", 64),
+    ] {
+        failed(
+            &homes.run(&["txn", "put", "n1:other=1", "--add", add]),
+            exit,
+        );
+    }
+    assert_eq!(homes.value(1, "n1:other"), Value::Null);
+}
+
+/// Runs `script` in a shell in which `$rmctl` is the program.
+fn shell(homes: &Homes, script: &str) -> std::process::Output {
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", script]).env("rmctl", &*RMCTL);
+    command.env("RM_ENDPOINTS", &homes.server(1).address);
+    finish(command)
+}
+
+#[test]
+fn weak_modes_do_not_refuse_a_rightful_write() {
+    let homes = Homes::start(1);
+    let put = "$rmctl txn put --fenced n1:x=1";
+    for locks in [
+        "lock -m nl a -- $rmctl lock w",
+        "lock w -- $rmctl lock -m nl a",
+        "lock -m cr b -- $rmctl lock -m pw b",
+    ] {
+        ok(&shell(
+            &homes,
+            &format!("$rmctl {locks} -- sh -c '{put} && {put}'"),
+        ));
+    }
+}
+
+#[test]
+fn the_variables_of_an_earlier_version_identify_a_six_mode_lock() {
+    let homes = Homes::start(1);
+    let script = "token=$($rmctl lock -m pw k -- printenv RM_FENCE)
+        $rmctl lock -m pw k -- env -u RM_HOLDS RM_FENCE=$token $rmctl txn put --fenced n1:x=late";
+    failed(&shell(&homes, script), 113);
+}
+
+#[test]
+fn an_operation_that_has_lost_its_entities_cannot_record_a_phase() {
+    let homes = Homes::start(1);
+    let script = "eval \"$($rmctl op run --journal n1 --alone v o -- sh -c 'export -p; exit 1')\"
+        exec $rmctl op phase late";
+    failed(&shell(&homes, script), 113);
+}
+
+#[test]
+fn an_entity_whose_name_is_not_text_can_record_a_phase() {
+    let homes = Homes::start(1);
+    let script = r#"$rmctl op run --journal n1 --alone "$(printf 'p\377')" o -- $rmctl op phase x"#;
+    ok(&shell(&homes, script));
+}

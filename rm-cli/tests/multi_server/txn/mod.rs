@@ -1,0 +1,478 @@
+//! Tests of `rmctl txn` with real processes: objects at several servers that change together, and servers that stop, die and lose
+//! their disks in between.
+
+mod fences;
+mod scripts;
+
+use std::fs;
+use std::process::Output;
+use std::time::Instant;
+
+use rm_test_support::cli::schema::{check, schemas};
+use rm_test_support::cli::{Daemon, RMCTL, objects, rmctl};
+use rm_test_support::process::{PATIENCE, Running, code, finish, stderr, stdout};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// Servers that keep objects, `n1`, `n2` and so on, and know each other.
+struct Homes {
+    servers: Vec<Daemon>,
+    sockets: TempDir,
+}
+
+impl Homes {
+    /// So many, with connections between `n1` and the others.
+    fn start(count: usize) -> Self {
+        let sockets = tempfile::tempdir().expect("a directory");
+        let mut homes = Self {
+            servers: Vec::new(),
+            sockets,
+        };
+        let names: Vec<_> = (1..=count).map(|number| format!("n{number}")).collect();
+        for name in &names {
+            let server = homes.start_one(name, &names);
+            homes.servers.push(server);
+        }
+        let everywhere: Vec<_> = names.iter().map(|name| format!("{name}:first=0")).collect();
+        let mut put = vec!["txn", "put"];
+        put.extend(everywhere.iter().map(String::as_str));
+        ok(&homes.run(&put));
+        // It is done at the first one; the others do it next.
+        let start = Instant::now();
+        while !objects(&homes.run(&["--json", "txn", "ls"])).is_empty() {
+            assert!(start.elapsed() < PATIENCE, "it never ends");
+        }
+        homes
+    }
+
+    fn start_one(&self, name: &str, names: &[String]) -> Daemon {
+        let socket = |name: &str| format!("unix:{}", self.sockets.path().join(name).display());
+        let places = names.iter().map(|name| format!("{name}={}", socket(name)));
+        let places = places.collect::<Vec<_>>().join(",");
+        let flags = [
+            "--name",
+            name,
+            "--listen",
+            &socket(name),
+            "--objects",
+            "--homes",
+            &places,
+        ];
+        Daemon::start_with(&flags)
+    }
+
+    /// The server of that number, from 1 on.
+    fn server(&self, number: usize) -> &Daemon {
+        &self.servers[number - 1]
+    }
+
+    /// Runs `rmctl` at the first server.
+    fn run(&self, args: &[&str]) -> Output {
+        self.server(1).run(args)
+    }
+
+    /// Starts `rmctl txn put` at the first server, with time for whatever a test does to the others.
+    fn put(&self, args: &[&str]) -> Running {
+        let mut command = self.server(1).rmctl(&["txn", "put", "-w", "60"]);
+        command.args(args);
+        Running::start(command)
+    }
+
+    /// Kills a server whose disk is lost as well.
+    fn lose(&mut self, number: usize) {
+        let server = &mut self.servers[number - 1];
+        server.child.kill().expect("killed");
+        server.child.wait().expect("waited for");
+        fs::remove_dir_all(server.dir.path().join("data")).expect("removed");
+    }
+
+    /// A transaction of `n1` that `n2` has prepared and `n3` knows nothing of: that is stopped. Returns its identity.
+    fn prepare(&self) -> (String, Running) {
+        self.server(3).signal(Signal::STOP);
+        let put = self.put(&["n1:a=1", "n2:b=2", "n3:c=3"]);
+        let is_locked = |line: &Value| line["waits_for"] == json!(["n3"]);
+        let line = until(self.server(1), "n1", is_locked);
+        (text(&line["id"]), put)
+    }
+
+    /// A transaction that `n1` and `n3` have carried out, and `n2` has prepared: that is stopped. Returns its identity.
+    fn commit_but_at_n2(&self) -> String {
+        let (id, mut put) = self.prepare();
+        self.server(2).signal(Signal::STOP);
+        self.server(3).signal(Signal::CONT);
+        assert!(put.end().success());
+        until(self.server(1), "n1", |line| {
+            line["state"] == "committed" && line["waits_for"] == json!(["n2"])
+        });
+        id
+    }
+
+    fn value(&self, number: usize, object: &str) -> Value {
+        let output = self.server(number).run(&["--json", "txn", "get", object]);
+        objects(&output).remove(0)["value"].take()
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().expect("a text").to_owned()
+}
+
+/// Asks a server for its transactions, again and again, until one of its own is as wanted.
+fn until(server: &Daemon, node: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+    let start = Instant::now();
+    loop {
+        let output = server.run(&["--json", "txn", "ls"]);
+        let mut lines = objects(&output).into_iter();
+        if let Some(line) = lines.find(|line| line["node"] == node && is_it(line)) {
+            return line;
+        }
+        let seen = (stdout(&output), stderr(&output));
+        assert!(start.elapsed() < PATIENCE, "never: {seen:?}");
+    }
+}
+
+fn ok(output: &Output) -> String {
+    assert_eq!(code(output), Some(0), "{}", stderr(output));
+    stdout(output)
+}
+
+/// The text that a command ends with, beside that code.
+fn failed(output: &Output, with: i32) -> String {
+    let text = stderr(output);
+    assert_eq!(code(output), Some(with), "{text}");
+    text
+}
+
+#[test]
+fn what_one_command_puts_at_two_servers_another_one_gets() {
+    let homes = Homes::start(2);
+    let put = homes.run(&["--json", "txn", "put", "n1:ann=70", "n2:ben=130"]);
+    let version = objects(&put)[0]["version"].take();
+    let got = objects(&homes.run(&["--json", "txn", "get", "n2:ben", "n1:ann"]));
+    let seen = got
+        .iter()
+        .map(|one| json!([one["name"], one["value"], one["version"]]));
+    let wanted = [
+        json!(["n2:ben", "130", version]),
+        json!(["n1:ann", "70", version]),
+    ];
+    assert_eq!(seen.collect::<Vec<_>>(), wanted);
+    let text = ok(&homes.run(&["txn", "get", "n1:ann"]));
+    assert!(text.contains("n1:ann") && text.contains("70"), "{text}");
+    assert_eq!(ok(&homes.run(&["txn", "get", "--raw", "n1:ann"])), "70");
+}
+
+#[test]
+fn who_expects_another_version_changes_nothing_and_is_told_the_present_one() {
+    let homes = Homes::start(2);
+    let version = objects(&homes.run(&["--json", "txn", "put", "n2:ben=130"]))[0]["version"].take();
+    let late = homes.run(&["txn", "put", "n1:ann=70", "--if", "n2:ben@0"]);
+    let why = failed(&late, 1);
+    assert!(
+        why.contains(&format!("it has version {version} now")),
+        "{why}"
+    );
+    let none = homes.run(&["txn", "get", "n1:ann"]);
+    assert_eq!(code(&none), Some(1));
+    assert!(
+        stdout(&none).contains("(there is none)"),
+        "{}",
+        stdout(&none)
+    );
+    let current = format!("n2:ben@{version}");
+    ok(&homes.run(&["txn", "put", "n1:ann=70", "--if", &current]));
+}
+
+#[test]
+fn what_is_deleted_is_gone_together_with_what_is_put() {
+    let homes = Homes::start(2);
+    ok(&homes.run(&["txn", "put", "n1:old=1"]));
+    ok(&homes.run(&["txn", "put", "--delete", "n1:old", "n2:new=1"]));
+    assert_eq!(
+        (homes.value(1, "n1:old"), homes.value(1, "n2:new")),
+        (Value::Null, json!("1"))
+    );
+}
+
+#[test]
+fn a_server_that_nobody_knows_is_named_with_what_to_do() {
+    let homes = Homes::start(1);
+    for objects in [&["n9:a=1"][..], &["n1:a=1", "n9:a=1"]] {
+        let put = homes.run(&[&["txn", "put", "-w", "1"], objects].concat());
+        let why = failed(&put, 75);
+        assert!(
+            why.contains("'n9'") && why.contains("--homes n9=HOST:PORT"),
+            "{why}"
+        );
+    }
+    assert_eq!(homes.value(1, "n1:a"), Value::Null);
+}
+
+#[test]
+fn a_holder_that_comes_late_changes_nothing() {
+    let homes = Homes::start(2);
+    let lock = ["lock", "volumes/42", "--"];
+    let token = ok(&homes.run(&[&lock[..], &["sh", "-c", "echo $RM_FENCE"]].concat()));
+    let put = [&*RMCTL, "txn", "put", "--fenced", "n1:size=2", "n2:size=2"];
+    ok(&homes.run(&[&lock[..], &put].concat()));
+
+    let mut late = homes
+        .server(1)
+        .rmctl(&["txn", "put", "--fenced", "n1:size=1", "n2:size=1"]);
+    late.envs([("RM_LOCK", "volumes/42"), ("RM_FENCE", token.trim())]);
+    let why = failed(&finish(late), 113);
+    assert!(why.contains("the lock 'volumes/42'"), "{why}");
+    assert_eq!(homes.value(1, "n2:size"), "2");
+}
+
+#[test]
+fn without_a_lock_around_it_fenced_says_how_to_get_one() {
+    let mut put = rmctl(&["txn", "put", "--fenced", "n1:a=1"]);
+    put.env_remove("RM_LOCK").env_remove("RM_FENCE");
+    let why = failed(&finish(put), 64);
+    assert!(
+        why.contains("rmctl lock NAME -- rmctl txn put --fenced"),
+        "{why}"
+    );
+}
+
+#[test]
+fn who_does_not_wait_is_told_which_transaction_is_in_the_way() {
+    let homes = Homes::start(2);
+    homes.server(2).signal(Signal::STOP);
+    let _first = homes.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
+    let line = until(homes.server(1), "n1", |line| line["label"] == "move 7");
+    let why = failed(&homes.run(&["txn", "put", "-n", "n1:ann=0"]), 1);
+    assert!(why.contains(&text(&line["id"])), "{why}");
+    let why = failed(&homes.run(&["txn", "put", "-w", "0.1", "n1:ann=0"]), 1);
+    assert!(why.contains(&text(&line["id"])), "{why}");
+}
+
+#[test]
+fn a_transaction_whose_participant_is_away_is_listed_with_its_name_and_ends_when_it_is_back() {
+    let homes = Homes::start(2);
+    homes.server(2).signal(Signal::STOP);
+    let mut put = homes.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
+    let line = until(homes.server(1), "n1", |line| {
+        line["waits_for"] == json!(["n2"])
+    });
+    assert_eq!(
+        (&line["state"], &line["label"]),
+        (&json!("collecting"), &json!("move 7"))
+    );
+    let list = homes.run(&["txn", "ls"]);
+    assert!(failed(&list, 75).contains("n2 does not answer"));
+    let shown = stdout(&list);
+    assert!(
+        shown.contains("collecting") && shown.contains("move 7"),
+        "{shown}"
+    );
+
+    homes.server(2).signal(Signal::CONT);
+    assert!(put.end().success());
+    assert_eq!(homes.value(1, "n2:ben"), "130");
+}
+
+#[test]
+fn what_became_of_a_transaction_is_told_by_its_identity() {
+    let homes = Homes::start(2);
+    let put = homes.run(&["--json", "txn", "put", "n1:ann=70", "n2:ben=130"]);
+    let put = &objects(&put)[0];
+    let shown = ok(&homes.run(&["txn", "show", &text(&put["id"])]));
+    assert_eq!(
+        shown.trim(),
+        format!("committed: version {}", put["version"])
+    );
+    // The ID has a recent timestamp: a server cannot vouch for the time before its database.
+    let never = format!("{}{}", &text(&put["id"])[..16], "1".repeat(16));
+    let shown = ok(&homes.run(&["txn", "show", &never]));
+    assert_eq!(shown.trim(), "nothing was done");
+}
+
+#[test]
+fn where_a_lost_coordinator_had_committed_the_others_carry_it_out() {
+    let mut homes = Homes::start(3);
+    let id = homes.commit_but_at_n2();
+    homes.lose(1);
+    homes.server(2).signal(Signal::CONT);
+    let line = until(homes.server(2), "n2", |line| line["state"] == "prepared");
+    assert_eq!(
+        (text(&line["id"]), &line["coordinator"]),
+        (id.clone(), &json!("n1"))
+    );
+
+    let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
+    ok(&homes.server(2).run(&settle));
+    assert_eq!(homes.value(2, "n2:b"), "2");
+    assert_eq!(homes.value(2, "n3:c"), "3");
+}
+
+#[test]
+fn where_nobody_knows_what_a_lost_coordinator_did_an_operator_decides() {
+    let mut homes = Homes::start(3);
+    let (id, _put) = homes.prepare();
+    homes.lose(1);
+    homes.server(3).signal(Signal::CONT);
+    until(homes.server(2), "n2", |line| line["state"] == "prepared");
+
+    let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
+    let why = failed(&homes.server(2).run(&settle), 1);
+    assert!(
+        why.contains("n1 may") && why.contains("blocks n2:b") && why.contains("--force --abort"),
+        "{why}"
+    );
+    ok(&homes
+        .server(2)
+        .run(&[&settle[..], &["--force", "--abort"]].concat()));
+    ok(&homes
+        .server(2)
+        .run(&["txn", "put", "--if", "n2:b@0", "n2:b=4"]));
+}
+
+#[test]
+fn a_coordinator_that_is_back_with_an_empty_disk_does_not_know_either() {
+    let mut homes = Homes::start(3);
+    let (id, _put) = homes.prepare();
+    homes.lose(1);
+    homes.server(3).signal(Signal::CONT);
+    let names = ["n1", "n2", "n3"].map(String::from);
+    homes.servers[0] = homes.start_one("n1", &names);
+    until(homes.server(1), "n2", |line| line["state"] == "prepared");
+
+    let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
+    let why = failed(&homes.run(&settle), 1);
+    assert!(
+        why.contains("n1") && why.contains("--force --abort"),
+        "{why}"
+    );
+    ok(&homes.run(&[&settle[..], &["--force", "--commit"]].concat()));
+    assert_eq!(homes.value(1, "n2:b"), "2");
+}
+
+#[test]
+fn a_participant_whose_disk_is_lost_is_waited_for_until_an_operator_says_so() {
+    let mut homes = Homes::start(3);
+    let id = homes.commit_but_at_n2();
+    homes.lose(2);
+    let settle = [
+        "txn",
+        "settle",
+        &id,
+        "--gone",
+        "n2",
+        "--reason",
+        "the disk of n2 is lost",
+    ];
+    assert!(failed(&homes.run(&settle), 64).contains("--force"));
+    ok(&homes.run(&[&settle[..], &["--force"]].concat()));
+    let list = homes.run(&["--json", "txn", "ls"]);
+    assert_eq!(objects(&list), [Value::Null; 0]);
+}
+
+#[test]
+fn what_is_no_object_no_value_and_no_identity_is_refused_with_a_reason() {
+    let homes = Homes::start(1);
+    for (args, reason) in [
+        (&["put", "ann=70"][..], "say NODE:KEY"),
+        (&["put", "n1:ann"], "say NODE:KEY=VALUE"),
+        (&["put", ":ann=70"], "say NODE:KEY"),
+        (&["put", "n1:=70"], "a key has 1 to 255 bytes"),
+        (&["put"], "NODE:KEY=VALUE"),
+        (&["put", "n1:a=1", "--if", "n1:a"], "say NODE:KEY@VERSION"),
+        (
+            &["put", "n1:a=1", "--if", "n1:a@new"],
+            "'new' is no version",
+        ),
+        (
+            &["put", "n1:a=1", "--delete", "n1:a"],
+            "n1:a is to be changed twice",
+        ),
+        (&["get", "n1:"], "a key has 1 to 255 bytes"),
+        (&["show", "7"], "32 hexadecimal digits"),
+        (&["settle", "7", "--reason", "r"], "32 hexadecimal digits"),
+    ] {
+        let output = homes.run(&[&["txn"], args].concat());
+        let why = failed(&output, 64);
+        assert!(why.contains(reason), "{args:?}: {why}");
+    }
+}
+
+#[test]
+fn any_bytes_of_a_file_can_be_put_up_to_the_limit() {
+    let homes = Homes::start(1);
+    let file = homes.sockets.path().join("value");
+    let from_file = format!("n1:a={}", file.display());
+    let put = ["txn", "put", "--file", &from_file];
+    let value: Vec<u8> = (0..=255).cycle().take(256 << 10).collect();
+    fs::write(&file, &value).expect("written");
+    ok(&homes.run(&put));
+    assert_eq!(homes.run(&["txn", "get", "--raw", "n1:a"]).stdout, value);
+
+    fs::write(&file, [&value[..], b"x"].concat()).expect("written");
+    let why = failed(&homes.run(&put), 64);
+    assert!(why.contains("262144 bytes at most"), "{why}");
+    fs::remove_file(&file).expect("removed");
+    assert!(failed(&homes.run(&put), 64).contains("cannot read"));
+}
+
+#[test]
+fn standard_input_goes_into_one_object_only() {
+    let homes = Homes::start(1);
+    let twice = ["txn", "put", "--file", "n1:a=-", "--file", "n1:b=-"];
+    let said = failed(&homes.run(&twice), 64);
+    assert!(said.contains("can be read once"), "{said}");
+}
+
+#[test]
+fn values_that_are_too_large_together_are_refused() {
+    let homes = Homes::start(1);
+    let large = "x".repeat(100_000);
+    let values: Vec<_> = (1..=6)
+        .map(|number| format!("n1:{number}={large}"))
+        .collect();
+    let mut put = vec!["txn", "put"];
+    put.extend(values.iter().map(String::as_str));
+    let why = failed(&homes.run(&put), 64);
+    assert!(why.contains("524288 are allowed"), "{why}");
+}
+
+#[test]
+fn what_the_rules_forbid_is_named_and_never_said_to_be_absent() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let rules = dir.path().join("rules.toml");
+    let allow =
+        r#"allow = [{who = ["*"], what = ["write"], types = ["object"], names = ["n1:ann/"]}]"#;
+    fs::write(&rules, allow).expect("written");
+    let rules = rules.display().to_string();
+    let server = Daemon::start_with(&["--name", "n1", "--objects", "--rules", &rules]);
+    ok(&server.run(&["txn", "put", "n1:ann/has=1"]));
+    let why = failed(&server.run(&["txn", "put", "n1:ben/has=1"]), 77);
+    assert!(why.contains("n1:ben/has is not allowed"), "{why}");
+    let id = "1".repeat(32);
+    for look in [&["ls"][..], &["settle", "--reason", "r", &id]] {
+        let why = failed(&server.run(&[&["txn"], look].concat()), 77);
+        assert!(why.contains("inspect"), "{why}");
+    }
+}
+
+#[test]
+fn what_is_printed_for_programs_is_as_documented() {
+    let homes = Homes::start(2);
+    let put = homes.run(&["--json", "txn", "put", "n1:a=1", "n2:b=2"]);
+    let id = text(&objects(&put)[0]["id"]);
+    let get = homes.run(&["--json", "txn", "get", "n1:a", "n2:none"]);
+    let show = homes.run(&["--json", "txn", "show", &id]);
+    homes.server(2).signal(Signal::STOP);
+    let _put = homes.put(&["n1:a=2", "n2:b=3"]);
+    until(homes.server(1), "n1", |_| true);
+    let list = homes.run(&["--json", "txn", "ls"]);
+    for (command, output) in [("put", put), ("get", get), ("show", show), ("ls", list)] {
+        let command = format!("txn {command}");
+        let printed = objects(&output);
+        assert!(!printed.is_empty(), "{command}: {}", stderr(&output));
+        for object in &printed {
+            check(&command, &schemas(&command), object);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Tests of what scripts rely on: truthful exit codes, and keys and values of arbitrary bytes.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::Stdio;
+
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{Running, code, finish, pid, stderr};
+use rustix::process::{Signal, WaitId, WaitIdOptions, waitid};
+use serde_json::Value;
+
+use super::{Homes, failed, ok, text};
+
+/// Stops a server, and waits until all of its threads have stopped.
+fn stop(server: &Daemon) {
+    server.signal(Signal::STOP);
+    waitid(WaitId::Pid(pid(&server.child)), WaitIdOptions::STOPPED).expect("it stops");
+}
+
+/// Starts a transaction that `n1` coordinates and that waits for the stopped `n2`. Returns its ID.
+///
+/// Only a refusal names the transaction without waiting for the stopped server.
+fn blocked_put(homes: &Homes) -> (String, Running) {
+    stop(homes.server(2));
+    let put = homes.put(&["n1:a=new", "n2:a=new"]);
+    let start = std::time::Instant::now();
+    loop {
+        let refusal = stderr(&homes.run(&["txn", "put", "-n", "--if", "n1:a@999999", "n1:a=x"]));
+        let mut words = refusal.split(|c: char| !c.is_ascii_hexdigit());
+        if let Some(id) = words.find(|word| word.len() == 32) {
+            return (id.into(), put);
+        }
+        assert!(start.elapsed() < super::PATIENCE, "{refusal}");
+    }
+}
+
+#[test]
+fn an_interrupted_put_that_is_aborted_says_that_nothing_was_done() {
+    for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
+        let homes = Homes::start(2);
+        let (id, mut put) = blocked_put(&homes);
+        put.signal(signal);
+        let line = put.errors.find(&id).expect("the ID is printed");
+        assert!(line.contains("nothing was done"), "{line}");
+        assert_eq!(put.end().code(), Some(128 + signal.as_raw()));
+        homes.server(2).signal(Signal::CONT);
+        assert_eq!(homes.value(1, "n1:a"), Value::Null);
+    }
+}
+
+#[test]
+fn an_interrupted_put_whose_coordinator_is_silent_reports_an_unknown_outcome() {
+    let homes = Homes::start(2);
+    let (id, mut put) = blocked_put(&homes);
+    stop(homes.server(1));
+    put.signal(Signal::TERM);
+    let line = put.errors.find(&id).expect("the ID is printed");
+    assert!(line.contains(&format!("txn show {id} --at n1")), "{line}");
+    assert_eq!(put.end().code(), Some(114));
+}
+
+#[test]
+fn a_commit_that_cannot_be_printed_is_still_reported_as_a_commit() {
+    let homes = Homes::start(1);
+    let mut put = homes.server(1).rmctl(&["txn", "put", "n1:a=1"]);
+    put.stdout(File::create("/dev/full").expect("opened"));
+    let output = put.stderr(Stdio::piped()).output().expect("it ran");
+    assert_eq!(code(&output), Some(0));
+    assert!(
+        stderr(&output).contains("is committed"),
+        "{}",
+        stderr(&output)
+    );
+    assert_eq!(homes.value(1, "n1:a"), "1");
+}
+
+#[test]
+fn a_blocked_object_has_another_exit_code_than_an_absent_one() {
+    let homes = Homes::start(2);
+    let _put = blocked_put(&homes);
+    failed(&homes.run(&["txn", "get", "--raw", "n1:none"]), 1);
+    failed(
+        &homes.run(&["txn", "get", "--raw", "-w", "0.3", "n1:a"]),
+        75,
+    );
+}
+
+#[test]
+fn raw_values_of_several_objects_have_a_line_each_or_are_refused() {
+    let homes = Homes::start(1);
+    ok(&homes.run(&["txn", "put", "n1:a=70", "n1:b=", "n1:c=1\n2"]));
+    let get = |args: &[&str]| homes.run(&[&["txn", "get", "--raw"], args].concat());
+    assert_eq!(ok(&get(&["n1:a", "n1:b", "n1:a"])), "70\n\n70\n");
+    let ambiguous = get(&["n1:a", "n1:c"]);
+    assert!(failed(&ambiguous, 64).contains("--escaped"));
+    assert_eq!(ambiguous.stdout, b"");
+    let escaped = get(&["--escaped", "n1:c", "n1:b", "n1:none"]);
+    assert_eq!(code(&escaped), Some(1));
+    assert_eq!(escaped.stdout, b"1\\x0a2\n\n\\N\n");
+}
+
+#[test]
+fn every_byte_of_a_key_or_value_survives_a_round_trip_through_escapes() {
+    let homes = Homes::start(1);
+    let all: Vec<u8> = (0..=255).collect();
+    let escaped = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|it| format!("\\x{it:02x}"))
+            .collect::<Vec<_>>()
+            .concat()
+    };
+    for key in all.chunks(128) {
+        let name = format!("n1:{}", escaped(key));
+        ok(&homes.run(&[
+            "txn",
+            "put",
+            "--escaped",
+            &format!("{name}={}", escaped(&all)),
+        ]));
+        let line = objects(&homes.run(&["--json", "txn", "get", "--escaped", &name])).remove(0);
+        assert_eq!(text(&line["key_hex"]), escaped(key).replace("\\x", ""));
+        // Both printed forms can be passed back.
+        let name = text(&line["name"]);
+        let raw = ok(&homes.run(&["txn", "get", "--raw", "--escaped", &name]));
+        for value in [text(&line["value"]), raw.trim_end().into()] {
+            ok(&homes.run(&["txn", "put", "--escaped", &format!("n1:copy={value}")]));
+            assert_eq!(homes.run(&["txn", "get", "--raw", "n1:copy"]).stdout, all);
+        }
+        let condition = format!("{name}@{}", line["version"]);
+        ok(&homes.run(&[
+            "txn",
+            "put",
+            "--escaped",
+            "--if",
+            &condition,
+            "--delete",
+            &name,
+        ]));
+        failed(&homes.run(&["txn", "get", "--escaped", &name]), 1);
+    }
+    let why = failed(&homes.run(&["txn", "put", "--escaped", r"n1:a=\xZ1"]), 64);
+    assert!(why.contains("invalid escape"), "{why}");
+}
+
+#[test]
+fn without_the_flag_arguments_are_taken_byte_for_byte() {
+    let homes = Homes::start(1);
+    let mut put = homes.server(1).rmctl(&["txn", "put"]);
+    put.arg(OsStr::from_bytes(b"n1:-k@1\xff\\n=-v=@\xfe\\n"));
+    ok(&finish(put));
+    let mut get = homes.server(1).rmctl(&["txn", "get", "--raw"]);
+    get.arg(OsStr::from_bytes(b"n1:-k@1\xff\\n"));
+    assert_eq!(finish(get).stdout, b"-v=@\xfe\\n");
+}
+
+#[test]
+fn a_put_that_is_interrupted_before_it_has_a_connection_says_that_nothing_was_done() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("silent.sock");
+    let server = std::os::unix::net::UnixListener::bind(&path).expect("bound");
+    let endpoint = format!("unix:{}", path.display());
+    let put = ["--endpoints", &endpoint, "txn", "put", "-w", "60", "n1:a=1"];
+    let mut put = Running::start(rm_test_support::cli::rmctl(&put));
+    let _connection = server.accept().expect("the command connects");
+    put.signal(Signal::TERM);
+    assert!(put.errors.find("nothing was done").is_some());
+    assert_eq!(put.end().code(), Some(143));
+}

@@ -1,0 +1,114 @@
+//! A test of the guide to a resource type of one's own (docs/DEFINING_A_RESOURCE_TYPE.md): what it shows is compiled and run, in
+//! one process and between several.
+
+use std::process::Command;
+
+use rm_test_support::built::example;
+use rm_test_support::process::Listening;
+
+// The guide quotes the following imports as one block.
+use rm_core::id::ResourceKey;
+use rm_core::runtime::{Acquire, Ask, Held};
+use rm_core::testing::script::Language;
+use rm_net::Node;
+use rm_types::id_range::Count;
+
+use crate::journal::{APPEND, Journal, READ};
+use crate::pool::Pool;
+use crate::seats::{Seats, Train};
+
+#[test]
+fn a_seat_is_called_back_for_who_waits_for_it_and_no_other() {
+    let language = Language::of(Train { seats: 3 })
+        .word("window", Seats(0b001))
+        .word("aisle", Seats(0b010))
+        .word("both", Seats(0b011));
+    language.play(
+        "
+        tree  office; Anna, Ben < office
+        A at Anna: window
+        B at Ben: aisle
+        settle; expect A and B hold                 # nobody waits: they are different seats
+        C at Ben: both
+        settle; expect C waits, A told of C
+        A releases; B releases; settle; expect C holds
+        ",
+    );
+}
+
+#[tokio::test]
+async fn the_type_works_alone_in_one_process() {
+    let node = Node::builder().register(Train { seats: 40 }).standalone();
+    let key = ResourceKey::new(b"IC 104").expect("a name");
+    let train = node.domain().resource::<Train>(&key).expect("room");
+    let mine = Acquire::new(&*train, Ask::new(Seats(0b11)))
+        .await
+        .expect("free");
+    assert!(mine.is_valid());
+}
+
+#[tokio::test]
+async fn who_asks_for_any_is_told_which_it_has() {
+    let node = Node::builder().register(Pool { gpus: 4 }).standalone();
+    let key = ResourceKey::new(b"rack-7").expect("a name");
+    let rack = node.domain().resource::<Pool>(&key).expect("room");
+    let two = Acquire::new(&*rack, Ask::new(Count(2)))
+        .await
+        .expect("free");
+    assert_eq!(two.credit().iter().collect::<Vec<_>>(), [0, 1]);
+}
+
+#[tokio::test]
+async fn a_journal_that_nobody_uses_is_there_for_either_mode_at_once() {
+    let journal = Journal { users: 100 };
+    let cut = journal.cut();
+    let node = Node::builder().register(journal).standalone();
+    let key = ResourceKey::new(b"orders").expect("a name");
+    let journal = node.domain().resource::<Journal>(&key).expect("room");
+    for mode in [READ, APPEND, cut, READ] {
+        drop(Acquire::new(&*journal, Ask::new(mode)).await.expect("free"));
+        assert!(Held::try_cached(&*journal, &APPEND, None, None).is_some());
+    }
+}
+
+#[test]
+fn the_type_works_over_a_daemon_that_registered_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(example("rm-net", "seats_server"));
+    command.args(["--json", "--listen", "127.0.0.1:0", "--data-dir"]);
+    let mut server = Listening::start(command.arg(dir.path())).expect("it starts");
+    let client = Command::new(example("rm-net", "seats_client"))
+        .arg(&server.address)
+        .output()
+        .expect("it runs");
+    let said = String::from_utf8_lossy(&client.stdout);
+    let lines: Vec<_> = said.lines().collect();
+    let [first, second, third] = lines[..] else {
+        panic!("three lines: {client:?}");
+    };
+    assert!(first.starts_with("seats 1 and 2, token "), "{first}");
+    assert!(second.starts_with("seat 2 is held by "), "{second}");
+    assert!(third.starts_with("seats 1 to 3, token "), "{third}");
+    server.child.kill().expect("it runs");
+}
+
+#[test]
+fn the_guide_shows_the_code_as_it_is() {
+    let guide = include_str!("../../../docs/DEFINING_A_RESOURCE_TYPE.md");
+    let code = [
+        include_str!("../../examples/journal/mod.rs"),
+        include_str!("../../examples/pool/mod.rs"),
+        include_str!("../../examples/seats/mod.rs"),
+        include_str!("../../examples/seats_server.rs"),
+        include_str!("../../examples/seats_client.rs"),
+        include_str!("custom_types.rs"),
+        include_str!("../../../tests/tests/guide.rs"),
+    ];
+    let shown = guide.split("```rust\n").skip(1);
+    let shown: Vec<_> = shown.filter_map(|rest| rest.split("```").next()).collect();
+    assert!(shown.len() >= 6, "the guide shows code");
+    for block in shown {
+        let is_there = code.iter().any(|file| file.contains(block.trim_end()));
+        assert!(is_there, "no file has this:\n{block}");
+    }
+}

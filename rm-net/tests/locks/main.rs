@@ -1,0 +1,21 @@
+//! Tests of the lock types, user-defined resource types and examples over real sockets.
+
+mod custom_types;
+mod deadlocks;
+mod dlm;
+mod examples;
+mod type_mismatch;
+mod types;
+
+#[path = "../../examples/journal/mod.rs"]
+mod journal;
+#[path = "../../examples/pool/mod.rs"]
+mod pool;
+#[path = "../../examples/seats/mod.rs"]
+mod seats;
+
+/// The entry point of the child processes that other tests start.
+#[test]
+fn process() {
+    rm_test_support::net::process::run();
+}

@@ -1,0 +1,189 @@
+//! Tests of homes in trouble: copied and deleted databases, disks that fail, addresses that are another's.
+
+use std::future::IntoFuture as _;
+use std::time::Duration;
+
+use rm_net::objects::{CommitError, Fate};
+use rm_net::{Client, Node};
+
+use crate::servers::{Homes, address, jam, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_home_on_a_copy_of_anothers_directory_takes_part_in_nothing() {
+    let mut homes = Homes::start().await;
+    homes.stop("n2").await;
+    let dir = homes.dir.path().to_owned();
+    for file in ["objects.db", "objects.db-wal"] {
+        let copied = std::fs::copy(dir.join("n1").join(file), dir.join("n2").join(file));
+        assert!(copied.is_ok() || file.ends_with("-wal"), "{copied:?}");
+    }
+    let copy = Node::builder().name("n2").listen(address(&dir, "n2"));
+    let copy = copy.data_dir(dir.join("n2")).renamed_from("n1");
+    let _copy = copy.start().await.expect("started");
+    let client = homes.client().await;
+    let [ann, ben] = ["n1:ann", "n2:ben"].map(|name| client.object(name).expect("a name"));
+    let both = client.transaction().put(&ann, b"1").put(&ben, b"2");
+    let refused = both.timeout(Duration::from_millis(500)).await;
+    assert!(
+        matches!(refused, Err(CommitError::Unavailable { .. })),
+        "{refused:?}"
+    );
+    let seen = client.snapshot([&ann]).await.expect("it goes on by itself");
+    assert_eq!(seen[0].version, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_who_wait_for_a_home_that_is_away_make_one_connection_to_it() {
+    let mut homes = Homes::start().await;
+    let client = homes.client().await;
+    homes.stop("n2").await;
+    let mut waiting = tokio::task::JoinSet::new();
+    for number in 0..50 {
+        let [here, there] =
+            ["n1", "n2"].map(|node| client.object(&format!("{node}:{number}")).expect("a name"));
+        let both = client.transaction().put(&here, b"1").put(&there, b"2");
+        waiting.spawn(both.timeout(Duration::from_secs(30)).into_future());
+    }
+    homes.start_one("n2").await;
+    for done in waiting.join_all().await {
+        done.expect("committed");
+    }
+    // The listener, and what it accepted: of the other home, and of the client.
+    let sockets = std::fs::read_to_string("/proc/net/unix").expect("it is there");
+    let path = homes.dir.path().join("n2.sock").display().to_string();
+    let open = sockets.lines().filter(|line| line.ends_with(&path)).count();
+    assert!((2..=4).contains(&open), "{open} sockets");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_home_whose_disk_fails_never_denies_what_it_has_committed() {
+    let homes = Homes::start().await;
+    let client = homes.client().await;
+    let own = client.object("n1:own").expect("a name");
+    let put = client.transaction().put(&own, b"1").await;
+    let id = put.expect("committed").id;
+    let _jam = jam(homes.dir.path(), "n1");
+    let other = client.transaction().put(&own, b"2").await;
+    other.expect_err("the disk takes nothing");
+    assert_ne!(
+        client.outcome(id).await,
+        Ok(Fate::NotDone),
+        "it is committed"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_that_wait_for_one_home_keep_nobody_else_out() {
+    let mut homes = Homes::start().await;
+    let client = homes.client().await;
+    homes.stop("n2").await;
+    let mut waiting = Vec::new();
+    for number in 0..5_000 {
+        let [a, b] = ["n1:a", "n2:b"].map(|name| client.object(&format!("{name}{number}")));
+        let (a, b) = (a.expect("a name"), b.expect("a name"));
+        let put = client.transaction().put(&a, b"1").put(&b, b"1");
+        waiting.push(tokio::spawn(
+            put.timeout(Duration::from_secs(60)).into_future(),
+        ));
+    }
+    let own = client.object("n1:own").expect("a name");
+    for _ in 0..100 {
+        let put = client.transaction().put(&own, b"1").await;
+        put.expect("nothing is in its way");
+    }
+    waiting.iter().for_each(tokio::task::JoinHandle::abort);
+    let put = client.transaction().put(&own, b"1").await;
+    put.expect("nothing is in its way");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_home_answers_to_its_former_name_no_more() {
+    let mut homes = Homes::start().await;
+    let client = homes.client().await;
+    let [one, new, old] =
+        ["n1:one", "n9:new", "n2:old"].map(|name| client.object(name).expect("a name"));
+    let first = client.transaction().put(&one, b"1").put(&old, b"1").await;
+    first.expect("both are there");
+
+    homes.stop("n2").await;
+    let dir = homes.dir.path().to_owned();
+    let renamed = Node::builder().name("n9").listen(address(&dir, "n2"));
+    let renamed = renamed
+        .data_dir(dir.join("n2"))
+        .renamed_from("n2")
+        .other_home("n1", address(&dir, "n1"));
+    let _renamed = renamed.start().await.expect("started");
+    let is_known = async || {
+        client
+            .transaction()
+            .put(&one, b"2")
+            .put(&new, b"2")
+            .await
+            .is_ok()
+    };
+    until("the new name is known", is_known).await;
+    let both = client.transaction().put(&new, b"3").put(&old, b"3");
+    let both = both.timeout(Duration::from_secs(1)).await;
+    assert!(
+        matches!(both, Err(CommitError::Unavailable { .. })),
+        "{both:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_said_not_to_be_done_is_not_done_after_a_restart_either() {
+    let mut homes = Homes::start().await;
+    let client = homes.client().await;
+    let own = client.object("n1:own").expect("a name");
+    let late = client.transaction().put(&own, b"1");
+    assert_eq!(client.outcome(late.id()).await, Ok(Fate::NotDone));
+    homes.stop("n1").await;
+    homes.start_one("n1").await;
+    let refused = late.await;
+    assert!(
+        refused.is_err(),
+        "somebody was told that it is not done: {refused:?}"
+    );
+    let next = client.transaction().put(&own, b"2").await;
+    next.expect("another one is");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn where_another_home_answers_than_the_one_that_is_meant_it_is_named() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let at = |name: &str| address(dir.path(), name);
+    let builder = |name: &str| {
+        let builder = Node::builder().name(name).listen(at(name));
+        builder.data_dir(dir.path().join(name)).objects()
+    };
+    let exchanged = builder("n1").other_home("n2", at("n3"));
+    let exchanged = exchanged.other_home("n3", at("n2"));
+    let _n1 = exchanged.start().await.expect("started");
+    let _n2 = builder("n2").start().await.expect("started");
+    let _n3 = builder("n3").start().await.expect("started");
+    let client = Client::connect(&at("n1")).await.expect("connected");
+    let [own, other] = ["n1:own", "n2:other"].map(|name| client.object(name).expect("a name"));
+    let both = client.transaction().put(&own, b"1").put(&other, b"1").await;
+    let Err(CommitError::Unavailable { text, .. }) = &both else {
+        panic!("{both:?}");
+    };
+    assert!(text.contains("is the home 'n3', and not 'n2'"), "{text}");
+    let alone = client.transaction().put(&own, b"2").await;
+    alone.expect("the others are not needed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_home_whose_database_was_deleted_says_so_and_keeps_nothing_in_vain() {
+    let homes = Homes::start().await;
+    let client = homes.client().await;
+    let own = client.object("n1:own").expect("a name");
+    let first = client.transaction().put(&own, b"1").await;
+    first.expect("committed");
+    let file = homes.dir.path().join("n1").join("objects.db");
+    std::fs::remove_file(file).expect("it is there");
+    let lost = client.transaction().put(&own, b"2").await;
+    let Err(CommitError::Unavailable { text, .. }) = &lost else {
+        panic!("{lost:?}");
+    };
+    assert!(text.contains("is gone, or another one"), "{text}");
+}

@@ -1,0 +1,9 @@
+//! Tests of TLS, identities, access rules and attacks on sessions.
+
+mod attack_table;
+mod hostile_sessions;
+#[cfg(feature = "tls")]
+mod identities;
+mod rules;
+#[cfg(feature = "tls")]
+mod tls;

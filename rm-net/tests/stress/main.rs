@@ -1,0 +1,14 @@
+//! CPU-intensive tests of peers that violate the protocol and of writers that exit.
+//!
+//! A plain `cargo test` leaves this target out. Run `cargo xtask verify --only faults`.
+
+mod hostile_clients;
+mod hostile_limits;
+mod hostile_servers;
+mod writer_exit;
+
+/// The entry point of the child processes that other tests start.
+#[test]
+fn process() {
+    rm_test_support::net::process::run();
+}

@@ -1,0 +1,203 @@
+//! Tests of values that were written, counted after each way in which their writer can end.
+//!
+//! All ends but the last are in good order: whatever was written before them is there, and sure.
+
+use std::time::Duration;
+
+use rm_net::{Client, Node};
+use rm_test_support::net::process::{self, Process};
+use rm_test_support::net::{Cluster, LOOK, assert_no_panics, connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
+use tokio::task::JoinSet;
+
+/// Longer than any test waits: nothing here comes home because a lease ran out.
+const LONG: Duration = Duration::from_secs(600);
+/// Few, and many more than are under way at once.
+const COUNTS: [usize; 2] = [200, 20_000];
+
+/// Writes a value of its own into each of so many locks.
+async fn write(client: &Client, count: usize) {
+    process::write_values(client, count).await;
+}
+
+/// Returns how many of these values the server has, and is sure of.
+async fn sure(server: &Node, count: usize) -> usize {
+    let mut reads = JoinSet::new();
+    for n in 0..count {
+        let lock = server.rw_lock(format!("v/{n}"));
+        reads.spawn(async move {
+            let guard = lock.read().await.expect("granted");
+            let value = guard.value().expect("it is held");
+            value.is_some_and(|value| !value.is_doubtful() && *value.bytes == *process::value_of(n))
+        });
+    }
+    let read = tokio::time::timeout(process::MANY, reads.join_all()).await;
+    let read = read.expect("the server has all locks");
+    read.into_iter().filter(|is_sure| *is_sure).count()
+}
+
+async fn nobody_is_left(server: &Node) {
+    let is_left = async {
+        while server.status().sessions > 0 {
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    let gone = tokio::time::timeout(process::MANY, is_left).await;
+    gone.expect("the goodbye came");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_are_there_after_a_client_is_closed() {
+    for count in COUNTS {
+        let cluster = Cluster::new(LONG).await;
+        let client = cluster.client("writer").await;
+        write(&client, count).await;
+        client.close().await;
+        assert_eq!(sure(&cluster.server, count).await, count);
+    }
+    assert_no_panics();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_are_there_after_a_client_is_dropped() {
+    for count in COUNTS {
+        let cluster = Cluster::new(LONG).await;
+        let client = cluster.client("writer").await;
+        write(&client, count).await;
+        drop(client);
+        nobody_is_left(&cluster.server).await;
+        assert_eq!(sure(&cluster.server, count).await, count);
+    }
+    assert_no_panics();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_are_there_after_a_client_has_wound_up() {
+    for count in COUNTS {
+        let cluster = Cluster::new(LONG).await;
+        let client = cluster.client("writer").await;
+        write(&client, count).await;
+        assert!(client.wind_up(LONG).await.is_complete);
+        assert_eq!(sure(&cluster.server, count).await, count);
+    }
+    assert_no_panics();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_are_there_after_a_node_in_the_middle_has_stopped() {
+    for count in COUNTS {
+        let cluster = Cluster::new(LONG).await;
+        let relay = Node::builder()
+            .name("relay")
+            .listen("127.0.0.1:0")
+            .creditor(&cluster.endpoint)
+            .lease(LONG);
+        let relay = relay.start().await.expect("started");
+        until("it can lend", || relay.is_connected()).await;
+        let below = relay.local_addr().expect("it listens").to_string();
+        let client = connect(&below, "writer").await;
+        write(&client, count).await;
+        client.close().await;
+        nobody_is_left(&relay).await;
+        relay.stop().await;
+        nobody_is_left(&cluster.server).await;
+        assert_eq!(sure(&cluster.server, count).await, count);
+    }
+    assert_no_panics();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_are_there_after_a_runtime_has_ended_before_its_client() {
+    let cluster = Cluster::new(LONG).await;
+    let count = COUNTS[0];
+    let endpoint = cluster.endpoint.clone();
+    let ended = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let client = runtime.block_on(async {
+            let client = Client::builder().endpoint(endpoint).without_thread();
+            let client = client.connect().await.expect("connected");
+            write(&client, count).await;
+            client
+        });
+        drop(runtime);
+        client
+    });
+    let client = within("the runtime has ended", ended).await;
+    nobody_is_left(&cluster.server).await;
+    assert_eq!(sure(&cluster.server, count).await, count);
+    drop(client);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_are_there_after_a_process_has_ended() {
+    // Nobody waits for a client that is only dropped: what its sockets take gets there.
+    for (count, closes) in [(COUNTS[0], false), (COUNTS[0], true), (COUNTS[1], true)] {
+        let cluster = Cluster::new(LONG).await;
+        let mut writer = Process::writer(&cluster.endpoint, count, closes);
+        writer.ended_within(process::MANY).await;
+        nobody_is_left(&cluster.server).await;
+        assert_eq!(sure(&cluster.server, count).await, count);
+    }
+    assert_no_panics();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_that_ends_at_once_after_its_last_use_leaves_no_lock_behind() {
+    let cluster = Cluster::new(LONG).await;
+    for _ in 0..50 {
+        let mut passer_by = Process::passer_by(&cluster.endpoint);
+        passer_by.ended_within(process::MANY).await;
+        nobody_is_left(&cluster.server).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_are_there_after_a_client_is_closed_while_its_connection_is_broken() {
+    let cluster = Cluster::new(LONG).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let client = connect(&proxy.endpoint, "writer").await;
+    let count = COUNTS[0];
+    write(&client, count).await;
+    proxy.set(Cable::Cut);
+    until("it is noticed", || !client.is_connected()).await;
+    let mend = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        proxy.set(Cable::Good);
+    };
+    tokio::join!(client.close(), mend);
+    nobody_is_left(&cluster.server).await;
+    assert_eq!(sure(&cluster.server, count).await, count);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_are_there_after_a_client_is_closed_while_nothing_comes_through_for_a_while() {
+    // More than the buffers of sockets take, and less than a goodbye does.
+    const COUNT: usize = 270;
+    let value = |n: usize| vec![n as u8; 60_000];
+    let cluster = Cluster::with(LONG, |builder| builder.value_bytes_max(60_000)).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let client = Client::builder().name("writer").endpoint(&proxy.endpoint);
+    let client = client.value_bytes_max(60_000).connect().await;
+    let client = client.expect("connected");
+    for n in 0..COUNT {
+        let guard = client.rw_lock(format!("v/{n}")).write_owned().await;
+        let guard = guard.expect("granted");
+        guard.set_value(value(n)).expect("it is held");
+    }
+    proxy.set(Cable::Held);
+    let pause = async {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        proxy.set(Cable::Good);
+    };
+    tokio::join!(client.close(), pause);
+    nobody_is_left(&cluster.server).await;
+    let mut sure = 0;
+    for n in 0..COUNT {
+        let lock = cluster.server.rw_lock(format!("v/{n}"));
+        let guard = lock.read().await.expect("granted");
+        let found = guard.value().expect("it is held");
+        let is_sure = found.is_some_and(|found| !found.is_doubtful() && *found.bytes == *value(n));
+        sure += usize::from(is_sure);
+    }
+    assert_eq!(sure, COUNT);
+}
