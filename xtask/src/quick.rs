@@ -68,7 +68,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     stages.add("fmt", |report| suite::fmt(workspace, report));
     stages.add("clippy", |report| {
         // Examples, and what test programs share, are in no selection of tests.
-        let is_beside_src = |file: &String| file.ends_with(".rs") && !file.contains("/src/");
+        let is_beside_src = |file: &String| {
+            file.ends_with(".rs") && (!file.contains("/src/") || file.starts_with("tests/support/"))
+        };
         if files.iter().any(is_beside_src) {
             return suite::clippy(workspace, &PACKAGES, &ALL_TARGETS, report);
         }
