@@ -11,7 +11,7 @@
 //! Two are ready-made: [`Units`], a count, and [`Bits`], a small set.
 
 mod bits;
-mod in_colour;
+mod compatibility;
 mod units;
 
 use core::fmt::Debug;
@@ -20,7 +20,7 @@ use core::hash::Hash;
 use thiserror::Error;
 
 pub use self::bits::Bits;
-pub use self::in_colour::InColour;
+pub use self::compatibility::InColour;
 pub use self::units::Units;
 
 /// An amount of credit.

@@ -11,7 +11,7 @@ use crate::id::{Note, Order, PeerId, Token};
 use crate::message::{Blockers, Message};
 use crate::policy::Decision;
 use crate::resource::ResourceType;
-use crate::waits::Waits;
+use crate::wait_histogram::Waits;
 
 /// One thing to do.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

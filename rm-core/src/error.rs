@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::circle::Circle;
+use crate::deadlock::Circle;
 use crate::message::Blockers;
 
 /// The reason of a failed request. Every request ends in a grant, in one of these, or in its cancellation.

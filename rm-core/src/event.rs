@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::book::Opening;
 use crate::error::LostReason;
 use crate::id::{Order, PeerId, Token};
+use crate::ledger::Opening;
 use crate::message::Message;
 use crate::owner::{Conversion, Request};
 use crate::resource::ResourceType;

@@ -7,7 +7,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicUsize;
 
-use crate::circle::Look;
+use crate::deadlock::Look;
 use crate::id::{Party, PeerId};
 use crate::message::Message;
 use crate::runtime::Host;

@@ -18,15 +18,13 @@
 
 pub mod access;
 #[doc(hidden)]
-pub mod book;
-#[doc(hidden)]
-pub mod circle;
-#[doc(hidden)]
 pub mod cluster;
 pub mod command;
 #[doc(hidden)]
 pub mod coordination;
 pub mod credit;
+#[doc(hidden)]
+pub mod deadlock;
 #[doc(hidden)]
 pub mod doc;
 #[doc(hidden)]
@@ -41,6 +39,8 @@ pub mod fence;
 pub mod id;
 pub mod inspect;
 #[doc(hidden)]
+pub mod ledger;
+#[doc(hidden)]
 pub mod message;
 pub mod number;
 #[doc(hidden)]
@@ -51,18 +51,22 @@ pub mod runtime;
 #[doc(hidden)]
 pub mod session;
 #[doc(hidden)]
-pub mod stamp;
-#[doc(hidden)]
 pub mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod time;
+#[doc(hidden)]
+pub mod timestamp;
 pub mod trace;
 pub mod value;
 #[doc(hidden)]
 pub mod view;
 #[doc(hidden)]
-pub mod waits;
+pub mod wait_histogram;
 
+// Former module names, kept for compatibility.
 #[doc(hidden)]
-pub use self::runtime as front;
+pub use self::{
+    deadlock as circle, ledger as book, runtime as front, timestamp as stamp,
+    wait_histogram as waits,
+};

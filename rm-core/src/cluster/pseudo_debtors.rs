@@ -10,8 +10,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::book::Lessee;
 use crate::id::PeerId;
+use crate::ledger::Lessee;
 use crate::time::Time;
 
 /// The numbers of pseudo debtors begin here, above those of all sessions.

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::lists::{BorrowerChanges, KeptBorrowers};
-use crate::book::Book;
 use crate::credit::Opaque;
 use crate::id::{ResourceKey, TypeId};
+use crate::ledger::Book;
 use crate::view::{RootId, View};
 
 /// The most books in one part of a report.

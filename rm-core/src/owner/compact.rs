@@ -14,7 +14,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::adaptive::Learned;
-use super::tenure::{Tenure, TenureStage};
+use super::takeover::{Tenure, TenureStage};
 use super::{Debtor, LoanName, Owner, Settings, Upstream, sum};
 use crate::credit::{Colour, Credit};
 use crate::id::{LoanId, Note, PeerId, Token};

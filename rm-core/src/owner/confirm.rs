@@ -10,13 +10,13 @@
 
 use std::sync::Arc;
 
-use super::tenure::RecordedClaim;
+use super::takeover::RecordedClaim;
 use super::{Debtor, LoanName, Owner, sum};
-use crate::book::Lessee;
 use crate::credit::Credit;
 use crate::effect::Effects;
 use crate::fence::epoch_start;
 use crate::id::{LoanId, Party, PeerId};
+use crate::ledger::Lessee;
 use crate::message::{Claim, Claimed, Message, Unclaimed};
 use crate::resource::ResourceType;
 use crate::value::Value;

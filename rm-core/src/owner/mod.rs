@@ -29,29 +29,30 @@
 
 mod adaptive;
 mod balance;
+mod blockers;
 mod check;
 mod claim;
-mod colour;
 mod commands;
 mod compact;
+mod compatibility;
 mod confirm;
 mod debtors;
 mod denial;
+mod fast_path;
 mod first_loan;
 mod group;
 mod hold;
 mod messages;
 mod notice;
-mod obstacles;
-mod passing;
 mod queue;
 mod request;
 mod revoke;
 mod sessions;
 mod settings;
 mod settle;
+mod shutdown;
 mod tail;
-mod tenure;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -59,7 +60,6 @@ mod value;
 pub(crate) mod view;
 mod wait_graph;
 mod walk;
-mod windup;
 
 use core::marker::PhantomData;
 use std::sync::Arc;
@@ -67,32 +67,32 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use self::adaptive::Learned;
+#[cfg(feature = "testing")]
+pub(crate) use self::blockers::OwnerObstacles;
+pub(crate) use self::blockers::{AskedFrom, Blocked};
 use self::claim::Orphan;
-pub(crate) use self::colour::level_in;
 pub(crate) use self::compact::{CompactHold, CompactOwner};
+pub(crate) use self::compatibility::level_in;
 use self::debtors::Debtors;
 pub(crate) use self::first_loan::FirstLoan;
 pub use self::hold::Hold;
 use self::hold::Holds;
 pub use self::messages::Origin;
 use self::notice::LastNotices;
-#[cfg(feature = "testing")]
-pub(crate) use self::obstacles::OwnerObstacles;
-pub(crate) use self::obstacles::{AskedFrom, Blocked};
 use self::queue::WaitQueue;
 use self::request::{Asker, Waiting};
 pub use self::request::{Conversion, Request, WaitingView};
 pub use self::settings::Settings;
-use self::tenure::{Succession, Tenure};
+use self::takeover::{Succession, Tenure};
 use self::value::KnownValue;
 use crate::access::Access;
-use crate::book::Lessee;
 use crate::credit::{Colour, Credit, Level};
 use crate::effect::Effects;
 use crate::error::PeerMisbehaved;
 use crate::event::Event;
 use crate::fence::FenceClock;
 use crate::id::{LoanId, Order, PeerId, Token, Version};
+use crate::ledger::Lessee;
 use crate::message::{Blockers, Step, Steps};
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
@@ -143,7 +143,7 @@ pub struct Owner<T: ResourceType> {
     orphan: Option<Box<Orphan<T::Credit>>>,
     /// At a root: what is left to do since it became one.
     succession: Option<Box<Succession<T::Credit>>>,
-    /// It winds up, with that order: see `windup`.
+    /// It winds up, with that order: see `shutdown`.
     winding_up: Option<Order>,
     /// The last loan opened.
     last_loan: LoanId,

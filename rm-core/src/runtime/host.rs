@@ -3,9 +3,9 @@
 use core::task::{Context, Poll};
 use std::sync::Arc;
 
-use super::observe::Observer;
+use super::stats::observer::Observer;
 use crate::access::Allowance;
-use crate::circle::Look;
+use crate::deadlock::Look;
 use crate::id::{Party, PeerId, ResourceKey, TypeId};
 use crate::session::packet::Item;
 use crate::time::Time;

@@ -14,7 +14,7 @@
 //!
 //! **Locks.** A subscriber is foreign code, and so is a [`Source`]: both run while no lock is held. What happens under one is
 //! put aside until after it (`Happened`); whether anybody may listen is read there from a static of `tracing`'s. A panic of
-//! theirs costs nobody a hold (module `foreign`).
+//! theirs costs nobody a hold (module `unwind`).
 //!
 //! **Cancellation.** The span of a request whose future is dropped ends there, with `outcome = "cancelled"`.
 
@@ -24,10 +24,10 @@ use thiserror::Error;
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing::{Level, Span};
 
-use super::foreign::shielded;
 use super::host::Host;
-use super::observe::Outcome;
-use crate::circle::{Circle, Link};
+use super::stats::observer::Outcome;
+use super::unwind::shielded;
+use crate::deadlock::{Circle, Link};
 use crate::error::LostReason;
 use crate::id::{Note, PeerId, ResourceKey};
 use crate::resource::ResourceType;

@@ -8,10 +8,10 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::ticket::Ticket;
-use crate::circle::Look;
 use crate::cluster::Report;
 use crate::command::{Command, Outcome};
 use crate::credit::Opaque;
+use crate::deadlock::Look;
 use crate::id::{Boot, Note, ResourceKey, Stamp, TypeId};
 use crate::inspect::{Answer, Query};
 use crate::message::Message;

@@ -19,8 +19,8 @@ use std::collections::btree_map::Entry;
 
 use crate::access::Identity;
 use crate::id::{BadName, NodeId, Party, PeerId, Stamp};
-use crate::stamp::HybridClock;
 use crate::time::Time;
+use crate::timestamp::HybridClock;
 
 use super::effect::Refusal;
 use super::packet::{Hello, RefuseCode, WIRE_VERSION};
@@ -190,7 +190,7 @@ impl CreditorSessions {
 }
 
 /// Checks whether a newcomer's highest stamp may be taken over. `now` is what stamps are made of, not the clock of leases;
-/// `ahead_max` is how far ahead it may be, such as [`STAMP_AHEAD_MAX`](crate::stamp::STAMP_AHEAD_MAX).
+/// `ahead_max` is how far ahead it may be, such as [`STAMP_AHEAD_MAX`](crate::timestamp::STAMP_AHEAD_MAX).
 ///
 /// # Errors
 /// The [`Refusal`] to answer with.
@@ -270,7 +270,7 @@ mod tests {
     use super::*;
     use crate::id::Boot;
     use crate::session::Ticket;
-    use crate::stamp::STAMP_AHEAD_MAX;
+    use crate::timestamp::STAMP_AHEAD_MAX;
 
     const OURS: u64 = 7;
 

@@ -9,14 +9,14 @@
 //! held, cached or under way exactly once, unless it was [used up](crate::resource::Lending::UsedUp); on each link what is lent is what is borrowed and what is under way;
 //! no two holds in the cluster conflict.
 
-mod books;
+mod ledgers;
 mod outcome;
 
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-pub use self::books::Books;
+pub use self::ledgers::Books;
 pub use self::outcome::Outcome;
 use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};

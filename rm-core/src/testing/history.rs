@@ -58,7 +58,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use self::sweep::Hold;
-use super::colours::differ;
+use super::compatibility::differ;
 use crate::credit::{Colour, Credit, InColour};
 
 /// A record of what a process saw of one of its requests.

@@ -12,7 +12,7 @@
 //! A method that panics breaks the law in which it does.
 
 mod bytes;
-pub(super) mod colour;
+pub(super) mod compatibility;
 mod level;
 mod memory;
 #[cfg(test)]
@@ -24,7 +24,7 @@ use proptest::strategy::{Just, Strategy};
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunner};
 
 use self::bytes::{Codec, check_bytes};
-use self::colour::check_colours;
+use self::compatibility::check_colours;
 pub use self::level::check_level;
 use crate::credit::{Credit, Level, Malformed};
 use crate::resource::{Lending, ResourceType};

@@ -19,7 +19,7 @@
 )]
 
 pub mod cluster;
-mod colours;
+mod compatibility;
 pub mod coordinator;
 pub mod deadlocks;
 pub mod explore;

@@ -4,12 +4,12 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{BOOKS_MAX, Copy, Key, Lender};
-use crate::book::{BookLoan, Lessee};
 use crate::cluster::lists::union;
 use crate::cluster::pseudo_debtors::{PseudoDebtors, together};
 use crate::cluster::report::ReportedPast;
 use crate::credit::Opaque;
 use crate::id::{Party, PeerId, TypeId};
+use crate::ledger::{BookLoan, Lessee};
 use crate::runtime::Domain;
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;

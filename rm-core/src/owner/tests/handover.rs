@@ -2,10 +2,10 @@
 
 use super::units::*;
 use crate::access::Access;
-use crate::book::{Book, Lessee, Opening};
 use crate::effect::Effect;
 use crate::error::LostReason;
 use crate::id::{Boot, LoanId, NodeId, Party, PeerId};
+use crate::ledger::{Book, Lessee, Opening};
 use crate::message::Message;
 use crate::owner::{Origin, Owner};
 use crate::policy::Policy;

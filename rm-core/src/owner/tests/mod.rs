@@ -1,19 +1,19 @@
 //! Tests of owners: the exact effects of single inputs.
 
 mod adaptive;
+mod blockers;
 mod claim;
-mod colour;
+mod compatibility;
+mod consumable;
 mod group;
 mod handover;
 mod notice;
-mod obstacles;
 mod one_owner;
 mod revoke;
+mod shutdown;
 mod succession;
-mod tenure;
+mod takeover;
 mod two_owners;
 mod units;
-mod used_up;
 mod value;
 mod wait_graph;
-mod wind_up;

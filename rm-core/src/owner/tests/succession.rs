@@ -2,10 +2,10 @@
 
 use core::time::Duration;
 
-use super::tenure::*;
+use super::takeover::*;
 use super::units::*;
-use crate::book::Opening;
 use crate::id::{Order, PeerId};
+use crate::ledger::Opening;
 use crate::message::{Claim, Message, Want};
 
 #[test]

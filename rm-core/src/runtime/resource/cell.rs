@@ -1,7 +1,7 @@
 //! The cell of a resource: its book behind the mutex, awake or compact.
 //!
 //! A resource whose handles are kept has to stay where they point. So it keeps its name and its gate, and exchanges the rest, most
-//! of its memory, for a [compact book](crate::runtime::compact_book).
+//! of its memory, for a [compact book](crate::runtime::resource::compact).
 //!
 //! So it is with a lock that one caller has fetched from its creditor and holds: from the moment at which it has its guard.
 //! The release of that hold does not wake the book, nor does the reclaimer when it frees a resource without handles.
@@ -21,13 +21,13 @@ use crate::id::{PeerId, Token};
 use crate::owner::{CompactHold, level_in};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
-use crate::runtime::compact_book::CompactBook;
-use crate::runtime::debtors::Concern;
-use crate::runtime::eviction::{EvictionVerdict, Round};
-use crate::runtime::routes::CreditorLink;
-use crate::runtime::slots::{SlotState, Slots};
-use crate::runtime::totals::Totals;
-use crate::runtime::visits;
+use crate::runtime::context::eviction::{EvictionVerdict, Round};
+use crate::runtime::resource::compact::CompactBook;
+use crate::runtime::resource::debtor_index::Concern;
+use crate::runtime::resource::slots::{SlotState, Slots};
+use crate::runtime::routing::routes::CreditorLink;
+use crate::runtime::stats::totals::Totals;
+use crate::runtime::stats::visits;
 use crate::sync::{MutexGuard, Ordering};
 
 /// The contents of a resource's mutex: its book, awake or compact.

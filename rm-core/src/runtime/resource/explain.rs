@@ -6,8 +6,8 @@ use super::Resource;
 use crate::error::Denied;
 use crate::message::{BlockerKind, Blockers};
 use crate::resource::ResourceType;
-use crate::runtime::failure::{AcquireError, Holder};
-use crate::runtime::mismatch;
+use crate::runtime::error::{AcquireError, Holder};
+use crate::runtime::routing::mismatch;
 
 impl<T: ResourceType> Resource<T> {
     /// Says why a request was denied, with those in its way.

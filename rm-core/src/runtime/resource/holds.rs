@@ -15,8 +15,8 @@ use crate::error::{Denied, LostReason};
 use crate::id::{Class, Token};
 use crate::owner::Conversion;
 use crate::resource::ResourceType;
-use crate::runtime::ask::Patience;
-use crate::runtime::slots::SlotState;
+use crate::runtime::request::ask::Patience;
+use crate::runtime::resource::slots::SlotState;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {

@@ -8,8 +8,8 @@ use crate::effect::Conflict;
 use crate::error::LostReason;
 use crate::owner::Hold;
 use crate::resource::ResourceType;
-use crate::runtime::slots::WatcherId;
-use crate::runtime::waiter::Waiter;
+use crate::runtime::request::waiter::Waiter;
+use crate::runtime::resource::slots::WatcherId;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {

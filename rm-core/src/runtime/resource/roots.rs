@@ -15,7 +15,7 @@ use crate::id::PeerId;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
-use crate::runtime::routes::{Adoption, Connect, CreditorLink, OpenClaim};
+use crate::runtime::routing::routes::{Adoption, Connect, CreditorLink, OpenClaim};
 use crate::sync::Ordering;
 use crate::time::Time;
 

@@ -7,7 +7,7 @@
 //! even if every younger transaction had been over, and whoever names none had given everything back. So there was a deadlock, and
 //! it was the youngest in it. And where nothing is under way, whoever is stuck in that sense is found by one more look.
 
-mod ground;
+mod node_view;
 mod part;
 mod world;
 

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::world::{NOW, ROOT, party};
-use crate::circle::Look;
-use crate::circle::follow::Wait;
 use crate::credit::Opaque;
+use crate::deadlock::Look;
+use crate::deadlock::follow::Wait;
 use crate::effect::{Effect, Effects};
 use crate::id::{LoanId, Order, PeerId, Token};
 use crate::message::Message;

@@ -1,11 +1,11 @@
 //! The state of an exploration, and all that may happen next.
 
-use super::ground::Site;
+use super::node_view::Site;
 use super::part::{Part, Said};
 use super::{Lock, Scenario};
-use crate::circle::follow::{begin, follow};
-use crate::circle::patrol::Patrol;
-use crate::circle::{Link, Look};
+use crate::deadlock::follow::{begin, follow};
+use crate::deadlock::schedule::Patrol;
+use crate::deadlock::{Link, Look};
 use crate::id::{Boot, Class, NodeId, Order, Party, PeerId, ResourceKey, Stamp, Token};
 use crate::resource::ResourceType;
 use crate::time::Time;

@@ -12,7 +12,7 @@ use crate::id::{Order, PeerId};
 use crate::message::{Grant, Message};
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
-use crate::testing::colours::{differ, level, reckoned};
+use crate::testing::compatibility::{differ, level, reckoned};
 
 /// A request that has no outcome.
 struct Pending<L> {

@@ -4,7 +4,7 @@ use super::store::CreditId;
 use super::world::Plan;
 use crate::credit::Colour;
 use crate::resource::ResourceType;
-use crate::testing::colours::level;
+use crate::testing::compatibility::level;
 
 /// An amount that is held, and its colour.
 pub(super) type Mode = (CreditId, Option<Colour>);

@@ -42,7 +42,7 @@ use super::store::{QueueId, Registers};
 use super::world::{Action, Actions, Plan, Reduction, World};
 use crate::credit::Credit;
 use crate::resource::ResourceType;
-use crate::testing::colours::differ;
+use crate::testing::compatibility::differ;
 
 /// The parts of a tree in which something may happen.
 struct Unrest {

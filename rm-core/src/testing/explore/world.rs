@@ -20,7 +20,7 @@ use crate::id::{LoanId, Order, PeerId, Token};
 use crate::owner::view::FenceHashing;
 use crate::owner::{Conversion, Owner, Request, Settings};
 use crate::resource::{Lending, ResourceType};
-use crate::testing::colours::{differ, kept, level};
+use crate::testing::compatibility::{differ, kept, level};
 use crate::time::Time;
 
 /// The constants of one run, the same in all its states.

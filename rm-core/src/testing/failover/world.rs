@@ -9,7 +9,7 @@ use super::checks::Oracle;
 use super::driver::{Fault, Out, Outbox};
 use super::fake_host::Clock;
 use super::faults::Faults;
-use super::look::words;
+use super::invariants::words;
 use super::network::{Arrival, Network, What};
 use super::plan::{LEASE, Plan};
 use super::process::{Disk, FIRST_EPOCH, Input, Process, Requests, Seat, Ticket};

@@ -1,15 +1,15 @@
 //! The checks of a simulation: after every event, in a moment of rest, and at the end. How often what is looked at, and why that
 //! is enough, stands in the words of the module above.
 
-use super::act::Phase;
+use super::actions::Phase;
 use super::oracle::Fault;
-use super::windup::NO_CLIENT;
+use super::shutdown::NO_CLIENT;
 use super::world::{World, both, request_name};
 use crate::credit::{Credit, Level};
 use crate::id::{Order, PeerId};
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
-use crate::testing::colours::{differ, reckoned};
+use crate::testing::compatibility::{differ, reckoned};
 use crate::testing::history;
 
 /// The lists of owners with more debtors than this are not checked after every input.

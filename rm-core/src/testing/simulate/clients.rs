@@ -7,7 +7,7 @@
 use core::fmt;
 use std::sync::Arc;
 
-use super::span::Span;
+use super::duration::Span;
 use crate::resource::ResourceType;
 use crate::testing::random::Random;
 

@@ -69,16 +69,16 @@
 //! # Ok::<(), Failure>(())
 //! ```
 
-mod act;
+mod actions;
 mod checks;
 mod clients;
+mod duration;
 mod fairness;
 mod oracle;
 mod report;
-mod span;
+mod shutdown;
 mod tree;
 mod values;
-mod windup;
 mod world;
 
 use core::time::Duration;
@@ -87,8 +87,8 @@ use std::sync::Arc;
 
 pub use self::clients::Clients;
 use self::clients::Place;
+pub use self::duration::Span;
 pub use self::report::{Failure, Group, Report};
-pub use self::span::Span;
 pub use self::tree::{NODES_MAX, Tree};
 use self::world::World;
 use crate::owner::Settings;

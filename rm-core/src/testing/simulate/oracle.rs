@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::credit::{Colour, Credit, Level};
 use crate::id::Order;
 use crate::resource::{Lending, ResourceType};
-use crate::testing::colours::{differ, level};
+use crate::testing::compatibility::{differ, level};
 
 /// A violation, in words: what must not happen and did.
 pub(super) struct Fault(pub(super) String);

@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use slab::Slab;
 
-use super::act::{Act, Client};
+use super::actions::{Act, Client};
 use super::clients::{Clients, Place};
 use super::fairness::Fairness;
 use super::oracle::{Fault, Oracle};
 use super::report::{Group, Report};
-use super::windup::NO_CLIENT;
+use super::shutdown::NO_CLIENT;
 use super::{Found, Plan, Sabotage};
 use crate::credit::Credit;
 use crate::effect::{Effect, Effects};
@@ -24,10 +24,10 @@ use crate::id::{Boot, Class, LoanId, NodeId, Order, Party, PeerId, Stamp};
 use crate::message::{Grant, Message};
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
-use crate::stamp::HybridClock;
 use crate::testing::random::Random;
 use crate::testing::render;
 use crate::time::Time;
+use crate::timestamp::HybridClock;
 
 /// What the clocks that stamp requests show at the beginning, so that one may be behind.
 const CLOCK_START: u64 = 1 << 60;

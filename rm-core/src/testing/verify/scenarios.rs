@@ -9,9 +9,9 @@ use core::fmt;
 use super::Budget;
 use crate::credit::{Colour, Credit};
 use crate::resource::{Lending, ResourceType};
-use crate::testing::colours::{differ, level};
+use crate::testing::compatibility::{differ, level};
 use crate::testing::explore::{Client, Orders, Tree};
-use crate::testing::laws::colour::of_requests;
+use crate::testing::laws::compatibility::of_requests;
 
 /// The most colours that are tried: two that exclude each other show what there is to see.
 const COLOURS_MAX: usize = 2;

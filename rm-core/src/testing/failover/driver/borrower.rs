@@ -41,10 +41,10 @@ struct Upward {
 
 /// One run of a process as a borrower.
 #[derive(Debug)]
-pub(in super::super) struct Borrower {
-    pub(in super::super) domain: Domain,
-    pub(in super::super) fake_host: Arc<DriftingHost>,
-    pub(in super::super) party: Party,
+pub(in crate::testing::failover) struct Borrower {
+    pub(in crate::testing::failover) domain: Domain,
+    pub(in crate::testing::failover) fake_host: Arc<DriftingHost>,
+    pub(in crate::testing::failover) party: Party,
     name: Vec<u8>,
     windows: Windows,
     /// So many sessions there were with each member.
@@ -58,7 +58,7 @@ pub(in super::super) struct Borrower {
 }
 
 impl Borrower {
-    pub(in super::super) fn new(
+    pub(in crate::testing::failover) fn new(
         name: &[u8],
         party: Party,
         domain: Domain,
@@ -80,7 +80,7 @@ impl Borrower {
     }
 
     /// A view was heard of. Every session tells it on; those with who left are over, and nothing rests on them.
-    pub(in super::super) fn adopt(&mut self, view: &Arc<View>, out: &mut Outbox) {
+    pub(in crate::testing::failover) fn adopt(&mut self, view: &Arc<View>, out: &mut Outbox) {
         if self.domain.adopt(view).is_none() {
             return;
         }
@@ -101,7 +101,7 @@ impl Borrower {
     }
 
     /// Something came over one of its connections. Returns a view, if it was one.
-    pub(in super::super) fn on_packet(
+    pub(in crate::testing::failover) fn on_packet(
         &mut self,
         now: Time,
         id: ConnectionId,
@@ -120,7 +120,7 @@ impl Borrower {
     }
 
     /// A connection is over.
-    pub(in super::super) fn on_broken(
+    pub(in crate::testing::failover) fn on_broken(
         &mut self,
         now: Time,
         id: ConnectionId,
@@ -141,14 +141,18 @@ impl Borrower {
     }
 
     /// The member that a connection is with.
-    pub(in super::super) fn whose(&self, id: ConnectionId) -> Option<RootId> {
+    pub(in crate::testing::failover) fn whose(&self, id: ConnectionId) -> Option<RootId> {
         let is_it = |upward: &Upward| upward.line.is_some_and(|line| line.id == id);
         let found = self.upward.iter().find(|(_, upward)| is_it(upward));
         found.map(|(&root, _)| root)
     }
 
     /// Does what is due by now.
-    pub(in super::super) fn on_time(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
+    pub(in crate::testing::failover) fn on_time(
+        &mut self,
+        now: Time,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
         let roots: Vec<_> = self.upward.keys().copied().collect();
         for root in roots {
             let mut fx = SessionEffects::new();
@@ -320,7 +324,11 @@ impl Borrower {
     }
 
     /// Puts what the domain wants said into the sessions.
-    pub(in super::super) fn hand_over(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
+    pub(in crate::testing::failover) fn hand_over(
+        &mut self,
+        now: Time,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
         while let Some((peer, item)) = self.fake_host.take() {
             let found = self.upward.iter_mut().find(|(_, one)| one.peer == peer);
             let Some((&root, upward)) = found else {
@@ -343,7 +351,7 @@ impl Borrower {
     }
 
     /// Writes what the sessions have to say, and closes connections of which nothing more is to come.
-    pub(in super::super) fn transmit(&mut self, now: Time, out: &mut Outbox) {
+    pub(in crate::testing::failover) fn transmit(&mut self, now: Time, out: &mut Outbox) {
         let view = self.domain.view();
         let stamp = self.domain.stamps().highest();
         let voice = Voice {
@@ -367,12 +375,12 @@ impl Borrower {
     }
 
     /// Returns whether it hears of all members: if not, it asks others for the view.
-    pub(in super::super) fn is_settled(&self) -> bool {
+    pub(in crate::testing::failover) fn is_settled(&self) -> bool {
         let is_well = |upward: &Upward| upward.is_welcome && upward.session.is_open();
         !self.upward.is_empty() && self.upward.values().all(is_well)
     }
 
-    pub(in super::super) fn next_tick(&self) -> Time {
+    pub(in crate::testing::failover) fn next_tick(&self) -> Time {
         let mut next = self.domain.next_deadline().unwrap_or(Time::MAX);
         for upward in self.upward.values() {
             next = next.min(upward.session.next_tick().unwrap_or(Time::MAX));
@@ -393,7 +401,7 @@ impl Borrower {
     }
 
     /// Says goodbye to every root, so that the borrower goes in good order.
-    pub(in super::super) fn bye(&mut self, out: &mut Outbox) -> Result<(), Fault> {
+    pub(in crate::testing::failover) fn bye(&mut self, out: &mut Outbox) -> Result<(), Fault> {
         let now = self.fake_host.now();
         let roots: Vec<_> = self.upward.keys().copied().collect();
         for root in roots {

@@ -46,10 +46,10 @@ impl Downward {
 
 /// One registration of a member.
 #[derive(Debug)]
-pub(in super::super) struct Lending {
-    pub(in super::super) domain: Domain,
-    pub(in super::super) fake_host: Arc<DriftingHost>,
-    pub(in super::super) lender: Lender,
+pub(in crate::testing::failover) struct Lending {
+    pub(in crate::testing::failover) domain: Domain,
+    pub(in crate::testing::failover) fake_host: Arc<DriftingHost>,
+    pub(in crate::testing::failover) lender: Lender,
     config: CreditorConfig,
     batch: crate::session::Window,
     sessions: CreditorSessions,
@@ -65,17 +65,17 @@ pub(in super::super) struct Lending {
     jump: JumpWatch,
     peers: u64,
     /// What a server alone has on its disk.
-    pub(in super::super) borrowers: Borrowers,
+    pub(in crate::testing::failover) borrowers: Borrowers,
     settled: u64,
 }
 
 impl Lending {
     /// The lease under which it lends.
-    pub(in super::super) const fn lease(&self) -> Duration {
+    pub(in crate::testing::failover) const fn lease(&self) -> Duration {
         self.config.terms.length()
     }
 
-    pub(in super::super) fn new(
+    pub(in crate::testing::failover) fn new(
         now: Time,
         (name, boot): (&[u8], Boot),
         terms: LeaseTerms,
@@ -112,7 +112,7 @@ impl Lending {
     }
 
     /// A server alone knows who may have something of its former life.
-    pub(in super::super) fn come_after(&mut self, borrowers: Option<BTreeSet<Party>>) {
+    pub(in crate::testing::failover) fn come_after(&mut self, borrowers: Option<BTreeSet<Party>>) {
         self.borrowers = Borrowers::after(borrowers.clone());
         if let Some(borrowers) = borrowers {
             self.lender.know_borrowers(borrowers);
@@ -120,7 +120,7 @@ impl Lending {
     }
 
     /// Nobody in this process borrows, so nobody waits for it when it is gone.
-    pub(in super::super) const fn use_nothing(&mut self) {
+    pub(in crate::testing::failover) const fn use_nothing(&mut self) {
         self.uses_nothing = true;
     }
 
@@ -131,7 +131,7 @@ impl Lending {
 
     /// A view was heard of: it is told to every session first, so no answer of an older one follows. Returns whether this
     /// registration is over.
-    pub(in super::super) fn adopt(
+    pub(in crate::testing::failover) fn adopt(
         &mut self,
         now: Time,
         view: &Arc<View>,
@@ -157,13 +157,17 @@ impl Lending {
     }
 
     /// Returns `true` if the lender is leaving and has no other member to hand over to.
-    pub(in super::super) fn is_last_to_leave(&self) -> bool {
+    pub(in crate::testing::failover) fn is_last_to_leave(&self) -> bool {
         let members = self.lender.view().map(|view| view.members());
         matches!(members, Some([only]) if only.state == MemberState::Leaving)
     }
 
     /// Ends the lender and returns its ledgers, if it was the only root.
-    pub(in super::super) fn save(&mut self, now: Time, out: &mut Outbox) -> Option<SavedLedgers> {
+    pub(in crate::testing::failover) fn save(
+        &mut self,
+        now: Time,
+        out: &mut Outbox,
+    ) -> Option<SavedLedgers> {
         let frozen = |peer| self.downward.get(&peer)?.frozen();
         let saved = self.lender.save(now, &frozen)?;
         out.counts.saved += 1;
@@ -172,7 +176,7 @@ impl Lending {
     }
 
     /// Somebody connects. Before it is in a view, it answers nobody.
-    pub(in super::super) fn on_connect(&mut self, id: ConnectionId, out: &mut Outbox) {
+    pub(in crate::testing::failover) fn on_connect(&mut self, id: ConnectionId, out: &mut Outbox) {
         let mut line = Line::new(Side::Creditor, id);
         let stamp = self.domain.stamps().highest();
         match self.lender.view() {
@@ -185,7 +189,7 @@ impl Lending {
         }
     }
 
-    pub(in super::super) fn on_packet(
+    pub(in crate::testing::failover) fn on_packet(
         &mut self,
         now: Time,
         id: ConnectionId,
@@ -213,7 +217,7 @@ impl Lending {
     }
 
     /// Another member tells of a view: over the session in which that one is the creditor, so it is its own word.
-    pub(in super::super) fn on_report(
+    pub(in crate::testing::failover) fn on_report(
         &mut self,
         now: Time,
         from: RootId,
@@ -247,7 +251,7 @@ impl Lending {
 
     /// Checks that no member with a connection has to repeat its report to get an answer. To be called after
     /// [`transmit`](Self::transmit).
-    pub(in super::super) fn check_answered(&mut self) -> Result<(), Fault> {
+    pub(in crate::testing::failover) fn check_answered(&mut self) -> Result<(), Fault> {
         let present = self.lender.view().map(|view| view.epoch());
         self.unanswered.retain(|_, epoch| Some(*epoch) == present);
         for &to in self.unanswered.keys() {
@@ -385,7 +389,7 @@ impl Lending {
         self.work_off(peer, fx, out)
     }
 
-    pub(in super::super) fn on_broken(
+    pub(in crate::testing::failover) fn on_broken(
         &mut self,
         id: ConnectionId,
         out: &mut Outbox,
@@ -406,7 +410,7 @@ impl Lending {
     }
 
     /// Returns whether that connection is one of its own.
-    pub(in super::super) fn has(&self, id: ConnectionId) -> bool {
+    pub(in crate::testing::failover) fn has(&self, id: ConnectionId) -> bool {
         self.pending.contains_key(&id) || self.whose(id).is_some()
     }
 
@@ -417,11 +421,15 @@ impl Lending {
     }
 
     /// Returns whether its clock jumped: then it reads what has come before it does what is due.
-    pub(in super::super) fn look(&mut self, now: Time) -> ClockLook {
+    pub(in crate::testing::failover) fn look(&mut self, now: Time) -> ClockLook {
         self.jump.look(now)
     }
 
-    pub(in super::super) fn on_time(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
+    pub(in crate::testing::failover) fn on_time(
+        &mut self,
+        now: Time,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
         self.lender.on_tick(now);
         self.domain.on_deadline(now);
         self.hand_over(out)?;
@@ -493,7 +501,10 @@ impl Lending {
     }
 
     /// Puts what the domain wants said into the sessions.
-    pub(in super::super) fn hand_over(&mut self, out: &mut Outbox) -> Result<(), Fault> {
+    pub(in crate::testing::failover) fn hand_over(
+        &mut self,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
         while let Some((peer, item)) = self.fake_host.take() {
             let Some(downward) = self.downward.get_mut(&peer) else {
                 continue;
@@ -509,7 +520,7 @@ impl Lending {
     }
 
     /// Writes what there is to say: first what other members are to be told.
-    pub(in super::super) fn transmit(&mut self, now: Time, out: &mut Outbox) {
+    pub(in crate::testing::failover) fn transmit(&mut self, now: Time, out: &mut Outbox) {
         let view = self.lender.view().cloned();
         for member in view.iter().flat_map(|view| view.members()) {
             while let Some(report) = self.lender.say(now, member.id()) {
@@ -545,7 +556,7 @@ impl Lending {
         });
     }
 
-    pub(in super::super) fn next_tick(&self) -> Time {
+    pub(in crate::testing::failover) fn next_tick(&self) -> Time {
         let ticks = self.downward.values();
         let ticks = ticks.filter_map(|it| it.session.next_tick());
         let own = self.domain.next_deadline();
@@ -553,7 +564,7 @@ impl Lending {
     }
 
     /// Ends the connections of a lender that is over.
-    pub(in super::super) fn hang_up(&mut self, out: &mut Outbox) {
+    pub(in crate::testing::failover) fn hang_up(&mut self, out: &mut Outbox) {
         let lines = self.downward.values().filter_map(|it| it.line);
         for line in lines.chain(self.pending.values().copied()) {
             line.close(out);
@@ -561,12 +572,12 @@ impl Lending {
     }
 
     /// With so many debtors there is a session.
-    pub(in super::super) fn debtors(&self) -> usize {
+    pub(in crate::testing::failover) fn debtors(&self) -> usize {
         self.downward.len()
     }
 
     /// The view that it has adopted.
-    pub(in super::super) fn view(&self) -> Option<&Arc<View>> {
+    pub(in crate::testing::failover) fn view(&self) -> Option<&Arc<View>> {
         self.lender.view()
     }
 }

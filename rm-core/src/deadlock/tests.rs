@@ -1,0 +1,114 @@
+//! Tests of the rhythm and the memory of looks.
+
+use core::time::Duration;
+
+use super::budget::{ProbeBudget, SHARE_MIN};
+use super::schedule::{Patrol, pause};
+use super::{LOOKS_MAX, Link, Look};
+use crate::credit::Opaque;
+use crate::id::{Class, Order, Party, PeerId, ResourceKey, Stamp, TypeId};
+use crate::time::Time;
+
+fn order(seq: u64) -> Order {
+    Order {
+        class: Class::New,
+        stamp: Stamp(seq),
+        party: Party::default(),
+        seq,
+    }
+}
+
+fn look(number: u64) -> Look {
+    let link = Link {
+        transaction: Some(order(1)),
+        given_back: 0,
+        request: order(2),
+        is_older: false,
+        type_id: TypeId(1),
+        key: ResourceKey::new(b"x").expect("a name"),
+        note: None,
+    };
+    Look {
+        number,
+        path: vec![link],
+        again: None,
+        level: Opaque::default(),
+        want: order(2),
+        behind: None,
+    }
+}
+
+#[test]
+fn the_pauses_between_looks_double_up_to_half_a_minute() {
+    let pauses = (0..8).map(|looks| pause(looks).as_secs());
+    assert_eq!(pauses.collect::<Vec<_>>(), [1, 2, 4, 8, 16, 30, 30, 30]);
+}
+
+#[test]
+fn a_node_passes_on_so_many_looks_in_a_second_and_no_more() {
+    let mut patrol = Patrol::default();
+    let now = Time::from_nanos(5_000_000_000);
+    let passed = (0..2 * LOOKS_MAX).filter(|_| patrol.has_room(now)).count();
+    assert_eq!(passed as u32, LOOKS_MAX);
+    assert!(patrol.has_room(now.after(Duration::from_secs(1))));
+}
+
+/// Offers `count` probes of one session in the given second, and returns how many are admitted.
+fn offer(budget: &mut ProbeBudget<1_000>, second: u64, session: u32, count: u32) -> u32 {
+    let now = Time::from_nanos(second * 1_000_000_000);
+    let sender = Some(PeerId(session.into()));
+    (0..count)
+        .map(|_| u32::from(budget.admit(now, sender)))
+        .sum()
+}
+
+#[test]
+fn a_session_gets_its_share_after_another_has_emptied_the_pool() {
+    let mut budget = ProbeBudget::default();
+    assert_eq!(offer(&mut budget, 1, 1, 5_000), 1_000);
+    assert_eq!(offer(&mut budget, 1, 2, 5_000), 500);
+}
+
+#[test]
+fn many_sessions_raise_the_total_to_at_most_twice_the_pool() {
+    let mut budget = ProbeBudget::default();
+    let mut flood = |second| -> u32 {
+        let sessions = 0..100;
+        sessions
+            .map(|session| offer(&mut budget, second, session, 2_000))
+            .sum()
+    };
+    flood(1);
+    assert!(flood(2) <= 2_000);
+}
+
+#[test]
+fn no_number_of_sessions_takes_away_the_minimum_share() {
+    let mut budget = ProbeBudget::default();
+    for session in 1..5_000 {
+        offer(&mut budget, 1, session, 10);
+    }
+    assert_eq!(offer(&mut budget, 1, 0, 100), SHARE_MIN);
+}
+
+#[test]
+fn a_look_goes_on_with_a_request_once_and_the_next_look_does_so_again() {
+    let mut patrol = Patrol::default();
+    assert!(patrol.admits(&look(1), order(7)));
+    assert!(patrol.admits(&look(1), order(8)));
+    assert!(!patrol.admits(&look(1), order(7)));
+    assert!(patrol.admits(&look(2), order(7)));
+}
+
+#[test]
+fn only_a_second_look_that_this_node_has_sent_confirms_a_circle() {
+    let mut patrol = Patrol::default();
+    assert!(!patrol.on_second_back(&look(1)), "somebody made it up");
+    assert!(patrol.on_first_back(&look(1)));
+    assert!(!patrol.on_first_back(&look(1)), "one at a time");
+    let mut other = look(1);
+    other.path[0].given_back = 1;
+    assert!(!patrol.on_second_back(&other), "with another path");
+    assert!(patrol.on_second_back(&look(1)));
+    assert!(!patrol.on_second_back(&look(1)), "once");
+}

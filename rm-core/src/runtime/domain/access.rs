@@ -1,0 +1,208 @@
+//! Enforcement of access rules on debtors: they are asked about each want and claim, and again when they change.
+//!
+//! **Invariant.** Nothing that the present rules forbid is granted for long. Whoever changes them changes the number of their
+//! generation next, and then visits all resources. A want that was checked by former rules is in its resource before
+//! that visit, which finds it; or it comes after it, sees the new number, and is looked at again.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use super::Domain;
+use super::batches::{BatchJob, BatchProgress};
+use crate::access::{Access, Allowance, Forbidden};
+use crate::credit::Colour;
+use crate::error::PeerMisbehaved;
+use crate::id::{PeerId, ResourceKey, TypeId};
+use crate::message::Message;
+use crate::owner::{CompactOwner, level_in};
+use crate::resource::ResourceType;
+use crate::runtime::resource::Resource;
+use crate::runtime::table::Table;
+use crate::runtime::table::erased::AnyPermit;
+use crate::runtime::table::shard::ShardEntry;
+use crate::session::packet::Item;
+use crate::sync::Mutex;
+
+impl<T: ResourceType> AnyPermit for Table<T> {
+    fn enforce(&self, shard: usize, late: &mut Vec<ResourceKey>) -> usize {
+        self.each_that_may_lend_too_much(shard, |resource| {
+            if resource.can_enforce() {
+                resource.enforce();
+            } else {
+                late.push(resource.key().clone());
+            }
+        })
+    }
+
+    fn enforce_one(&self, key: &ResourceKey) -> bool {
+        let resource = self.find(key);
+        let is_late = resource
+            .as_ref()
+            .is_some_and(|resource| !resource.can_enforce());
+        if !is_late {
+            resource.iter().for_each(|resource| resource.enforce());
+        }
+        is_late
+    }
+
+    fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>) {
+        self.each(|place| match place {
+            ShardEntry::Live(resource, _) => {
+                let allowance = |peer| self.context.host.allowance(peer, T::ID, resource.key());
+                resource.with_owner(|owner| found.extend(owner.beyond(&allowance)));
+            }
+            ShardEntry::Compact(compact, _) => {
+                compact.book.owner.any_loan(&mut |peer, loan| {
+                    if !self.may_have(&compact.key, peer, (loan, compact.book.owner.colour())) {
+                        found.insert(peer);
+                    }
+                    false
+                });
+            }
+        });
+    }
+}
+
+impl<T: ResourceType> Table<T> {
+    /// Returns what the rules let a debtor have of what it wants or claims, or why that is too much. Nothing is remembered of it
+    /// yet.
+    pub(in crate::runtime) fn allowed(
+        &self,
+        from: PeerId,
+        item: &Item,
+    ) -> Result<Result<Access, Forbidden>, PeerMisbehaved> {
+        if !matches!(item.message, Message::Want(_) | Message::Claim(_)) {
+            // Whoever gives back, or withdraws, may always do so; and what a creditor says is its own to say.
+            return Ok(Ok(Access::Exclusive));
+        }
+        let host = &self.context.host;
+        let allowance = host.allowance(from, T::ID, &item.key);
+        let may_have = match &allowance {
+            Allowance::Everything => return Ok(Ok(Access::Exclusive)),
+            Allowance::Shares(_) => Access::Share,
+            Allowance::Nothing(why) => return Ok(Err(why.clone())),
+        };
+        let capital = self.capital(&item.key);
+        let level = match &item.message {
+            Message::Want(want) => want.level.read_level::<T::Credit, T::Level>(),
+            Message::Claim(claim) => {
+                let credit = claim.amount.read::<T::Credit>();
+                credit.map(|credit| level_in::<T>(&credit, claim.colour, &capital))
+            }
+            _ => return Ok(Ok(may_have)),
+        };
+        let level = level.map_err(|_| PeerMisbehaved::MalformedCredit)?;
+        let access = T::access(&level, &capital);
+        Ok(match allowance.check(access) {
+            Ok(()) => Ok(may_have),
+            Err(why) => Err(why.clone()),
+        })
+    }
+
+    /// Visits all live resources of one shard, and the compact ones that have lent anybody more than it may have, none of them
+    /// under the shard's lock. Returns how many there are.
+    fn each_that_may_lend_too_much(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) -> usize {
+        let shard = &self.shards[shard];
+        let (live, woken) = {
+            let mut shard = shard.lock();
+            let (live, seen) = (shard.live(), shard.seen);
+            let concerned = shard.iter_mut().filter(|place| match place {
+                ShardEntry::Live(..) => false,
+                ShardEntry::Compact(compact, _) => {
+                    self.lends_too_much(&compact.key, &compact.book.owner)
+                }
+            });
+            let woken: Vec<_> = concerned.map(|place| self.wake(place, seen)).collect();
+            (live, woken)
+        };
+        let count = live.len() + woken.len();
+        live.iter().chain(&woken).for_each(f);
+        self.compact_again(shard, woken.into());
+        count
+    }
+
+    fn lends_too_much(&self, key: &ResourceKey, owner: &CompactOwner<T::Credit>) -> bool {
+        owner.any_loan(&mut |peer, loan| !self.may_have(key, peer, (loan, owner.colour())))
+    }
+
+    fn may_have(
+        &self,
+        key: &ResourceKey,
+        peer: PeerId,
+        (loan, colour): (&T::Credit, Option<Colour>),
+    ) -> bool {
+        let capital = self.capital(key);
+        let access = T::access(&level_in::<T>(loan, colour, &capital), &capital);
+        let allowance = self.context.host.allowance(peer, T::ID, key);
+        allowance.check(access).is_ok()
+    }
+}
+
+/// The job that carries new rules to all resources.
+struct Enforcing(Mutex<NotEnforced>);
+
+/// The places where new rules are not enforced yet.
+#[derive(Default)]
+struct NotEnforced {
+    /// Shards that have not had their turn.
+    shards: Vec<(TypeId, usize)>,
+    /// Resources whose debtors could not be told.
+    late: VecDeque<(TypeId, ResourceKey)>,
+}
+
+impl BatchJob for Enforcing {
+    fn next_batch(&self, domain: &Domain) -> BatchProgress {
+        let batch = domain.context().batch;
+        let NotEnforced {
+            mut shards,
+            mut late,
+        } = core::mem::take(&mut *self.0.lock());
+        for _ in 0..late.len().min(batch) {
+            let next = late.pop_front();
+            late.extend(next.filter(|(type_id, key)| {
+                let table = domain.table(*type_id);
+                table.is_some_and(|table| table.enforce_one(key))
+            }));
+        }
+        let mut done = 0;
+        while done < batch
+            && let Some((type_id, shard)) = shards.pop()
+        {
+            let mut more = Vec::new();
+            let table = domain.table(type_id);
+            done += table.map_or(0, |table| table.enforce(shard, &mut more));
+            late.extend(more.into_iter().map(|key| (type_id, key)));
+        }
+        if shards.is_empty() && late.is_empty() {
+            return BatchProgress::Done;
+        }
+        *self.0.lock() = NotEnforced { shards, late };
+        BatchProgress::More
+    }
+}
+
+impl Domain {
+    /// The rules have changed ([`Host::allowance`](crate::runtime::Host::allowance)): what debtors wait for and may not have any more is
+    /// denied, and what they have beyond it is taken back politely, as by [`release`](Self::release). It looks at every
+    /// resource, in turns.
+    ///
+    /// Who does not answer keeps what it has: [`beyond_rules`](Self::beyond_rules) tells later who did not.
+    #[doc(hidden)]
+    pub fn enforce(&self) {
+        let left = NotEnforced {
+            shards: self.shards(),
+            late: VecDeque::new(),
+        };
+        self.run_job(Arc::new(Enforcing(Mutex::new(left))));
+    }
+
+    /// The debtors that have more than the rules let them have: those that do not give back what [`enforce`](Self::enforce)
+    /// asked of them. It looks at every resource.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn beyond_rules(&self) -> BTreeSet<PeerId> {
+        let mut found = BTreeSet::new();
+        self.each(|table| table.note_beyond_rules(&mut found));
+        found
+    }
+}

@@ -1,0 +1,130 @@
+//! Batch jobs: work on very many resources, done to some at a time.
+//!
+//! A session's window has room for so much, and whoever locks each of a million resources in one go keeps others waiting.
+//! So whatever speaks for all resources, or for all that one session had, is a [`BatchJob`]: it does one batch of about
+//! [`batch`](crate::runtime::DomainSettings::batch) resources, and the next after a [`PAUSE`], when the domain's timer says so.
+//!
+//! **Invariant.** A resource that has not had its turn yet is in a state that is right by itself: it only has not heard the
+//! news.
+
+use core::time::Duration;
+use std::sync::{Arc, Weak};
+
+use super::{Domain, WeakDomain};
+use crate::id::TypeId;
+use crate::runtime::context::DomainContext;
+use crate::runtime::context::timers::Due;
+use crate::runtime::table::erased::AnyTable;
+use crate::sync::Mutex;
+use crate::time::Time;
+
+/// Between two batches.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// A job that is done in batches. One thread at a time does.
+pub(super) trait BatchJob: Send + Sync {
+    fn next_batch(&self, domain: &Domain) -> BatchProgress;
+}
+
+/// The progress of a batch job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BatchProgress {
+    Done,
+    /// There is more to do, or room to wait for.
+    More,
+}
+
+/// A job that is done shard by shard. `f` returns how many resources were concerned.
+pub(super) struct ByShard<F> {
+    f: F,
+    left: Mutex<Vec<(TypeId, usize)>>,
+}
+
+impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> ByShard<F> {
+    pub(in crate::runtime) fn new(domain: &Domain, f: F) -> Self {
+        let left = Mutex::new(domain.shards());
+        Self { f, left }
+    }
+}
+
+impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> BatchJob for ByShard<F> {
+    fn next_batch(&self, domain: &Domain) -> BatchProgress {
+        let mut done = 0;
+        while done < domain.context().batch {
+            let Some((type_id, shard)) = self.left.lock().pop() else {
+                return BatchProgress::Done;
+            };
+            let table = domain.table(type_id);
+            done += table.map_or(0, |table| (self.f)(table, shard));
+        }
+        BatchProgress::More
+    }
+}
+
+/// A job that waits for the timer.
+struct Scheduled {
+    job: Arc<dyn BatchJob>,
+    domain: WeakDomain,
+    own: Weak<Self>,
+}
+
+impl Domain {
+    /// All shards of all types.
+    pub(crate) fn shards(&self) -> Vec<(TypeId, usize)> {
+        let mut all = Vec::new();
+        for type_id in self.type_ids() {
+            let shards = self.table(type_id).map_or(0, |table| table.shards());
+            all.extend((0..shards).map(|shard| (type_id, shard)));
+        }
+        all
+    }
+
+    /// Runs a job: the first batch now, the others by the timer.
+    pub(super) fn run_job(&self, job: Arc<dyn BatchJob>) {
+        if job.next_batch(self) == BatchProgress::More {
+            self.schedule(job, PAUSE);
+        }
+    }
+
+    /// Runs a job by the timer alone, for a caller that holds a lock which others wait for.
+    pub(super) fn run_job_soon(&self, job: Arc<dyn BatchJob>) {
+        self.schedule(job, Duration::ZERO);
+    }
+
+    fn schedule(&self, job: Arc<dyn BatchJob>, pause: Duration) {
+        let scheduled = Arc::new_cyclic(|own| Scheduled {
+            job,
+            domain: self.downgrade(),
+            own: own.clone(),
+        });
+        let context = self.context();
+        self.jobs().add(Arc::clone(&scheduled) as Arc<dyn Due>);
+        scheduled.arm(pause, context);
+    }
+}
+
+impl Scheduled {
+    fn arm(&self, pause: Duration, context: &DomainContext) {
+        let at = context.host.now().after(pause);
+        let due: Weak<Self> = self.own.clone();
+        let (_, is_first) = context.timers.set(None, at, due);
+        if is_first {
+            context.host.rearm();
+        }
+    }
+}
+
+impl Due for Scheduled {
+    fn on_due(&self, _: Time) {
+        let Some(domain) = self.domain.upgrade() else {
+            return;
+        };
+        let context = domain.context();
+        match self.job.next_batch(&domain) {
+            BatchProgress::More => self.arm(PAUSE, context),
+            BatchProgress::Done => {
+                domain.jobs().remove(&raw const *self);
+            }
+        }
+    }
+}

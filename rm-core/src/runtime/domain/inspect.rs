@@ -1,0 +1,401 @@
+//! Inspection of a domain's resources, for people: read-only, bounded.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Domain;
+use crate::id::{NodeId, PeerId, ResourceKey, Token, TypeId};
+use crate::inspect::{
+    Answer, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, LongWait, Query, ResourceView, Summary,
+    TOP_MAX, TopView,
+};
+use crate::owner::{Owner, WaitingView};
+use crate::resource::ResourceType;
+use crate::runtime::context::DomainContext;
+use crate::runtime::request::hold_check::{HoldQuery, HoldState};
+use crate::runtime::resource::Resource;
+use crate::runtime::stats::totals::Totals;
+use crate::runtime::table::Table;
+use crate::runtime::table::erased::{AnyInspect, AnyTable, Longest, PeerNames, Visible};
+use crate::runtime::table::pagination::{ListCursor, NameScan};
+use crate::runtime::table::shard::ShardEntry;
+use crate::sync::Ordering;
+use crate::time::Time;
+use crate::wait_histogram::Waits;
+
+impl Domain {
+    /// Returns the state of a hold at this node, and the debtors that must be asked as well.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_hold(&self, query: &HoldQuery) -> (HoldState, Vec<PeerId>) {
+        let table = self.table(query.type_id).filter(|_| !self.is_inherited());
+        table.map_or((HoldState::NotHeld, Vec::new()), |table| {
+            table.check_hold(&query.key, query.token)
+        })
+    }
+
+    /// Answers a question from what this node knows, about resources that whoever asks may know of. What is asked of the
+    /// node as a whole is its own to answer.
+    #[must_use]
+    pub fn inspect(
+        &self,
+        query: &Query,
+        names: &PeerNames<'_>,
+        is_visible: &Visible<'_>,
+    ) -> Answer {
+        if self.is_inherited() {
+            return Answer::Unknown;
+        }
+        answer(self.tables(), self.context(), query, names, is_visible)
+    }
+
+    /// One resource, and all its debtors in the order of the entries of their credit: both of the same moment. `None`:
+    /// nothing is known of it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn show(
+        &self,
+        type_id: TypeId,
+        key: &ResourceKey,
+        names: &PeerNames<'_>,
+    ) -> Option<(ResourceView, Vec<PeerId>)> {
+        let table = self.table(type_id)?;
+        table.show(key, names)
+    }
+
+    /// The debtors that have a loan of a resource.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn debtors(&self, type_id: TypeId, key: &ResourceKey) -> Vec<PeerId> {
+        let table = self.table(type_id);
+        table.map_or_else(Vec::new, |table| table.debtors(key))
+    }
+
+    /// The counters of the whole domain, without a look at its resources: decisions, losses, claims, recalls.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sums(&self) -> Totals {
+        Totals {
+            // Relaxed: a count for people.
+            unknown: self.context().unknown.load(Ordering::Relaxed),
+            ..self.context().tally.totals()
+        }
+    }
+
+    /// The waits of debtors for what they were granted here since the start, without a look at the resources.
+    #[must_use]
+    pub fn waits(&self) -> Waits {
+        self.context().tally.waits()
+    }
+
+    /// Sums over all resources.
+    #[must_use]
+    pub fn totals(&self) -> Totals {
+        let mut totals = self.sums();
+        self.each(|table| totals.add(&table.totals()));
+        totals
+    }
+
+    /// The totals of each type, by the type's name: what is counted by resource. Sums over the whole domain, such as losses, are
+    /// in [`totals`](Self::totals) only.
+    ///
+    /// Looks at each resource, as that does: for people and metrics, now and then.
+    #[must_use]
+    pub fn totals_by_type(&self) -> Vec<(&'static str, Totals)> {
+        if self.is_inherited() {
+            return Vec::new();
+        }
+        let tables = self.tables().values();
+        tables
+            .map(|table| (table.type_name(), table.totals()))
+            .collect()
+    }
+}
+
+fn answer(
+    types: &BTreeMap<TypeId, Arc<dyn AnyTable>>,
+    context: &DomainContext,
+    query: &Query,
+    names: &PeerNames<'_>,
+    is_visible: &Visible<'_>,
+) -> Answer {
+    match query {
+        Query::List {
+            prefix,
+            after,
+            limit,
+        } => {
+            let limit = (*limit).clamp(1, LIST_MAX) as usize;
+            let mut resources = Vec::new();
+            let first = after.as_ref().map_or(TypeId(0), |(type_id, _)| *type_id);
+            for (type_id, table) in types.range(first..) {
+                let after = after
+                    .as_ref()
+                    .filter(|(of, _)| of == type_id)
+                    .map(|(_, key)| key);
+                // One more than asked tells whether there is more.
+                let room = limit + 1 - resources.len();
+                resources.extend(table.list(prefix, after, room, is_visible));
+                if resources.len() > limit {
+                    break;
+                }
+            }
+            let more = resources.len() > limit;
+            resources.truncate(limit);
+            Answer::List { resources, more }
+        }
+        Query::Show { type_id, key } if !is_visible(*type_id, key) => Answer::Show(None),
+        Query::Show { type_id, key } => {
+            let shown = types.get(type_id).and_then(|table| table.show(key, names));
+            Answer::Show(shown.map(|(view, _)| view))
+        }
+        Query::Top { prefix, limit } => {
+            let limit = (*limit).clamp(1, TOP_MAX) as usize;
+            let mut longest = Longest::new(context.host.now(), limit);
+            for table in types.values() {
+                table.waits(prefix, names, &mut longest, is_visible);
+            }
+            longest.trim();
+            // Not under the sketch's lock: whoever decides what is visible may take his time.
+            let mut hot = context.hottest(prefix);
+            hot.retain(|resource| is_visible(resource.type_id, &resource.key));
+            hot.truncate(limit);
+            Answer::Top(Box::new(TopView {
+                node: context.name.clone(),
+                uptime: core::time::Duration::ZERO,
+                hot,
+                omitted: longest.seen - longest.waits.len() as u64,
+                waits: longest.waits,
+            }))
+        }
+        Query::Health | Query::Members | Query::Status | Query::Unknown => Answer::Unknown,
+    }
+}
+
+impl<T: ResourceType> AnyInspect for Table<T> {
+    fn list(
+        &self,
+        prefix: &[u8],
+        after: Option<&ResourceKey>,
+        limit: usize,
+        is_visible: &Visible<'_>,
+    ) -> Vec<Summary> {
+        let now = self.context.host.now();
+        let known = after.and_then(|after| self.walks.take(now, prefix, after));
+        let mut walk = known.unwrap_or_else(|| self.look(prefix, after, limit));
+        let mut found: Vec<Summary> = Vec::new();
+        let mut last = None;
+        while found.len() < limit {
+            let Some(key) = walk.next() else {
+                if !walk.is_cut() {
+                    return found;
+                }
+                walk = self.look(prefix, last.as_ref().or(after), limit);
+                continue;
+            };
+            if is_visible(T::ID, &key) {
+                found.extend(self.summary(&key));
+            }
+            last = Some(key);
+        }
+        // The last one only tells that there are more: the next page begins with it.
+        if let ([.., before, _], Some(last)) = (&found[..], last) {
+            walk.put_back(last);
+            self.walks.keep(walk, before.key.clone());
+        }
+        found
+    }
+
+    fn debtors(&self, key: &ResourceKey) -> Vec<PeerId> {
+        self.find(key).map_or_else(Vec::new, |resource| {
+            resource.with_owner(|owner| owner.loans().map(|(peer, _)| peer).collect())
+        })
+    }
+
+    fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>) {
+        let Some(resource) = self.find(key) else {
+            // The clock of evicted resources is not compared: the token may come from another service.
+            return (HoldState::NotHeld, Vec::new());
+        };
+        resource.expire_holds();
+        resource.with_owner(|owner| {
+            let held = owner.holds().map(|(_, hold)| hold.fence);
+            let state = HoldState::of(token, owner.fence().now(), held);
+            (state, owner.loans().map(|(peer, _)| peer).collect())
+        })
+    }
+
+    fn waits(
+        &self,
+        prefix: &[u8],
+        names: &PeerNames<'_>,
+        longest: &mut Longest,
+        is_visible: &Visible<'_>,
+    ) {
+        // Nobody waits for a compact book.
+        self.each_awake(|resource| {
+            let key = resource.key();
+            if !key.as_bytes().starts_with(prefix) || !is_visible(T::ID, key) {
+                return;
+            }
+            resource.with_owner(|owner| {
+                for waiting in owner.waiting() {
+                    let entry = waiting_entry(resource, &waiting, longest.now, names);
+                    longest.add(LongWait {
+                        type_id: T::ID,
+                        type_name: T::NAME.into(),
+                        key: resource.key().clone(),
+                        node: entry.node,
+                        via: entry.via,
+                        mode: entry.mode,
+                        label: entry.label,
+                        age: entry.age,
+                        order: waiting.order,
+                        transaction: waiting.note.and_then(|note| note.transaction()),
+                    });
+                }
+            });
+        });
+    }
+
+    fn show(
+        &self,
+        key: &ResourceKey,
+        names: &PeerNames<'_>,
+    ) -> Option<(ResourceView, Vec<PeerId>)> {
+        let resource = self.find(key)?;
+        let now = resource.context().host.now();
+        let shown = resource.with_holders(|owner, guards| {
+            let view = view(&resource, owner, guards, now, names);
+            (view, owner.loans().map(|(peer, _)| peer).collect())
+        });
+        Some(shown)
+    }
+}
+
+impl<T: ResourceType> Table<T> {
+    /// The names that come after that one, in order, for pages of that length.
+    fn look(&self, prefix: &[u8], after: Option<&ResourceKey>, page: usize) -> ListCursor {
+        let mut look = NameScan::new(prefix, after, page);
+        for shard in &self.shards {
+            shard.lock().keys().for_each(|key| look.add(key));
+        }
+        look.finish(self.context.host.now())
+    }
+
+    /// A line about the resource of that name, if there still is anything to say. Wakes nobody.
+    fn summary(&self, key: &ResourceKey) -> Option<Summary> {
+        let live = {
+            let mut shard = self.shard(key).lock();
+            let place = shard.find(key)?;
+            match place.live() {
+                Some(live) => live,
+                None => return summary(place),
+            }
+        };
+        summary(&ShardEntry::of_live(live))
+    }
+}
+
+/// A line about a resource, if there is anything to say.
+fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
+    // Of a compact book there is something to say, or it would vanish.
+    if let ShardEntry::Live(resource, _) = place
+        && resource.is_awake()
+        && resource.with_owner(Owner::is_idle)
+    {
+        return None;
+    }
+    let totals = place.totals();
+    Some(Summary {
+        type_id: T::ID,
+        type_name: T::NAME.into(),
+        key: place.key().clone(),
+        holds: totals.holds as u32,
+        debtors: totals.loans as u32,
+        waiting: totals.waiting as u32,
+    })
+}
+
+fn view<T: ResourceType>(
+    resource: &Resource<T>,
+    owner: &Owner<T>,
+    guards: &dyn Fn(Token) -> u32,
+    now: Time,
+    names: &PeerNames<'_>,
+) -> ResourceView {
+    let context = resource.context();
+    let here = (context.name.clone(), context.owner_settings.party.node);
+    let mode = |held| T::mode_name(&owner.level_held(held), owner.capital()).to_owned();
+    let graph = owner.wait_graph();
+    let mut entries = Vec::new();
+    let all = owner.holds().count() + owner.loans().count() + owner.waiting().len();
+    for (token, hold) in owner.holds().take(ENTRIES_MAX) {
+        entries.push(Entry {
+            guards: guards(token),
+            label: hold
+                .note
+                .as_ref()
+                .map_or_else(String::new, |note| note.label.clone()),
+            age: now.since(hold.since),
+            fence: Some(hold.fence),
+            wanted_by: graph.wanting(token),
+            ..Entry::new(EntryKind::Holds, here.0.clone(), here.1, mode(&hold.credit))
+        });
+    }
+    // Many debtors leave room for who waits, and the other way round.
+    let room = ENTRIES_MAX - entries.len();
+    let waiting_room = owner.waiting().len().min(room / 2);
+    for (peer, loan) in owner.loans().take(room - waiting_room) {
+        let (node, node_id) = names(peer);
+        entries.push(Entry {
+            loan: owner.loan_id(peer),
+            wanted_by: owner.debtor_wanted_by(peer),
+            ..Entry::new(EntryKind::Caches, node, node_id, format!("{loan:?}"))
+        });
+    }
+    for waiting in owner.waiting().take(ENTRIES_MAX - entries.len()) {
+        entries.push(Entry {
+            behind: graph.behind(waiting.order),
+            ..waiting_entry(resource, &waiting, now, names)
+        });
+    }
+    let omitted = (all - entries.len()) as u32;
+    ResourceView {
+        type_id: T::ID,
+        type_name: T::NAME.into(),
+        key: resource.key().clone(),
+        entries,
+        omitted,
+        fence: owner.fence().now(),
+    }
+}
+
+/// A request that waits. A debtor's may come from another node below it, which its note names.
+fn waiting_entry<T: ResourceType>(
+    resource: &Resource<T>,
+    waiting: &WaitingView<'_, T::Level>,
+    now: Time,
+    names: &PeerNames<'_>,
+) -> Entry {
+    let context = resource.context();
+    let note = waiting.note.map(|note| (**note).clone());
+    let note = note.unwrap_or_default();
+    let here = || (context.name.clone(), context.owner_settings.party.node);
+    let (through, node_id) = waiting.debtor.map_or_else(here, names);
+    let is_elsewhere = !note.node.is_empty() && note.node != through;
+    let (node, node_id, via) = if is_elsewhere {
+        let node_id = NodeId::of_name(note.node.as_bytes());
+        (note.node, node_id, through)
+    } else {
+        (through, node_id, String::new())
+    };
+    Entry {
+        label: note.label,
+        // Not by its stamp: one wrong clock moves the stamps of all.
+        age: now.since(waiting.since),
+        order: Some(waiting.order),
+        via,
+        ..Entry::new(EntryKind::Waits, node, node_id, note.mode)
+    }
+}

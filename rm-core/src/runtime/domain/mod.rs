@@ -1,0 +1,645 @@
+//! The domain: one node's resources of all registered types.
+
+mod access;
+mod batches;
+mod capitals;
+mod cooperation;
+mod deadlocks;
+mod failover;
+mod forced_release;
+mod inspect;
+mod reconnect;
+pub(super) mod shutdown;
+
+use core::fmt;
+use core::ops::Deref;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use rm_process::Process;
+
+use super::context::eviction::CacheBudget;
+use super::context::release_reasons::Reasons;
+use super::context::shutdown_report::{Drains, WoundUpTypes};
+use super::context::timers::Jobs;
+use super::context::{DomainContext, Silent};
+use super::error::AcquireError;
+use super::host::Host;
+use super::resource::Resource;
+use super::routing::lease_deadline::EndedSessions;
+use super::routing::mismatch;
+use super::routing::mismatch::ToldCapitals;
+use super::routing::node_event::NodeEvent;
+use super::routing::routes::{CreditorLink, Routes};
+use super::settings::{DomainSettings, Role, UNKNOWN};
+use super::stats::hot_keys::HotKeys;
+use super::stats::totals::DomainCounters;
+use super::table::Table;
+use super::table::erased::AnyTable;
+use crate::cluster::History;
+use crate::error::{LostReason, PeerMisbehaved};
+use crate::id::{PeerId, ResourceKey, Stamp, TypeId};
+use crate::message::{Blockers, Message};
+use crate::resource::ResourceType;
+use crate::session::packet::Item;
+use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
+use crate::time::Time;
+use crate::timestamp::HybridClock;
+use crate::view::View;
+
+/// One node's resources of all registered types. Cheap to clone.
+///
+/// It is in use as long as a clone or a [`Handle`] of it lives. The thread that drops the last one tells the host
+/// ([`Host::on_domain_dropped`]).
+#[derive(Clone)]
+pub struct Domain(Reference);
+
+/// A reference to a domain.
+#[derive(Clone)]
+enum Reference {
+    /// One that counts as a use. The count is the one of this `Arc`: each request clones it, so there is no other.
+    User(Arc<User>),
+    /// One of the node's own tasks, which is no use.
+    Task(Arc<Tables>),
+}
+
+/// All users of a domain together: it is dropped with the last of them.
+struct User {
+    types: Arc<Tables>,
+}
+
+/// A reference to a domain that is not counted as a use of it: for the node's own tasks.
+#[derive(Clone)]
+pub struct WeakDomain {
+    types: Weak<Tables>,
+    /// Of a reference that counts as a use.
+    user: Weak<User>,
+}
+
+/// The tables of a domain.
+struct Tables {
+    tables: BTreeMap<TypeId, Arc<dyn AnyTable>>,
+    context: Arc<DomainContext>,
+    drains: Drains,
+    /// The work on very many resources that is under way.
+    jobs: Jobs,
+    is_used: AtomicBool,
+}
+
+impl Drop for User {
+    fn drop(&mut self) {
+        let types = &self.types;
+        if types.context.is_inherited() {
+            // The tables own every resource and the host, so none of them is ever dropped.
+            core::mem::forget(Arc::clone(types));
+            return;
+        }
+        // Release pairs with the acquire in `upgrade`.
+        types.is_used.store(false, Ordering::Release);
+        for table in types.tables.values() {
+            table.return_values();
+        }
+        types.context.host.on_domain_dropped();
+    }
+}
+
+impl WeakDomain {
+    /// The domain, if it is still in use. The result, its clones and its handles are not counted as a use.
+    #[must_use]
+    pub fn upgrade(&self) -> Option<Domain> {
+        let types = self.types.upgrade()?;
+        // Acquire pairs with the release of the last user.
+        let is_used = types.is_used.load(Ordering::Acquire);
+        is_used.then_some(Domain(Reference::Task(types)))
+    }
+
+    /// The domain, if somebody uses it. This is a use as well: the domain lives on where it becomes the last one.
+    #[must_use]
+    pub fn upgrade_as_user(&self) -> Option<Domain> {
+        let user = self.user.upgrade()?;
+        Some(Domain(Reference::User(user)))
+    }
+
+    /// Hands over the wind-ups under way, also where the domain is no longer in use.
+    pub(super) fn with_drains(&self, f: impl FnOnce(&DomainContext, &Drains)) {
+        if let Some(types) = self.types.upgrade() {
+            f(&types.context, &types.drains);
+        }
+    }
+}
+
+/// A resource, and the domain that keeps it in touch with the world.
+#[derive(Clone, Debug)]
+pub struct Handle<T: ResourceType> {
+    resource: Arc<Resource<T>>,
+    domain: Domain,
+}
+
+impl<T: ResourceType> Handle<T> {
+    /// The domain it belongs to.
+    #[must_use]
+    pub const fn domain(&self) -> &Domain {
+        &self.domain
+    }
+}
+
+impl<T: ResourceType> Deref for Handle<T> {
+    type Target = Resource<T>;
+
+    fn deref(&self) -> &Resource<T> {
+        &self.resource
+    }
+}
+
+impl Domain {
+    /// A domain without types.
+    #[must_use]
+    pub fn new(settings: DomainSettings, role: Role, host: Arc<dyn Host>) -> Self {
+        let context = DomainContext {
+            observer: host.observer(),
+            host,
+            process: Process::current(),
+            name: settings.name,
+            owner_settings: Arc::new(settings.owner),
+            policies: settings.policies,
+            timers: Arc::default(),
+            priority_max: settings.priority_max,
+            resources_max: settings.resources_max,
+            debtor_resources_max: settings.debtor_resources_max,
+            budget: CacheBudget {
+                idle_time: settings.idle_time,
+                resources: settings.cached_max as u64,
+                bytes: settings.cached_bytes_max as u64,
+            },
+            batch: settings.batch.max(1),
+            role: Mutex::new(role),
+            routes: Mutex::new(Routes::default()),
+            tenure: Mutex::new(None),
+            good_until: AtomicU64::new(u64::MAX),
+            has_suspended: AtomicBool::new(false),
+            ended: Arc::new(EndedSessions::new()),
+            stamps: Mutex::new(HybridClock::default()),
+            seq: AtomicU64::new(0),
+            is_shut: AtomicBool::new(false),
+            wound_up_types: WoundUpTypes::default(),
+            unknown: AtomicU64::new(0),
+            tally: DomainCounters::default(),
+            plain_notes: Mutex::default(),
+            hot_keys: HotKeys::default(),
+            reasons: Reasons::default(),
+            silent: Silent::default(),
+            told_capitals: ToldCapitals::default(),
+            looks: Arc::default(),
+            patrol: Mutex::default(),
+        };
+        let types = Tables {
+            tables: BTreeMap::new(),
+            context: Arc::new(context),
+            drains: Drains::default(),
+            jobs: Jobs::default(),
+            is_used: AtomicBool::new(true),
+        };
+        let types = Arc::new(types);
+        Self(Reference::User(Arc::new(User { types })))
+    }
+
+    /// Adds a resource type to the domain.
+    ///
+    /// # Panics
+    /// If another type has its number, or the domain is already shared: types are registered at the start.
+    #[must_use]
+    pub fn with_type<T: ResourceType>(mut self, resource_type: T) -> Self {
+        let table = Arc::new(Table::new(resource_type, Arc::clone(self.context())));
+        let types = match &mut self.0 {
+            Reference::User(user) => Arc::get_mut(user).map(|user| &mut user.types),
+            Reference::Task(types) => Some(types),
+        };
+        let types = types.and_then(Arc::get_mut);
+        let types = types.expect("types are registered before use");
+        let former = types.tables.insert(T::ID, table);
+        assert!(former.is_none(), "type {} is registered twice", T::ID.0);
+        self
+    }
+
+    /// A reference that does not keep it alive.
+    #[must_use]
+    pub fn downgrade(&self) -> WeakDomain {
+        let user = match &self.0 {
+            Reference::User(user) => Arc::downgrade(user),
+            Reference::Task(_) => Weak::new(),
+        };
+        WeakDomain {
+            types: Arc::downgrade(self.types()),
+            user,
+        }
+    }
+
+    /// Returns `true` if the domain belongs to a process that this one was forked from.
+    ///
+    /// Requests then fail with [`AcquireError::Inherited`], and all guards are invalid. Dropping or
+    /// stopping the domain has no effect on the parent.
+    #[must_use]
+    pub fn is_inherited(&self) -> bool {
+        self.context().is_inherited()
+    }
+
+    /// The resource `key` of a registered type.
+    ///
+    /// # Errors
+    /// [`AcquireError::Refused`] where there are too many resources already, and
+    /// [`AcquireError::Inherited`] in a forked child.
+    ///
+    /// # Panics
+    /// If the type was not registered.
+    pub fn resource<T: ResourceType>(&self, key: &ResourceKey) -> Result<Handle<T>, AcquireError> {
+        if self.is_inherited() {
+            return Err(AcquireError::Inherited);
+        }
+        let table = self
+            .types()
+            .tables
+            .get(&T::ID)
+            .and_then(|table| table.as_any().downcast_ref());
+        let table: &Table<T> = table.expect("the type is registered");
+        let resource = table.resource(key).ok_or(AcquireError::Refused)?;
+        Ok(Handle {
+            resource,
+            domain: self.clone(),
+        })
+    }
+
+    /// A message from a neighbour.
+    ///
+    /// Of a type that is not registered here nothing can be known: a want is refused, a grant goes back, and
+    /// anything else is dropped and counted. Another node may well have more types, so it is no error.
+    ///
+    /// # Errors
+    /// What the peer did wrong, where no correct peer does it. Nothing changed.
+    #[doc(hidden)]
+    pub fn deliver(&self, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
+        self.deliver_at(None, from, item)
+    }
+
+    /// Delivers a message as [`deliver`](Self::deliver) does, with the time at which its packet came, where that is known:
+    /// a lone server needs no other.
+    ///
+    /// # Errors
+    /// As [`deliver`](Self::deliver).
+    #[doc(hidden)]
+    pub fn deliver_at(
+        &self,
+        now: Option<Time>,
+        from: PeerId,
+        item: Item,
+    ) -> Result<(), PeerMisbehaved> {
+        // A member may have lost its right to lend since the packet came.
+        let now = now.filter(|_| self.context().lends_for_ever());
+        if let Message::Revoke { reason, .. } = &item.message {
+            let (type_id, key) = (item.type_id, &item.key);
+            self.context().reasons.note(type_id, key, reason);
+        }
+        match self.types().tables.get(&item.type_id) {
+            Some(table) if self.is_unlike(from, &item, &**table) => {
+                let why = mismatch::other_capital(&table.capital_in_words(&item.key));
+                self.context().turn_away(from, item, why);
+                Ok(())
+            }
+            Some(table) => table.deliver(now, from, item),
+            None => {
+                if !self
+                    .context()
+                    .turn_away(from, item, mismatch::unknown_type())
+                {
+                    // Relaxed: a count for people.
+                    self.context().unknown.fetch_add(1, Ordering::Relaxed);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Refuses what a debtor wants or claims without another look at it: it is over a limit.
+    #[doc(hidden)]
+    pub fn refuse(&self, debtor: PeerId, item: Item) {
+        self.context().turn_away(debtor, item, Blockers::new());
+    }
+
+    /// Counts the wants of a debtor that wait here. It looks at the resources that it waits for.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wants_of(&self, debtor: PeerId) -> u64 {
+        self.count_wants(Some(debtor))
+    }
+
+    /// Counts the wants of all debtors that wait here. It looks at every resource.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wants(&self) -> u64 {
+        self.count_wants(None)
+    }
+
+    fn count_wants(&self, of: Option<PeerId>) -> u64 {
+        let mut wants = 0;
+        self.each(|table| wants += table.count_wants(of));
+        wants
+    }
+
+    /// Counts the guards that hold what was borrowed or claimed over that session. It looks at every resource.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn holds_over(&self, peer: PeerId) -> u64 {
+        let mut holds = 0;
+        self.each(|table| holds += table.holds_over(peer));
+        holds
+    }
+
+    /// Returns whether anybody holds what was borrowed or claimed over that session. It looks first where it found somebody the
+    /// last time, and at other resources only if that is released.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_held_over(&self, peer: PeerId) -> bool {
+        let link = self.context().routes().find_peer(peer).cloned();
+        let is_still_so = |link: &Arc<CreditorLink>| link.held.is_still_so(peer);
+        if link.as_ref().is_some_and(is_still_so) {
+            return true;
+        }
+        let mut tables = self.types().tables.values();
+        let found = tables.find_map(|table| table.find_hold_over(peer));
+        let is_held = found.is_some();
+        if let Some(link) = link {
+            link.held.set(found);
+        }
+        is_held
+    }
+
+    /// The wind-ups under way.
+    pub(super) fn drains(&self) -> &Drains {
+        &self.types().drains
+    }
+
+    /// The jobs under way.
+    pub(super) fn jobs(&self) -> &Jobs {
+        &self.types().jobs
+    }
+
+    /// The view that a debtor goes by.
+    #[must_use]
+    pub fn view(&self) -> Option<Arc<View>> {
+        if self.is_inherited() {
+            return None;
+        }
+        self.context().routes().view().cloned()
+    }
+
+    /// The time for which what this node has may still be used, by its clock and if no lease is extended: `None` at a root, for
+    /// ever; zero without a session with the creditor.
+    ///
+    /// A node that borrows itself must promise its debtors no longer lease than this, less the drift of clocks: what
+    /// they have came out of what it has.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trusted_for(&self) -> Option<Duration> {
+        if let Role::Root { .. } = self.context().role() {
+            return None;
+        }
+        let mut routes = self.context().routes();
+        // The first that ends: nobody here knows what came from whom.
+        let deadline = routes
+            .lease_deadlines()
+            .filter_map(|lease| lease.deadline())
+            .min();
+        drop(routes);
+        let now = self.context().host.now();
+        Some(deadline.map_or(Duration::ZERO, |deadline| deadline.since(now)))
+    }
+
+    /// The session with the creditor is over: what was borrowed over it is lost.
+    ///
+    /// What was lent to debtors came out of that and is gone from the books. They do not know it yet: their sessions
+    /// must end as well, and until each is over ([`on_debtor_down`](Self::on_debtor_down)), nobody may say goodbye to
+    /// the creditor or open the next session with it. For either lets the creditor lend again at once what a debtor
+    /// here still trusts. Their leases are within this node's own ([`trusted_for`](Self::trusted_for)), so where it
+    /// was the lease that ran out, theirs have too.
+    #[doc(hidden)]
+    pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
+        let former = self.context().routes().remove(peer);
+        if let Some(link) = former {
+            // If its lease has run out, that was first. Either way no resource trusts it from here on.
+            link.lease.is_good(self.context().host.now());
+            link.lease.end();
+        }
+        self.tell(NodeEvent::CreditorDown(peer, why));
+    }
+
+    /// The next session will be with another creditor than the last one, or with another run of it. To be told between
+    /// [`on_creditor_down`](Self::on_creditor_down) and [`on_creditor_up`](Self::on_creditor_up); only where the creditor
+    /// is a root it makes no difference, because the names of its loans rise from run to run.
+    #[doc(hidden)]
+    pub fn on_creditor_replaced(&self) {
+        self.tell(NodeEvent::CreditorReplaced);
+    }
+
+    /// The session with a debtor is over, and its lease with it: its loans are taken back. It looks at the resources that
+    /// the debtor had anything of.
+    #[doc(hidden)]
+    pub fn on_debtor_down(&self, peer: PeerId) {
+        self.take_back(peer);
+    }
+
+    /// Takes back the loans of a debtor whose session and lease are over. Returns how many resources the debtor had anything of.
+    #[doc(hidden)]
+    pub fn take_back(&self, peer: PeerId) -> usize {
+        self.context().silent.remove(peer);
+        self.context().told_capitals.remove(peer);
+        let mut count = 0;
+        self.each(|table| {
+            let shards = 0..table.shards();
+            count += shards
+                .map(|shard| table.on_debtor_down(shard, peer))
+                .sum::<usize>();
+        });
+        count
+    }
+
+    /// A debtor that was silent is heard again. It looks at the resources that the debtor waits for.
+    #[doc(hidden)]
+    pub fn on_debtor_heard(&self, peer: PeerId) {
+        if self.context().silent.remove(peer) {
+            self.tell(NodeEvent::DebtorHeard(peer));
+        }
+    }
+
+    /// A debtor may not hear us: nothing more is lent to it until it is heard again. It looks at the resources that the
+    /// debtor waits for.
+    #[doc(hidden)]
+    pub fn on_debtor_silent(&self, peer: PeerId) {
+        if self.context().silent.add(peer) {
+            self.tell(NodeEvent::DebtorSilent(peer));
+        }
+    }
+
+    /// The leases of a former life have run out: what it may have lent is here again.
+    #[doc(hidden)]
+    pub fn end_grace(&self) {
+        if let Role::Root { grace, .. } = &mut *self.context().role.lock() {
+            *grace = false;
+        }
+        self.on_debtor_down(UNKNOWN);
+    }
+
+    /// A former life of this root may have known values, which are lost with it: until they are written again, all
+    /// are doubtful. To be called before the domain is used.
+    #[doc(hidden)]
+    pub fn doubt_values(&self) {
+        self.each(|table| table.doubt_values());
+    }
+
+    /// Sends home values that the creditor would doubt without this node, with the credit they came with: to be
+    /// called before a goodbye. At most 16 MiB of them; the others will be doubtful.
+    #[doc(hidden)]
+    pub fn return_values(&self) {
+        self.each(|table| table.return_values());
+    }
+
+    /// The root enters a new epoch.
+    #[doc(hidden)]
+    pub fn on_epoch(&self, new: u32) {
+        if let Role::Root { epoch, .. } = &mut *self.context().role.lock() {
+            *epoch = new.max(*epoch);
+        }
+        self.tell(NodeEvent::Epoch(new));
+    }
+
+    /// Returns whether the fencing numbers of this epoch run out somewhere.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_epoch(&self) -> bool {
+        self.types()
+            .tables
+            .values()
+            .any(|table| table.needs_epoch())
+    }
+
+    /// The node stops: its own holds are lost, its own requests denied, now and later. Nothing is granted any
+    /// more, here or to debtors.
+    pub fn shut_down(&self) {
+        if self.is_inherited() {
+            return;
+        }
+        // Release pairs with the acquire in `is_shut`: a resource made after this is shut from the start.
+        self.context().is_shut.store(true, Ordering::Release);
+        self.tell(NodeEvent::ShutDown);
+        self.drains().stop_all();
+    }
+
+    /// Takes over another's highest stamp.
+    #[doc(hidden)]
+    pub fn observe_stamp(&self, stamp: Stamp) {
+        self.context().stamps.lock().observe(stamp);
+    }
+
+    /// The stamps seen so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stamps(&self) -> HybridClock {
+        *self.context().stamps.lock()
+    }
+
+    /// The next time at which [`on_deadline`](Self::on_deadline) has something to do.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Time> {
+        let expiry = self.context().routes().next_expiry();
+        self.next_timer().into_iter().chain(expiry).min()
+    }
+
+    /// Returns the earliest deadline of a request or a job, ignoring leases.
+    pub(crate) fn next_timer(&self) -> Option<Time> {
+        self.context().timers.next()
+    }
+
+    /// Time has passed. Calling it early does nothing.
+    #[doc(hidden)]
+    pub fn on_deadline(&self, now: Time) {
+        self.expire_leases(now);
+        self.context().timers.run(now);
+        self.look_for_deadlocks(now);
+    }
+
+    /// Evicts or compacts idle resources, and lets, at a debtor, credit go home that was not used for long or for which there
+    /// is no room. To be called about once a second; one call looks at a bounded number of resources.
+    #[doc(hidden)]
+    pub fn sweep(&self) {
+        let _ = self.sweep_once();
+    }
+
+    /// As [`sweep`](Self::sweep). Returns whether anything was used or moved since the last one: if not, the next may be later.
+    #[doc(hidden)]
+    pub fn sweep_once(&self) -> bool {
+        let mut is_busy = false;
+        self.each(|table| is_busy |= table.sweep());
+        is_busy
+    }
+
+    pub(super) fn tables(&self) -> &BTreeMap<TypeId, Arc<dyn AnyTable>> {
+        &self.types().tables
+    }
+
+    fn types(&self) -> &Arc<Tables> {
+        match &self.0 {
+            Reference::User(user) => &user.types,
+            Reference::Task(types) => types,
+        }
+    }
+
+    pub(super) fn context(&self) -> &Arc<DomainContext> {
+        &self.types().context
+    }
+
+    pub(crate) fn type_ids(&self) -> impl Iterator<Item = TypeId> {
+        self.types().tables.keys().copied()
+    }
+
+    pub(super) fn table(&self, type_id: TypeId) -> Option<&dyn AnyTable> {
+        let table = self.types().tables.get(&type_id)?;
+        (!self.is_inherited()).then_some(&**table)
+    }
+
+    pub(super) fn set_tenure_to(&self, tenure: Arc<History>) {
+        *self.context().tenure.lock() = Some(tenure);
+    }
+
+    pub(super) fn set_good_until_to(&self, until: Time) {
+        // Release pairs with the acquire in `is_suspended`.
+        self.context()
+            .good_until
+            .store(until.as_nanos(), Ordering::Release);
+    }
+
+    /// Hands an event to all tables.
+    pub(super) fn tell(&self, event: NodeEvent<'_>) {
+        self.each(|table| table.on_event(event));
+    }
+
+    pub(super) fn each(&self, mut f: impl FnMut(&dyn AnyTable)) {
+        if self.is_inherited() {
+            return;
+        }
+        self.types().tables.values().for_each(|table| f(&**table));
+    }
+}
+
+impl fmt::Debug for Domain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Domain")
+            .field("name", &self.context().name)
+            .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for WeakDomain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WeakDomain").finish_non_exhaustive()
+    }
+}

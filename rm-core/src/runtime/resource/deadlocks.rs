@@ -1,0 +1,140 @@
+//! The transactions at one resource: who of them is in the way of a request, and the end of the one that is denied.
+
+use std::sync::Arc;
+
+use super::{Resource, ResourceState};
+use crate::credit::Opaque;
+use crate::deadlock::follow::{Obstacles, Older, Wait};
+use crate::deadlock::{Circle, Look};
+use crate::effect::Effect;
+use crate::error::Denied;
+use crate::id::{Order, PeerId, Token};
+use crate::owner::{AskedFrom, Blocked};
+use crate::resource::ResourceType;
+use crate::runtime::context::transaction_state::{DeadlockSearch, TransactionState};
+use crate::time::Time;
+
+impl<T: ResourceType> Resource<T> {
+    /// The sure obstacles of the request at which a look is, which comes from a neighbour or was made here.
+    pub(in crate::runtime) fn in_the_way(
+        &self,
+        from: Option<PeerId>,
+        look: &Look,
+    ) -> Obstacles<Arc<TransactionState>> {
+        let Ok(level) = look.level.read_level::<T::Credit, T::Level>() else {
+            return Obstacles::default();
+        };
+        let inner = self.lock();
+        let creditor = inner.owner.creditor();
+        let found = inner.owner.in_the_way(Blocked {
+            level: &level,
+            want: look.want,
+            from: match from {
+                Some(peer) if creditor == Some(peer) => AskedFrom::Creditor,
+                Some(peer) => AskedFrom::Debtor(peer),
+                None => AskedFrom::Here,
+            },
+            turn: look.number,
+        });
+        let mut holders: Vec<Arc<TransactionState>> = Vec::new();
+        for transaction in found
+            .holds
+            .iter()
+            .filter_map(|&token| inner.slots.transaction(token))
+        {
+            if !holders.iter().any(|one| one.born == transaction.born) {
+                holders.push(Arc::clone(transaction));
+            }
+        }
+        self.unlock(inner);
+        Obstacles {
+            holders,
+            older: found.older.into_vec(),
+            debtors: found.debtors,
+            creditor: creditor.zip(found.want),
+        }
+    }
+
+    /// The older request of that order, if it is in the way of the one at which a look is.
+    pub(in crate::runtime) fn older(
+        &self,
+        look: &Look,
+        request: Order,
+    ) -> Older<Arc<TransactionState>> {
+        let Ok(level) = look.level.read_level::<T::Credit, T::Level>() else {
+            return Older::Gone;
+        };
+        let inner = self.lock();
+        let found = match inner.owner.asker_of(request) {
+            Some(Err(peer)) => Older::Below(peer),
+            Some(Ok(_)) => {
+                let tokens = inner.owner.rivals_before(look.at().request, &level);
+                let found = tokens.into_iter().filter_map(|token| {
+                    let transaction = inner.slots.transaction(token).cloned();
+                    Some((transaction, self.wait_of(&inner, token)?))
+                });
+                Older::Here(found.collect())
+            }
+            None => Older::Gone,
+        };
+        self.unlock(inner);
+        found
+    }
+
+    /// A local request that waits.
+    pub(in crate::runtime) fn wait(&self, token: Token) -> Option<Wait> {
+        let inner = self.lock();
+        let wait = self.wait_of(&inner, token);
+        self.unlock(inner);
+        wait
+    }
+
+    fn wait_of(&self, inner: &ResourceState<T>, token: Token) -> Option<Wait> {
+        let waiting = inner.owner.asked_by(token)?;
+        Some(Wait {
+            request: waiting.order,
+            type_id: T::ID,
+            key: self.key.clone(),
+            level: Opaque::of_level::<T::Credit, _>(waiting.level),
+            note: waiting.note.cloned(),
+        })
+    }
+
+    /// Denies a request that waits in a circle. Returns whether it still waited.
+    pub(in crate::runtime) fn deny_in_circle(&self, request: Order, circle: &Arc<Circle>) -> bool {
+        let mut is_denied = false;
+        self.input(|inner, now| {
+            if let Some(Ok(token)) = inner.owner.asker_of(request) {
+                is_denied = inner.owner.cancel(now, token, &mut inner.fx);
+                let circle = Arc::clone(circle);
+                let why = Denied::InCircle { circle };
+                if is_denied {
+                    inner.fx.push(Effect::Deny { token, why });
+                }
+            }
+        });
+        is_denied
+    }
+
+    /// Makes a hold part of a transaction, if it is of none.
+    pub(in crate::runtime) fn join(&self, token: Token, transaction: &Arc<TransactionState>) {
+        let mut inner = self.lock();
+        if inner.slots.transaction(token).is_none() {
+            inner.slots.join(token, transaction);
+        }
+        self.unlock(inner);
+    }
+}
+
+impl<T: ResourceType> ResourceState<T> {
+    /// A request or conversion of a transaction begins to wait. Returns whether the node's timer is to be set anew.
+    pub(super) fn search(&mut self, resource: &Resource<T>, token: Token, now: Time) -> bool {
+        let Some(transaction) = self.slots.transaction(token) else {
+            return false;
+        };
+        let name = (T::ID, &resource.key);
+        let (search, is_first) = DeadlockSearch::begin(transaction, name, token, now);
+        self.slots.search(token, search);
+        is_first
+    }
+}

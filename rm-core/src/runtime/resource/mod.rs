@@ -1,0 +1,643 @@
+//! A resource of the async face: one owner behind a mutex, with the callers that use it.
+
+mod cell;
+pub(super) mod compact;
+mod deadlocks;
+pub(super) mod debtor_index;
+mod explain;
+mod fast_path;
+mod forced_release;
+mod holds;
+#[cfg(feature = "testing")]
+mod inspect;
+pub(super) mod loans;
+mod notices;
+mod peer_inputs;
+mod reclaim;
+mod roots;
+mod shutdown_blockers;
+pub(super) mod slots;
+mod transition;
+mod validity;
+mod value;
+
+use core::fmt;
+use core::ops::Deref;
+use core::task::{Poll, Waker};
+use core::time::Duration;
+use std::sync::{Arc, Weak};
+
+use smallvec::SmallVec;
+
+use self::cell::{LockedBook, ResourceCell};
+pub(super) use self::fast_path::HoldKey;
+use self::fast_path::Passing;
+use self::slots::{SlotState, Slots, WatcherId};
+use self::transition::{ClockPrecision, Transition};
+use super::context::DomainContext;
+use super::context::eviction::Age;
+use super::context::shutdown_report::Draining;
+use super::context::timers::{Due, TimerKey};
+use super::context::transaction::Transaction;
+use super::fast_path::{FastPath, Gate};
+use super::request::ask::{Ask, Patience};
+use super::routing::routes::{CreditorLink, OpenClaim};
+use super::stats::observer::Subject;
+use super::stats::totals::Totals;
+use super::trace;
+use super::unwind::shielded;
+use crate::effect::{Effect, Effects};
+use crate::error::{Denied, LostReason};
+use crate::id::{Class, Note, Order, ResourceKey, Token};
+use crate::owner::{Owner, Request};
+use crate::resource::ResourceType;
+use crate::sync::{AtomicBool, Mutex, Ordering};
+use crate::time::Time;
+use crate::trace::TraceContext;
+
+/// One resource at this node.
+pub struct Resource<T: ResourceType> {
+    key: ResourceKey,
+    capital: T::Credit,
+    context: Arc<DomainContext>,
+    /// What is let pass without the lock.
+    gate: Gate,
+    inner: Mutex<ResourceCell<T>>,
+    /// Used since the last look of the reclaimer.
+    used: AtomicBool,
+    /// Whether its capital is another than that of the resource `any`: then it is said with what is asked of a creditor.
+    has_own_capital: bool,
+    own: Weak<Self>,
+}
+
+pub(super) struct ResourceState<T: ResourceType> {
+    owner: Owner<T>,
+    slots: Slots,
+    passing: Passing,
+    /// The session over which the owner borrowed, which bounds what is used of that; `None` at a root.
+    link: Option<Arc<CreditorLink>>,
+    /// The session over which an orphan was claimed: what is used rests on it once that is confirmed.
+    next_link: Option<Arc<CreditorLink>>,
+    /// The claim over it, until that is answered.
+    open_claim: Option<Box<OpenClaim>>,
+    /// The view by which it goes.
+    seen: u32,
+    /// The deadline that the node's timer knows.
+    armed: Option<TimerKey>,
+    /// Empty between inputs.
+    fx: Effects<T>,
+    /// What the reclaimer remembers of it.
+    age: Age,
+    /// Wind-ups that wait for it.
+    drains: Vec<Arc<dyn Draining>>,
+    /// Holds that the node keeps without a caller.
+    kept: SmallVec<[Token; 1]>,
+    /// Local requests that the cache served.
+    cached_acquires: u64,
+    /// How many they were at the reclaimer's last visit.
+    visited_at: u64,
+    /// Local requests that it did not.
+    asked_acquires: u64,
+}
+
+/// A reference to a resource, borrowed or owned: `&Resource<T>`, or a [`Handle`](super::Handle).
+///
+/// Requests and guards are generic over it. Everything that dereferences to a resource is one.
+pub trait ResourceRef<T: ResourceType>: Deref<Target = Resource<T>> {}
+
+impl<T: ResourceType, R: Deref<Target = Resource<T>>> ResourceRef<T> for R {}
+
+impl<T: ResourceType> Resource<T> {
+    pub(super) fn new(
+        key: ResourceKey,
+        context: Arc<DomainContext>,
+        owner: Owner<T>,
+        usual_capital: &T::Credit,
+    ) -> Arc<Self> {
+        let capital = owner.capital().clone();
+        let has_own_capital = capital != *usual_capital;
+        let inner = ResourceState::new(owner);
+        Arc::new_cyclic(|own| Self {
+            key,
+            capital,
+            context,
+            gate: Gate::new(),
+            inner: Mutex::new(ResourceCell::Awake(Box::new(inner))),
+            used: AtomicBool::new(true),
+            has_own_capital,
+            own: own.clone(),
+        })
+    }
+
+    /// The resource's name.
+    #[must_use]
+    pub fn key(&self) -> &ResourceKey {
+        &self.key
+    }
+
+    /// All the credit there is of it.
+    pub const fn capital(&self) -> &T::Credit {
+        &self.capital
+    }
+
+    /// Returns `true` if the resource belongs to a process that this one was forked from.
+    #[inline]
+    pub(super) fn is_inherited(&self) -> bool {
+        self.context.is_inherited()
+    }
+
+    /// Takes `ask` if it is cached and nobody waits for it. Sends nothing.
+    pub(super) fn take(
+        &self,
+        ask: &T::Level,
+        path: Option<FastPath>,
+        label: Option<&str>,
+    ) -> Option<(HoldKey, u64)> {
+        let sees_cached = trace::sees_cached();
+        let path = path.filter(|_| label.is_none() && !sees_cached);
+        if let Some((pass, fence)) = path.and_then(|path| self.pass(path)) {
+            return Some((HoldKey::Gate(pass), fence));
+        }
+        if self.is_inherited() {
+            return None;
+        }
+        let mut transition = self.enter(ClockPrecision::Recent);
+        let note = label.map(|label| self.note(ask, label, None));
+        let now = transition.now;
+        let taken = transition.inner.take(self, now, ask, path, note);
+        self.leave(transition);
+        if let Some((_, fence)) = taken
+            && sees_cached
+        {
+            trace::on_cached::<T>(&self.key, ask, &self.capital, fence);
+        }
+        taken
+    }
+
+    /// Takes what is cached, or else starts a request, in one turn of the mutex: for a plain request that has no span.
+    pub(super) fn take_or_start(&self, ask: &Ask<T::Level>, waker: &Waker) -> Started {
+        let (mut inner, now) = self.lock_in_good_time();
+        let taken = now.and_then(|now| inner.take(self, now, &ask.level, ask.door, None));
+        if let Some((claim, fence)) = taken {
+            return Started::Cached(claim, fence);
+        }
+        let transition = self.ready_to_ask(self.begin(inner, ClockPrecision::Exact));
+        self.start_in(transition, ask, (None, None), waker)
+    }
+
+    /// Starts a request at the owner.
+    pub(super) fn start(
+        &self,
+        ask: &Ask<T::Level>,
+        part_of: (Option<TraceContext>, Option<&Transaction>),
+        waker: &Waker,
+    ) -> Started {
+        self.start_in(self.enter_to_ask(), ask, part_of, waker)
+    }
+
+    fn start_in(
+        &self,
+        mut transition: Transition<'_, T>,
+        ask: &Ask<T::Level>,
+        (trace, transaction): (Option<TraceContext>, Option<&Transaction>),
+        waker: &Waker,
+    ) -> Started {
+        let now = transition.now;
+        let inner = &mut *transition.inner;
+        let token = inner.slots.insert(SlotState::Waiting);
+        inner.slots.wait(token, waker);
+        if let Some(transaction) = transaction {
+            inner.slots.join(token, transaction.state());
+        }
+        let mut note = self.note(&ask.level, ask.label(), trace);
+        if let Some(transaction) = transaction {
+            note = note.part_of(transaction.state().born);
+        }
+        let request = Request {
+            try_only: ask.patience == Patience::Try,
+            deadline: ask.patience.deadline(now),
+            note: Some(note),
+            group: ask.options.as_ref().and_then(|options| options.group),
+            gives_way: ask.options.as_ref().and_then(|options| options.gives_way),
+            ..Request::new(
+                token,
+                self.context.next_order(Class::New, ask.priority()),
+                ask.level.clone(),
+            )
+        };
+        inner.owner.acquire(now, request, &mut inner.fx);
+        let is_cached = matches!(inner.fx.as_slice(), [Effect::Grant { .. }]);
+        inner.cached_acquires += u64::from(is_cached);
+        inner.asked_acquires += u64::from(!is_cached);
+        self.apply(&mut transition);
+        let ahead = transition.inner.owner.waiting().len().saturating_sub(1);
+        let outcome = transition.inner.outcome(token);
+        let started = outcome.map_or(Started::Waiting(token, ahead, now), |decided| match decided
+            .outcome
+        {
+            Ok(fence) if is_cached => Started::Cached(HoldKey::Slot(token), fence),
+            Ok(fence) => Started::Granted(HoldKey::Slot(token), fence),
+            Err(denied) => Started::Denied(denied),
+        });
+        if let Started::Waiting(..) = started {
+            let is_first = transition.inner.search(self, token, now);
+            transition.after.rearm |= is_first;
+        }
+        self.leave(transition);
+        started
+    }
+
+    /// Takes what a request asks for where that has no effect on anybody else: the way of cached requests, kept short.
+    pub(super) fn take_at_once(&self, ask: &Ask<T::Level>) -> Option<(HoldKey, u64)> {
+        if !ask.is_plain() {
+            return None;
+        }
+        let sees_cached = trace::sees_cached();
+        let path = ask.door.filter(|_| !sees_cached);
+        let taken = {
+            let (mut inner, now) = self.lock_in_good_time();
+            inner.take(self, now?, &ask.level, path, None)
+        };
+        if let Some((_, fence)) = taken
+            && sees_cached
+        {
+            trace::on_cached::<T>(&self.key, &ask.level, &self.capital, fence);
+        }
+        taken
+    }
+
+    /// Locks it, for something that has no effect on anybody else; `None` where a lease has run out, which has.
+    ///
+    /// The gate stays closed: the next who comes by a fast path opens it.
+    fn lock_in_good_time(&self) -> (LockedBook<'_, T>, Option<Time>) {
+        let mut inner = self.lock();
+        inner.leave_closed();
+        let now = match &inner.link {
+            None => Some(self.context.recent()),
+            Some(link) => Some(self.context.host.now()).filter(|&now| link.lease.is_good(now)),
+        };
+        // Relaxed: a hint for the reclaimer.
+        self.used.store(true, Ordering::Relaxed);
+        (inner, now)
+    }
+
+    /// Gives back what is held where that has no effect on anybody else. Returns whether it did.
+    ///
+    /// It asks no clock: credit whose lease ran out may lie in the cache, since nobody takes it from there
+    /// without asking.
+    fn put_back_at_once(&self, token: Token, parting: &mut Option<Parting>) -> bool {
+        let Some(mut inner) = self.lock_or_release(token, parting) else {
+            return true;
+        };
+        *parting = inner.parting(self, token);
+        let ResourceState { owner, slots, .. } = &mut *inner;
+        let is_shared = slots.unshare(token);
+        let is_back = !is_shared && slots.is_unwatched(token) && owner.put_back(token);
+        if is_back {
+            slots.remove_unwatched(token);
+        }
+        inner.leave_closed();
+        is_shared || is_back
+    }
+
+    /// Returns whether a request has its outcome; if not, `waker` is woken when it has.
+    pub(super) fn poll(&self, token: Token, waker: &Waker) -> Poll<Decided> {
+        let mut transition = self.enter(ClockPrecision::Exact);
+        let poll = match transition.inner.outcome(token) {
+            Some(decided) => {
+                transition.is_granted = decided.outcome.is_ok();
+                Poll::Ready(decided)
+            }
+            None => {
+                transition.inner.slots.wait(token, waker);
+                Poll::Pending
+            }
+        };
+        self.leave(transition);
+        poll
+    }
+
+    /// The caller no longer looks for the outcome of its request.
+    pub(super) fn abandon(&self, token: Token) {
+        self.input(|inner, now| {
+            // If it was granted in the meantime, the caller never saw it.
+            if let Some(SlotState::Waiting | SlotState::Held(_)) = inner.slots.remove(token) {
+                let ResourceState { owner, fx, .. } = inner;
+                if !owner.cancel(now, token, fx) {
+                    owner.release(now, token, fx);
+                }
+            }
+        });
+    }
+
+    /// A holder is done.
+    #[inline(never)]
+    pub(super) fn release(&self, token: Token) {
+        if self.is_inherited() {
+            return;
+        }
+        let mut parting = None;
+        if !self.put_back_at_once(token, &mut parting) {
+            let mut transition = self.enter(ClockPrecision::Exact);
+            let (inner, now) = (&mut *transition.inner, transition.now);
+            parting = inner.parting(self, token);
+            let hold = inner.owner.hold(token).filter(|hold| hold.is_wanted());
+            let note = hold.and_then(|hold| hold.note.as_ref());
+            transition.released_by = note.filter(|note| note.trace().is_some()).cloned();
+            inner.end(now, token);
+            self.leave(transition);
+        }
+        if let (Some(observer), Some((mode, since))) = (&self.context.observer, parting) {
+            let subject = Subject {
+                type_name: T::NAME,
+                mode,
+                key: &self.key,
+            };
+            let held = self.context.host.now().since(since);
+            shielded(|| observer.on_release(subject, held));
+        }
+    }
+
+    /// Returns why a hold is no longer valid, if it is not. Asks the clock.
+    pub(super) fn lost(&self, claim: HoldKey) -> Option<LostReason> {
+        if self.is_good_inside(claim) {
+            return None;
+        }
+        if self.is_inherited() {
+            return Some(LostReason::Inherited);
+        }
+        let transition = self.enter(ClockPrecision::Recent);
+        let lost = transition.inner.why_lost(transition.inner.token(claim));
+        self.leave(transition);
+        lost
+    }
+
+    /// As [`lost`](Self::lost); if the hold is valid, `waker` is woken when it no longer is. `watch` tells the
+    /// several that may ask apart.
+    pub(super) fn poll_lost(
+        &self,
+        claim: HoldKey,
+        watch: &mut Option<WatcherId>,
+        waker: &Waker,
+    ) -> Poll<LostReason> {
+        if self.is_inherited() {
+            return Poll::Ready(LostReason::Inherited);
+        }
+        let mut transition = self.enter(ClockPrecision::Exact);
+        let token = transition.inner.token(claim);
+        let poll = match transition.inner.why_lost(token) {
+            Some(why) => Poll::Ready(why),
+            None => {
+                *watch = Some(transition.inner.slots.watch(token, *watch, waker));
+                Poll::Pending
+            }
+        };
+        self.leave(transition);
+        poll
+    }
+
+    /// Removes a watcher that no longer waits for the loss of a hold.
+    pub(super) fn unwatch(&self, claim: HoldKey, watch: WatcherId) {
+        if self.is_inherited() {
+            return;
+        }
+        let mut transition = self.enter(ClockPrecision::Recent);
+        let token = transition.inner.token(claim);
+        transition.inner.slots.unwatch(token, Some(watch));
+        self.leave(transition);
+    }
+
+    /// The node stops.
+    pub(super) fn shut_down(&self) {
+        self.input(|inner, _| inner.owner.shut_down(&mut inner.fx));
+    }
+
+    /// Returns how long a hold may be used if its lease is not extended: zero once it was lost; `None` at a root, for ever.
+    pub(super) fn valid_for(&self, claim: HoldKey) -> Option<Duration> {
+        if self.is_inherited() {
+            return Some(Duration::ZERO);
+        }
+        let transition = self.enter(ClockPrecision::Exact);
+        let token = transition.inner.token(claim);
+        let valid_for = match (transition.inner.why_lost(token), &transition.inner.link) {
+            (Some(_), _) => Some(Duration::ZERO),
+            (None, None) => None,
+            (None, Some(link)) => {
+                let until = link.lease.deadline().unwrap_or(Time::ZERO);
+                Some(until.since(transition.now))
+            }
+        };
+        self.leave(transition);
+        valid_for
+    }
+
+    /// Refuses everything new from now on, and lets what is out come home; `drain` is told when it has.
+    /// Returns whether it had anything to say to anybody.
+    pub(super) fn wind_up(&self, order: Order, drain: Option<&Arc<dyn Draining>>) -> bool {
+        let mut is_busy = false;
+        self.input(|inner, now| {
+            inner.owner.wind_up(now, order, &mut inner.fx);
+            is_busy = !inner.fx.is_empty();
+            if let Some(drain) = drain
+                && !inner.owner.is_wound_up()
+            {
+                drain.expect();
+                inner.drains.push(Arc::clone(drain));
+            }
+        });
+        is_busy
+    }
+
+    /// Sends back what is cached and nobody here waits for.
+    pub fn return_spare(&self) {
+        if self.is_inherited() {
+            return;
+        }
+        self.input(|inner, now| inner.owner.return_spare(now, &mut inner.fx));
+    }
+
+    pub(super) fn totals(&self) -> Totals {
+        if let Some(totals) = self.compact_totals() {
+            return totals;
+        }
+        let inner = self.lock();
+        let totals = inner.totals(self);
+        self.unlock(inner);
+        totals
+    }
+
+    pub(super) const fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
+    pub(super) fn context(&self) -> &Arc<DomainContext> {
+        &self.context
+    }
+
+    fn note(&self, ask: &T::Level, label: &str, trace: Option<TraceContext>) -> Arc<Note> {
+        let mode = T::mode_name(ask, &self.capital);
+        if label.is_empty() && trace.is_none() {
+            return self.context.plain_note(mode);
+        }
+        Note::with_trace(mode, label, &self.context.name, trace)
+    }
+}
+
+impl<T: ResourceType> ResourceState<T> {
+    fn new(owner: Owner<T>) -> Self {
+        Self {
+            owner,
+            slots: Slots::default(),
+            passing: Passing::default(),
+            link: None,
+            next_link: None,
+            open_claim: None,
+            seen: 0,
+            armed: None,
+            fx: Effects::new(),
+            age: Age::default(),
+            drains: Vec::new(),
+            kept: SmallVec::new(),
+            cached_acquires: 0,
+            visited_at: 0,
+            asked_acquires: 0,
+        }
+    }
+
+    fn totals(&self, resource: &Resource<T>) -> Totals {
+        let since = self.owner.holds().map(|(_, hold)| hold.since).min();
+        // Not by its stamp: one wrong clock moves the stamps of all.
+        let asked = self.owner.waiting().map(|waiting| waiting.since).min();
+        let host = &resource.context.host;
+        // The clocks are asked only where there is something to measure.
+        let held = since.map(|since| host.now().since(since));
+        let waited = asked.map(|since| host.now().since(since));
+        Totals {
+            resources: 1,
+            holds: self.holders(&resource.gate),
+            waiting: self.owner.waiting().len() as u64,
+            loans: self.owner.loans().count() as u64,
+            oldest_hold: held.unwrap_or_default(),
+            oldest_wait: waited.unwrap_or_default(),
+            ..self.counted()
+        }
+    }
+
+    /// Takes `ask`; by the fast path, if it has one, which opens the gate for it.
+    fn take(
+        &mut self,
+        resource: &Resource<T>,
+        now: Time,
+        ask: &T::Level,
+        path: Option<FastPath>,
+        note: Option<Arc<Note>>,
+    ) -> Option<(HoldKey, u64)> {
+        if let Some(path) = path {
+            debug_assert!(
+                passing::level_of::<T>(path, &resource.capital).as_ref() == Some(ask),
+                "who comes by a path asks for what its type names for it"
+            );
+            if let Some((pass, fence)) = self.open_for(resource, path, now) {
+                return Some((HoldKey::Gate(pass), fence));
+            }
+        }
+        let token = self.slots.vacant();
+        let fence = self.owner.take(now, token, ask, note)?;
+        let same = self.slots.insert(SlotState::Held(fence));
+        debug_assert_eq!(token, same);
+        self.cached_acquires += 1;
+        Some((HoldKey::Slot(token), fence))
+    }
+
+    /// The outcome of a request, if it has one. A denial frees the slot. A grant that was lost before its
+    /// caller looked is no grant.
+    fn outcome(&mut self, token: Token) -> Option<Decided> {
+        let outcome = match self.slots.state(token)? {
+            SlotState::Waiting | SlotState::Converting(_) | SlotState::Unconverted(..) => None,
+            SlotState::Held(fence) => Some(Ok(*fence)),
+            SlotState::Denied(_) | SlotState::Lost(_) => match self.slots.remove(token)? {
+                SlotState::Denied(why) => Some(Err(*why)),
+                SlotState::Lost(why) => Some(Err(Denied::Lost(why))),
+                SlotState::Converting(_)
+                | SlotState::Held(_)
+                | SlotState::Unconverted(..)
+                | SlotState::Waiting => None,
+            },
+        };
+        Some(Decided {
+            outcome: outcome?,
+            released_by: self.slots.take_released_by(token),
+        })
+    }
+
+    /// Returns what an observer is told of a hold that is about to end.
+    fn parting(&self, resource: &Resource<T>, token: Token) -> Option<Parting> {
+        resource.context.observer.as_ref()?;
+        if self.slots.is_shared(token) {
+            return None;
+        }
+        let hold = self.owner.hold(token)?;
+        let mode = T::mode_name(&self.owner.level_held(hold.asked()), &resource.capital);
+        Some((mode, hold.since))
+    }
+
+    fn why_lost(&self, token: Token) -> Option<LostReason> {
+        match self.slots.state(token) {
+            Some(SlotState::Lost(why)) => Some(*why),
+            _ => None,
+        }
+    }
+}
+
+/// The mode of a hold that ends, and since when it held.
+type Parting = (&'static str, Time);
+
+/// The first answer to a request, under the same lock as the request itself.
+pub(super) enum Started {
+    /// Granted, without an effect on anybody else.
+    Cached(HoldKey, u64),
+    Denied(Denied),
+    Granted(HoldKey, u64),
+    /// Behind so many others that wait at this node, since then.
+    Waiting(Token, usize, Time),
+}
+
+/// The decision on a request.
+pub(super) struct Decided {
+    /// Its fencing token, or why it failed.
+    pub(super) outcome: Result<u64, Denied>,
+    /// Who let go last of what was granted, where that is in a distributed trace.
+    pub(super) released_by: Option<Arc<Note>>,
+}
+
+impl<T: ResourceType> Due for Resource<T> {
+    fn on_due(&self, due: Time) {
+        self.input(|inner, now| {
+            inner.armed = None;
+            // Not before what the caller calls now: else the same deadline would be due again at once.
+            inner.owner.on_deadline(now.max(due), &mut inner.fx);
+        });
+    }
+}
+
+impl<T: ResourceType> Drop for Resource<T> {
+    /// The timer of a request that was served long before its deadline must not outlive the resource.
+    fn drop(&mut self) {
+        let armed = match &*self.inner.lock() {
+            ResourceCell::Awake(inner) => inner.armed,
+            ResourceCell::Compact(_) => None,
+        };
+        if let Some(armed) = armed {
+            self.context.timers.remove(armed);
+        }
+    }
+}
+
+impl<T: ResourceType> fmt::Debug for Resource<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Resource")
+            .field("type", &T::NAME)
+            .field("key", &self.key)
+            .finish()
+    }
+}

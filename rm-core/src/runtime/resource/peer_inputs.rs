@@ -1,0 +1,145 @@
+//! Inputs from a resource's neighbours: their messages, and how their sessions are.
+
+use std::sync::Arc;
+
+use tracing::Level;
+
+use super::{ClockPrecision, Resource, ResourceState};
+use crate::access::Access;
+use crate::credit::Opaque;
+use crate::effect::{Effect, Effects};
+use crate::error::PeerMisbehaved;
+use crate::id::{Note, Order, PeerId};
+use crate::message::Message;
+use crate::owner::Origin;
+use crate::resource::ResourceType;
+use crate::runtime::routing::node_event::NodeEvent;
+use crate::runtime::trace;
+use crate::time::Time;
+
+impl<T: ResourceType> Resource<T> {
+    /// Returns whether a debtor has asked for something that it has to wait for.
+    pub(in crate::runtime) fn on_message(
+        &self,
+        arrival: Option<Time>,
+        from: PeerId,
+        message: Message<Opaque>,
+        (may_have, released_by): (Access, Option<Arc<Note>>),
+    ) -> Result<bool, PeerMisbehaved> {
+        let decoded = message
+            .try_map(
+                |credit| credit.read::<T::Credit>(),
+                |level| level.read_level::<T::Credit, T::Level>(),
+            )
+            .map_err(|_| PeerMisbehaved::MalformedCredit)?;
+        if let Message::Recall { steps, .. } = &decoded
+            && let Some(first) = steps.first()
+        {
+            self.context.count_recall();
+            if trace::may_listen(Level::DEBUG) {
+                let peer = self.context.host.peer_name(from);
+                let asks = (steps.len(), first.note.as_deref());
+                trace::on_recall(T::NAME, &self.key, &peer, asks);
+            }
+        }
+        let origin = Origin {
+            peer: from,
+            party: self.context.host.party(from).unwrap_or_default(),
+            // A grant belongs to the tenure in which its loan was opened, whenever it leaves.
+            epoch: match &decoded {
+                Message::Grant(grant) => grant.loan.epoch,
+                _ => u32::MAX,
+            },
+            may_have,
+        };
+        let asked = match &decoded {
+            Message::Want(want) => Some(want.order),
+            _ => None,
+        };
+        // The time that debtors have to answer a `try` counts from their recall.
+        let is_try = matches!(&decoded, Message::Want(want) if want.try_only);
+        let arrival = arrival.filter(|_| !is_try);
+        let is_silent = asked.is_some() && self.context.silent.has(from);
+        let mut transition =
+            self.enter(arrival.map_or(ClockPrecision::Exact, ClockPrecision::Arrival));
+        if asked.is_some() {
+            transition = self.ready_to_ask(transition);
+        }
+        transition.released_by = released_by;
+        let (inner, now) = (&mut *transition.inner, transition.now);
+        if asked.is_some() {
+            // While it waited for nothing here, nobody said so.
+            inner.set_silent(now, from, is_silent);
+        }
+        let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
+        if is_silent {
+            // It may have been unknown here before.
+            inner.set_silent(now, from, is_silent);
+        }
+        let waits = asked.is_some_and(|order| !is_answered(&inner.fx, order));
+        self.leave(transition);
+        result.map(|()| waits)
+    }
+
+    pub(in crate::runtime) fn on_debtor_down(&self, peer: PeerId) {
+        self.input_unused(|inner, now| inner.owner.on_debtor_down(now, peer, &mut inner.fx));
+    }
+
+    /// An event of the node that concerns this resource.
+    pub(in crate::runtime) fn on_event(&self, event: NodeEvent<'_>) {
+        match event {
+            NodeEvent::Adopted(adoption) => self.adopt(adoption),
+            NodeEvent::CreditorDown(peer, why) => self.input(|inner, now| {
+                if inner.owner.creditor() == Some(peer) {
+                    inner.lose_creditor(now, why);
+                }
+            }),
+            NodeEvent::CreditorReplaced => self.input(|inner, _| {
+                if inner.owner.creditor().is_none() {
+                    inner.owner.on_creditor_replaced();
+                }
+            }),
+            NodeEvent::CreditorUp(link) => self.enqueue(link),
+            NodeEvent::DebtorHeard(peer) => {
+                self.input_unused(|inner, now| inner.set_silent(now, peer, false))
+            }
+            NodeEvent::DebtorSilent(peer) => {
+                self.input_unused(|inner, now| inner.set_silent(now, peer, true))
+            }
+            NodeEvent::Epoch(epoch) => self.lend(|owner, now, fx| owner.on_epoch(now, epoch, fx)),
+            NodeEvent::LeaseEnded => self.check_lease(),
+            NodeEvent::ShutDown => self.shut_down(),
+        }
+    }
+
+    /// Returns whether there is a creditor, but no session with it.
+    pub(in crate::runtime) fn is_cut_off(&self) -> bool {
+        let inner = self.lock();
+        let is_cut_off = inner.is_cut_off();
+        self.unlock(inner);
+        is_cut_off
+    }
+}
+
+impl<T: ResourceType> ResourceState<T> {
+    fn set_silent(&mut self, now: Time, debtor: PeerId, is_silent: bool) {
+        let Self { owner, fx, .. } = self;
+        if is_silent {
+            owner.on_debtor_silent(now, debtor, fx);
+        } else {
+            owner.on_debtor_heard(now, debtor, fx);
+        }
+    }
+}
+
+/// Returns whether a want of that order is granted or denied.
+fn is_answered<T: ResourceType>(fx: &Effects<T>, asked: Order) -> bool {
+    fx.as_slice().iter().any(|effect| match effect {
+        Effect::Send { message, .. } => match message {
+            Message::Grant(grant) => grant.order == asked,
+            Message::Deny { order, .. } => *order == asked,
+            _ => false,
+        },
+        _ => false,
+    })
+}

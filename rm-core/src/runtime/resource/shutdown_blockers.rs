@@ -1,0 +1,47 @@
+//! The obstacles that keep a resource from being wound up.
+
+use super::Resource;
+use crate::credit::Credit as _;
+use crate::owner::Owner;
+use crate::resource::ResourceType;
+use crate::runtime::context::shutdown_report::{InTheWay, Obstacle, WindUpReport};
+
+impl<T: ResourceType> Resource<T> {
+    /// Adds what keeps a resource from being wound up.
+    pub(in crate::runtime) fn list_in_the_way(&self, owner: &Owner<T>, report: &mut WindUpReport) {
+        let context = &self.context;
+        let now = context.host.now();
+        let entry = |what| InTheWay {
+            type_id: T::ID,
+            type_name: T::NAME,
+            key: self.key.clone(),
+            what,
+            node: context.name.clone(),
+            label: String::new(),
+            mode: String::new(),
+            age: None,
+        };
+        let mut is_free = true;
+        for (_, hold) in owner.holds() {
+            is_free = false;
+            let label = || hold.note.as_ref().map(|note| note.label.clone());
+            report.push(|| InTheWay {
+                label: label().unwrap_or_default(),
+                mode: T::mode_name(&owner.level_held(&hold.credit), owner.capital()).to_owned(),
+                age: Some(now.since(hold.since)),
+                ..entry(Obstacle::Held)
+            });
+        }
+        for (peer, loan) in owner.loans() {
+            is_free = false;
+            report.push(|| InTheWay {
+                node: context.host.peer_name(peer),
+                mode: format!("{loan:?}"),
+                ..entry(Obstacle::Lent)
+            });
+        }
+        if is_free && !owner.is_root() && !owner.borrowed().is_empty() {
+            report.push(|| entry(Obstacle::Returning));
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The sessions through which a debtor reaches the root of each resource.
+//!
+//! [`routes`] maps a resource to a session. Each session has a [`lease_deadline`] and a
+//! [`connect_queue`] of resources to attach. [`node_event`] describes changes that affect many
+//! resources, and [`mismatch`] detects peers whose resource types differ from this node's.
+
+mod connect_queue;
+pub(super) mod lease_deadline;
+pub(super) mod mismatch;
+pub(super) mod node_event;
+pub(super) mod routes;
