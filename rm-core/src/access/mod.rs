@@ -20,11 +20,12 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod action;
+mod decision;
 mod identity;
 mod rules;
 
+pub use action::{Access, Action, Target};
+pub use decision::{Allowance, Forbidden};
 pub use identity::{BadIdentity, IDENTITY_BYTES_MAX, Identity};
-pub use rules::{
-    Access, Action, Allowance, BadRule, BadRules, ENTRIES_MAX, Forbidden, RULES_MAX, Rule, Rules,
-    Target,
-};
+pub use rules::{BadRule, BadRules, ENTRIES_MAX, RULES_MAX, Rule, Rules};

@@ -11,100 +11,18 @@
 //! Rules bound what is *asked of this node*: they say nothing of what those do with it who got it. Whoever may borrow may lend
 //! on, so a node in the middle of a tree has rules of its own for those below, and counts as one identity above.
 
-use core::fmt;
-
 use thiserror::Error;
 
+use super::action::{Action, Target};
+use super::decision::{Allowance, Forbidden};
 use super::identity::{Identity, is_unprintable};
-use crate::id::{NAME_BYTES_MAX, Note, Party, ResourceKey, TypeId};
-use crate::message::{Blocker, BlockerKind};
+use crate::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
 
 /// The most rules of one node: each question goes through all of them.
 pub const RULES_MAX: usize = 1_024;
 
 /// The most identities, names or types in one rule.
 pub const ENTRIES_MAX: usize = 256;
-
-/// The amount of a resource that a request or a loan takes, as rules see it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "types say which of the two, and rules go by it"
-)]
-pub enum Access {
-    /// It keeps nobody out who asks for the same: to read.
-    Share,
-    /// It does: to write.
-    Exclusive,
-}
-
-/// An operation that can be allowed or denied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum Action {
-    /// Borrow what shuts nobody out who does the same ([`Access::Share`]).
-    Read,
-    /// Borrow anything. It includes `Read`.
-    Write,
-    /// Ask what there is, who holds it and who waits.
-    Inspect,
-    /// Give orders: release by force, drain.
-    Operate,
-    /// Be another member of the cluster.
-    Member,
-}
-
-impl Action {
-    /// All of them.
-    pub const ALL: [Self; 5] = [
-        Self::Read,
-        Self::Write,
-        Self::Inspect,
-        Self::Operate,
-        Self::Member,
-    ];
-
-    /// The name of the action in rules.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Inspect => "inspect",
-            Self::Operate => "operate",
-            Self::Member => "member",
-        }
-    }
-
-    /// Returns whether a rule that allows `self` allows `asked`.
-    fn gives(self, asked: Self) -> bool {
-        self == asked || (self == Self::Write && asked == Self::Read)
-    }
-
-    /// Returns whether a rule that denies `self` denies `asked`: who may not read may not write.
-    fn takes(self, asked: Self) -> bool {
-        self == asked || (self == Self::Read && asked == Self::Write)
-    }
-}
-
-impl From<Access> for Action {
-    fn from(access: Access) -> Self {
-        match access {
-            Access::Share => Self::Read,
-            Access::Exclusive => Self::Write,
-        }
-    }
-}
-
-/// The object of an action: the node itself, or one resource.
-#[derive(Clone, Copy, Debug)]
-#[expect(clippy::exhaustive_enums, reason = "there is nothing else")]
-pub enum Target<'a> {
-    /// The node as a whole.
-    Node,
-    /// One resource.
-    Resource(TypeId, &'a ResourceKey),
-}
 
 /// The identities that a rule is about: one, or all that start or end in the same way.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -484,95 +402,6 @@ impl Rules {
             action: None,
             deny: None,
         })
-    }
-}
-
-/// The amount of a resource that an identity may have.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a creditor must handle each")]
-pub enum Allowance {
-    /// All of it.
-    Everything,
-    /// Only shares, which shut nobody out; and the reason why no more.
-    Shares(Forbidden),
-    /// None; and why.
-    Nothing(Forbidden),
-}
-
-impl Allowance {
-    /// Checks whether so much may be had.
-    ///
-    /// # Errors
-    /// Why not.
-    pub const fn check(&self, access: Access) -> Result<(), &Forbidden> {
-        match (self, access) {
-            (Self::Everything, _) | (Self::Shares(_), Access::Share) => Ok(()),
-            (Self::Shares(why), Access::Exclusive) | (Self::Nothing(why), _) => Err(why),
-        }
-    }
-
-    /// The most that may be had; `None`: nothing.
-    #[must_use]
-    pub const fn most(&self) -> Option<Access> {
-        match self {
-            Self::Everything => Some(Access::Exclusive),
-            Self::Shares(_) => Some(Access::Share),
-            Self::Nothing(_) => None,
-        }
-    }
-}
-
-/// The explanation of a refusal: which rule forbids it, and whom it took the caller for.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
-#[non_exhaustive]
-pub struct Forbidden {
-    /// The identity that asked.
-    pub identity: Identity,
-    /// The action that was asked for; `None`: to come in.
-    pub action: Option<Action>,
-    /// The deny rule that forbids it, from 1; `None`: no rule allows it.
-    pub deny: Option<usize>,
-}
-
-impl Forbidden {
-    /// The rule that it was, in words.
-    #[must_use]
-    pub fn rule(&self) -> String {
-        match self.deny {
-            Some(number) => format!("[[deny]] rule {number}"),
-            None => "no [[allow]] rule".into(),
-        }
-    }
-
-    /// The refusal as a blocker in the way of a request.
-    pub(crate) fn blocker(&self) -> Blocker {
-        Blocker {
-            party: Party::default(),
-            kind: BlockerKind::Rule,
-            note: Some(Note::new(
-                self.action(),
-                &self.rule(),
-                self.identity.as_str(),
-            )),
-            value: None,
-        }
-    }
-
-    /// The action that was asked for, in words.
-    #[must_use]
-    pub fn action(&self) -> &'static str {
-        self.action.map_or("connect", Action::name)
-    }
-}
-
-impl fmt::Display for Forbidden {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { identity, deny, .. } = self;
-        let (rule, action) = (self.rule(), self.action());
-        match deny {
-            Some(_) => write!(f, "{rule} forbids {identity} to {action}"),
-            None => write!(f, "{rule} lets {identity} {action}"),
-        }
     }
 }
 

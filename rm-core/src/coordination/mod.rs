@@ -43,6 +43,8 @@
 mod liveness;
 mod plan;
 mod recovery;
+mod refusal;
+mod registration;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -50,13 +52,12 @@ mod tests;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use thiserror::Error;
-
 use crate::session::lease::{GUARD, LeaseTerms};
 use crate::time::Time;
 use crate::view::View;
 
 pub use self::recovery::{EPOCH_MARGIN, Remembered, SeenView};
+pub use self::refusal::{LOST_PAST, Refusal};
 pub use self::store::{
     Answer, BadRecord, Change, Compare, Key, Record, RecordKey, RecordState, Snapshot, Stored,
     Transaction,
@@ -69,10 +70,6 @@ use self::recovery::Recovery;
 pub const EPOCH_EVERY: Duration = Duration::from_secs(1);
 /// The number of proofs of death that are remembered; of more, the smallest registration is forgotten.
 pub const DEAD_MAX: usize = 256;
-
-/// The text that begins each [`Refusal`] caused by a coordinator's loss of data. Clients receive
-/// refusals as text, and recognize these by it.
-pub const LOST_PAST: &str = "the coordinator lost its past";
 
 /// An operation that a node wants done at the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,40 +88,6 @@ pub enum Command {
 pub struct Beat {
     reg: u64,
     sent: Time,
-}
-
-/// The reason why a node can be no member, until somebody changes something.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum Refusal {
-    /// The cluster has another lease.
-    #[error(
-        "this node has a lease of {ours:?}, and its cluster one of {cluster:?}: start the node with that (--lease {cluster:?}), or stop all nodes and found the cluster anew"
-    )]
-    OtherLease {
-        /// The lease that this node is configured with.
-        ours: Duration,
-        /// The lease that the first view was written with.
-        cluster: Duration,
-    },
-    /// The coordinator gave a registration that is not larger than an earlier one.
-    #[error(
-        "{LOST_PAST}: it gave this node the registration {got}, and had given {had} before; the node comes back by itself once the numbers are larger, or immediately if you restart it"
-    )]
-    WentBack {
-        /// The number that it gave earlier.
-        had: u64,
-        /// The number that it gave now.
-        got: u64,
-    },
-    /// The cluster was reset, and admits no members until the old leases have run down.
-    #[error(
-        "{LOST_PAST}: the cluster admits no members for {wait:.1?}, because clients may still hold locks under the old leases; it resumes by itself"
-    )]
-    Reset {
-        /// The length of the wait.
-        wait: Duration,
-    },
 }
 
 /// The standing of a node: outside, on its way in, a member, or gone.
@@ -353,68 +316,6 @@ impl Coordination {
         self.is_connected = false;
     }
 
-    /// Takes in the outcome of a registration.
-    pub fn on_registered(&mut self, now: Time, answer: Answer) {
-        self.look(now);
-        if self.standing != MembershipPhase::Registering {
-            return;
-        }
-        let Answer::Done { revision: reg } = answer else {
-            let register_at = now.after(self.retry());
-            self.standing = MembershipPhase::Out { register_at };
-            return;
-        };
-        if reg <= self.last_reg {
-            let had = self.last_reg;
-            self.refusal = Some(Refusal::WentBack { had, got: reg });
-            self.useless = Some(self.key());
-            let register_at = now.after(self.retry());
-            self.standing = MembershipPhase::Out { register_at };
-            return;
-        }
-        if let Some(Refusal::WentBack { .. }) = self.refusal {
-            self.refusal = None;
-        }
-        self.last_reg = reg;
-        self.standing = MembershipPhase::In(Registration {
-            reg,
-            is_member: false,
-            good_until: None,
-            answered: now,
-            beating: None,
-            beat_at: now,
-        });
-    }
-
-    /// Takes in the outcome of a heartbeat.
-    pub fn on_heartbeat(&mut self, now: Time, beat: Beat, answer: Answer) {
-        self.look(now);
-        let (terms, retry) = (self.record.lease, self.retry());
-        let MembershipPhase::In(life) = &mut self.standing else {
-            return;
-        };
-        if life.reg != beat.reg {
-            return;
-        }
-        if life.beating == Some(beat.sent) {
-            life.beating = None;
-        }
-        match answer {
-            Answer::Done { .. } => {
-                let until = beat.sent.after(LeaseTerms::trust(terms.member_length()));
-                life.good_until = life.good_until.max(Some(until));
-                let was_out = now.since(life.answered) > terms.member_length() / 2;
-                life.answered = now;
-                if was_out {
-                    self.liveness.start_anew(now);
-                }
-            }
-            Answer::Refused => self.fall_out(now),
-            // The next one is due soon: this one may have been lost on the way.
-            Answer::Unknown => life.beat_at = life.beat_at.min(now.after(retry)),
-        }
-    }
-
     /// Takes in the outcome of a proposal. Before the next one, the driver hands in what stands at the coordinator now.
     pub fn on_proposed(&mut self, now: Time, answer: Answer) {
         self.look(now);
@@ -542,45 +443,6 @@ impl Coordination {
         self.record.state = state;
     }
 
-    fn register(&mut self) -> Command {
-        self.attempt = self.attempt.saturating_add(1);
-        self.standing = MembershipPhase::Registering;
-        self.has_news = false;
-        let key = self.key();
-        let useless = self.useless.take().map(Change::Delete);
-        let record = Change::PutRecord(key.clone(), self.record.clone());
-        Command::Register(Transaction {
-            compares: vec![Compare::Absent(Key::Record(key))],
-            changes: useless.into_iter().chain([record]).collect(),
-        })
-    }
-
-    fn key(&self) -> RecordKey {
-        RecordKey {
-            name: self.name.clone(),
-            run: self.run,
-            attempt: self.attempt,
-        }
-    }
-
-    fn beat(&mut self, now: Time, mut life: Registration) -> Option<Command> {
-        let is_due = now >= life.beat_at || self.has_news;
-        if !is_due || life.beating.is_some() || self.is_known_to_leave(life.reg) {
-            return None;
-        }
-        self.has_news = false;
-        life.beating = Some(now);
-        life.beat_at = now.after(self.every());
-        self.standing = MembershipPhase::In(life);
-        let (reg, key) = (life.reg, self.key());
-        let beat = Beat { reg, sent: now };
-        let transaction = Transaction {
-            compares: vec![Compare::Created(Key::Record(key.clone()), reg)],
-            changes: vec![Change::PutRecord(key, self.record.clone())],
-        };
-        Some(Command::Heartbeat(beat, transaction))
-    }
-
     /// Takes the view in. Returns whether this node can be a member where it stands.
     fn take_view(&mut self, now: Time, stored: &Stored<View>) -> bool {
         let (ours, cluster) = (self.record.lease.length(), stored.value.lease().length());
@@ -606,13 +468,5 @@ impl Coordination {
             }
         }
         true
-    }
-
-    /// Ends the member's registration: a view without it, or no record any more. Who was about to go has nothing left to hand over.
-    fn fall_out(&mut self, now: Time) {
-        self.standing = match self.record.state {
-            RecordState::Full => MembershipPhase::Out { register_at: now },
-            RecordState::Leaving | RecordState::Left => MembershipPhase::Left,
-        };
     }
 }

@@ -32,8 +32,8 @@ use crate::time::Time;
 use self::resume::Resuming;
 use super::effect::{EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, VoidReason};
 use super::lease::{DebtorLease, LeaseTerms, Renewed};
-use super::link::{Data, SessionLink, SessionSide, earliest, has_grant, unexpected};
-use super::packet::{Body, Capital, Hello, Item, WIRE_VERSION, Welcome};
+use super::link::{Data, SessionLink, earliest, has_grant, unexpected};
+use super::packet::{Body, Capital, Hello, Item};
 use super::sequence::{Outgoing, Window, WindowFull};
 use super::ticket::Ticket;
 
@@ -132,30 +132,6 @@ impl Live {
 }
 
 impl DebtorSession {
-    /// A session to be opened over a fresh connection. Its hello is the first packet to transmit.
-    #[must_use]
-    pub fn connect(now: Time, config: DebtorConfig) -> Self {
-        let hello = Hello {
-            version: WIRE_VERSION,
-            name: config.name,
-            boot: config.boot,
-            ticket: config.ticket,
-            session: config.session,
-            reg: config.reg,
-            next_expected: 1,
-            capitals: config.capitals,
-        };
-        Self {
-            state: DebtorState::Connecting {
-                hello,
-                said: false,
-                until: now.after(config.patience),
-                patience: config.patience,
-            },
-            link: SessionLink::new(now, SessionSide::Debtor, config.window),
-        }
-    }
-
     /// A packet came.
     ///
     /// [`Body::Inspect`], [`Body::Command`] and their answers belong to the driver; here they are a sign of life.
@@ -431,42 +407,6 @@ impl DebtorSession {
         self.link.outgoing().has_unsent()
     }
 
-    fn on_welcome(&mut self, now: Time, welcome: Welcome, fx: &mut SessionEffects) {
-        let DebtorState::Connecting {
-            hello,
-            said,
-            patience,
-            ..
-        } = &self.state
-        else {
-            return self.end(unexpected("Welcome"), fx);
-        };
-        if !said {
-            return self.end(unexpected("Welcome"), fx);
-        }
-        match check_welcome(hello, &welcome) {
-            Err(why) => self.end(EndReason::Misbehaved(why), fx),
-            Ok(terms) => {
-                self.state = DebtorState::Live(Live {
-                    hello: Hello {
-                        reg: welcome.reg,
-                        ..hello.clone()
-                    },
-                    creditor: welcome.boot,
-                    resuming: None,
-                    patience: *patience,
-                    terms,
-                    lease: DebtorLease::new(now, terms).with_patience(now, *patience),
-                    heard: 0,
-                    renew_due: true,
-                    in_jeopardy: false,
-                    claims: None,
-                });
-                fx.push(SessionEffect::Established(welcome));
-            }
-        }
-    }
-
     fn on_renew_ack(&mut self, now: Time, sent: u64, length: Duration, fx: &mut SessionEffects) {
         let DebtorState::Live(live) = &mut self.state else {
             return self.end(unexpected("RenewAck"), fx);
@@ -595,19 +535,7 @@ impl DebtorSession {
     }
 }
 
-/// Returns whether `welcome` answers `hello`, and the terms it offers.
-fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<LeaseTerms, Misbehaviour> {
-    if welcome.version != WIRE_VERSION {
-        let theirs = welcome.version;
-        return Err(Misbehaviour::Version { theirs });
-    }
-    let other_reg = hello.reg != 0 && hello.reg != welcome.reg;
-    if other_reg || welcome.next_expected != 1 {
-        return Err(Misbehaviour::WrongSession);
-    }
-    Ok(LeaseTerms::new(welcome.lease)?)
-}
-
+mod handshake;
 mod resume;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! Tests of access rules, one rule about rules each.
 
 use super::*;
+use crate::access::Access;
 
 const RW: TypeId = TypeId(1);
 const SEMAPHORE: TypeId = TypeId(2);

@@ -5,7 +5,7 @@ mod resume;
 use super::*;
 use crate::session::Ticket;
 use crate::session::link::{ACK_DELAY, ACK_EVERY};
-use crate::session::packet::RefuseCode;
+use crate::session::packet::{RefuseCode, WIRE_VERSION, Welcome};
 use crate::session::sequence::{AckBeyondSent, Gap};
 use crate::session::testing::{grant, ms, recall, want};
 use SessionEffect::{

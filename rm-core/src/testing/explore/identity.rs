@@ -8,8 +8,9 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::channel::Channel;
+use super::plan::Plan;
 use super::store::Store;
-use super::world::{Phase, Plan, World};
+use super::world::{Phase, World};
 use crate::credit::{Colour, Credit};
 use crate::message::{Claim, Claimed, Grant, Message, Steps, Want};
 use crate::owner::view::{

@@ -4,9 +4,10 @@
 
 use super::channel::Channel;
 use super::mode::mode;
+use super::plan::{Fault, Plan};
 use super::script::Step;
 use super::store::{CreditId, Store};
-use super::world::{ClientState, Fault, Phase, Plan, World};
+use super::world::{ClientState, Phase, World};
 use crate::credit::{Colour, Credit, Level};
 use crate::id::{Order, PeerId};
 use crate::message::{Grant, Message};

@@ -62,6 +62,7 @@ mod hash;
 mod identity;
 mod invariants;
 mod mode;
+mod plan;
 mod reduction;
 mod report;
 mod script;
@@ -74,12 +75,12 @@ mod world;
 use std::sync::Arc;
 use std::time::Instant;
 
+use self::plan::Plan;
+pub use self::plan::Reduction;
 pub use self::report::{Report, Violation};
 pub use self::script::{Client, NODES_MAX, ORDERS_MAX, Orders, Tree};
 use self::search::Limits;
 use self::store::Registers;
-use self::world::Plan;
-pub use self::world::Reduction;
 use crate::owner::Settings;
 use crate::owner::view::FenceHashing;
 use crate::policy::Policy;
@@ -215,7 +216,7 @@ impl<T: ResourceType> Explorer<T> {
         let started = Instant::now();
         self.plan.requests = script::requests(&self.plan.clients);
         let mut report = Report::default();
-        for (order, plan) in world::plans(&self.plan, &self.orders) {
+        for (order, plan) in plan::plans(&self.plan, &self.orders) {
             let visited = search::visit_all(&plan, self.limits)
                 .map_err(|found| plan.violation(order, report.states, found))?;
             report.runs += 1;

@@ -1,7 +1,7 @@
 //! Modes: what clients ask for and hold, as an amount and a colour.
 
+use super::plan::Plan;
 use super::store::CreditId;
-use super::world::Plan;
 use crate::credit::Colour;
 use crate::resource::ResourceType;
 use crate::testing::compatibility::level;

@@ -38,8 +38,9 @@
 use smallvec::SmallVec;
 
 use super::channel::Channel;
+use super::plan::{Plan, Reduction};
 use super::store::{QueueId, Registers};
-use super::world::{Action, Actions, Plan, Reduction, World};
+use super::world::{Action, Actions, World};
 use crate::credit::Credit;
 use crate::resource::ResourceType;
 use crate::testing::compatibility::differ;

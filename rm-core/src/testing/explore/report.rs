@@ -5,10 +5,11 @@ use core::time::Duration;
 
 use super::channel::Channel;
 use super::mode::mode;
+use super::plan::Plan;
 use super::script::Step;
 use super::search::Found;
 use super::store::{Store, Told};
-use super::world::{Action, Phase, Plan, World};
+use super::world::{Action, Phase, World};
 use crate::credit::Colour;
 use crate::id::Order;
 use crate::message::{Message, Steps};

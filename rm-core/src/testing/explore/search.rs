@@ -13,8 +13,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::hash::Identities;
 use super::identity::Scratch;
 use super::invariants::Checked;
+use super::plan::{Fault, Plan, Reduction};
 use super::store::Store;
-use super::world::{Action, Actions, Fault, Plan, Reduction, World};
+use super::world::{Action, Actions, World};
 use crate::resource::ResourceType;
 use crate::testing::quiet::quietly;
 

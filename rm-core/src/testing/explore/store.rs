@@ -17,8 +17,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::hash::HashedMap;
 use super::identity::hash_message;
+use super::plan::{Fault, Input, Plan};
 use super::search::without_panic;
-use super::world::{Fault, Input, Plan};
 use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};
 use crate::id::{Order, PeerId, Token};

@@ -4,8 +4,8 @@ use core::time::Duration;
 
 use super::Kind;
 use super::driver::Fault;
+use super::incarnation::Seat;
 use super::plan::LEASE;
-use super::process::Seat;
 use super::world::{CALM, World};
 use crate::command::Force;
 use crate::resource::ResourceType;

@@ -4,9 +4,10 @@ use core::time::Duration;
 
 use super::callers::Caller;
 use super::driver::Fault;
+use super::incarnation::Seat;
 use super::network::Arrival;
 use super::plan::LEASE;
-use super::process::{Input, Seat};
+use super::process::Input;
 use super::world::World;
 use crate::resource::ResourceType;
 

@@ -10,6 +10,7 @@ mod driver;
 mod fake_host;
 mod faults;
 mod final_phase;
+mod incarnation;
 mod invariants;
 mod listener;
 mod network;

@@ -5,18 +5,18 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::Kind;
-use super::callers::{Bell, Caller, Stage};
+use super::callers::{Caller, Stage};
 use super::driver::{Borrower, Fault, Lending, Outbox};
 use super::fake_host::{Clock, DriftingHost};
-use super::network::{Arrival, ConnectionId, Side, What};
+use super::incarnation::{Live, Seat, Ticket};
+use super::network::Arrival;
 use super::plan::{LEASE, Plan};
 use crate::cluster::{Lender, SavedLedgers};
-use crate::coordination::{Answer, Beat, Command, Coordination, Record, RecordState, Transaction};
+use crate::coordination::{Command, Coordination, Record, RecordState, Transaction};
 use crate::id::{Boot, NodeId, Party, ResourceKey};
 use crate::owner::Settings;
 use crate::resource::ResourceType;
-use crate::runtime::{Domain, DomainSettings, Handle, Host, Role};
-use crate::session::packet::{Body, Packet};
+use crate::runtime::{Domain, DomainSettings, Host, Role};
 use crate::session::{ClockLook, LeaseTerms};
 use crate::testing::coordinator::Delivery;
 use crate::time::Time;
@@ -24,30 +24,12 @@ use crate::view::{Member, MemberState, RootId, View};
 
 /// The epoch of an empty store.
 pub(super) const FIRST_EPOCH: u32 = 1_000;
-/// Who does not hear of all members asks others for the view so often.
-const ASK_AGAIN: Duration = Duration::from_millis(700);
-
-/// The identity of a request to the coordinator.
-#[derive(Clone, Debug)]
-pub(super) enum Ticket {
-    Register(u32),
-    Beat(u32, Beat),
-    Propose(u32),
-}
 
 /// An input to a process.
 #[derive(Debug)]
 pub(super) enum Input {
     Network(Arrival),
     Store(Delivery<Ticket>),
-}
-
-/// The source of a member's registration.
-pub(super) enum Seat {
-    Client,
-    /// A server alone: its registration is its epoch.
-    Alone,
-    Coordinated(Box<Coordination>),
 }
 
 /// The contents of a server's disk.
@@ -61,27 +43,6 @@ pub(super) struct Disk {
 
 /// In one of so many lives the machine failed before: then nobody knows whether the list on its disk is complete.
 const MACHINE_FAILS: u32 = 4;
-
-/// One run of a process.
-pub(super) struct Live<T: ResourceType> {
-    pub(super) borrower: Borrower,
-    pub(super) seat: Seat,
-    pub(super) lending: Option<Lending>,
-    pub(super) callers: Vec<Caller<T>>,
-    /// So that they stay.
-    pub(super) handles: Vec<Handle<T>>,
-    bell: Arc<Bell>,
-    boot: Boot,
-    /// A registration that is over for good.
-    over: Option<u64>,
-    view_epoch: u32,
-    ask_at: Time,
-    sweep_at: Time,
-    good_until: Time,
-    pub(super) is_draining: bool,
-    /// Local time by which a listener must be notified of a loss, unless its lease is extended.
-    pub(super) notify_by: Time,
-}
 
 /// A process, whether it runs or not.
 pub(super) struct Process<T: ResourceType> {
@@ -412,213 +373,6 @@ impl<T: ResourceType> Process<T> {
         let callers = live.callers.iter().map(|it| it.next_at(is_closing));
         let calls = callers.min().unwrap_or(Time::MAX);
         self.clock.when(local).min(calls).max(self.paused_until)
-    }
-}
-
-impl<T: ResourceType> Live<T> {
-    fn on_delivery(&mut self, local: Time, life: u32, delivery: Delivery<Ticket>) {
-        let Seat::Coordinated(machine) = &mut self.seat else {
-            return;
-        };
-        match delivery {
-            Delivery::Answer(Ticket::Register(of), it) if of == life => {
-                machine.on_registered(local, it);
-            }
-            Delivery::Answer(Ticket::Beat(of, beat), it) if of == life => {
-                machine.on_heartbeat(local, beat, it);
-            }
-            Delivery::Answer(Ticket::Propose(of), it) if of == life => {
-                machine.on_proposed(local, it);
-            }
-            Delivery::Answer(_, Answer::Done { .. } | Answer::Refused | Answer::Unknown) => {}
-            Delivery::Connected => machine.on_connected(local),
-            Delivery::Disconnected => machine.on_disconnected(local),
-            Delivery::Store(snapshot) => machine.on_store(local, &snapshot),
-        }
-    }
-
-    fn on_arrival(&mut self, local: Time, arrival: Arrival, out: &mut Outbox) -> Result<(), Fault> {
-        match arrival {
-            // The world answers it.
-            Arrival::Ask { .. } => Ok(()),
-            Arrival::Tell(view) => self.learn(local, &view, out),
-            Arrival::At(_, _, What::Packet(packet)) if matches!(packet.body, Body::View(_)) => {
-                match packet.body {
-                    Body::View(view) => self.learn(local, &view, out),
-                    _ => Ok(()),
-                }
-            }
-            Arrival::At(side, id, What::Packet(packet)) => {
-                self.check_head(side, id, &packet)?;
-                match side {
-                    Side::Debtor => {
-                        if let Body::ReportAck {
-                            epoch,
-                            part,
-                            is_active,
-                            borrowers,
-                            ..
-                        } = packet.body
-                            && let (Some(root), Some(lending)) =
-                                (self.borrower.whose(id), &mut self.lending)
-                        {
-                            lending.lender.on_report_ack(root, epoch, part, is_active);
-                            if let Some(next) = borrowers {
-                                lending.lender.on_borrowers_ack(root, epoch, next);
-                            }
-                        }
-                        if let Body::Report(report) = packet.body {
-                            return match (self.borrower.whose(id), &mut self.lending) {
-                                (Some(root), Some(lending)) if root.reg == report.reg => {
-                                    lending.on_report(local, root, report, out)
-                                }
-                                _ => Ok(()),
-                            };
-                        }
-                        self.borrower.on_packet(local, id, *packet, out)
-                    }
-                    Side::Creditor => match &mut self.lending {
-                        Some(lending) => lending.on_packet(local, id, *packet, out),
-                        None => Ok(()),
-                    },
-                }
-            }
-            Arrival::At(Side::Debtor, id, What::Broken) => self.borrower.on_broken(local, id, out),
-            Arrival::At(Side::Creditor, id, What::Broken) => match &mut self.lending {
-                Some(lending) => lending.on_broken(id, out),
-                None => Ok(()),
-            },
-            Arrival::At(_, id, What::Connect) => {
-                match &mut self.lending {
-                    Some(lending) => lending.on_connect(id, out),
-                    None => out.list.push(super::driver::Out::Close(Side::Creditor, id)),
-                }
-                Ok(())
-            }
-        }
-    }
-
-    /// The view itself came before the first packet that was sent in it.
-    fn check_head(&self, side: Side, id: ConnectionId, packet: &Packet) -> Result<(), Fault> {
-        let lending = self.lending.as_ref().filter(|it| it.has(id));
-        let view = match side {
-            Side::Debtor => self.borrower.domain.view(),
-            Side::Creditor => lending.and_then(|lending| lending.view().cloned()),
-        };
-        let is_known = match side {
-            Side::Debtor => self.borrower.whose(id).is_some(),
-            Side::Creditor => lending.is_some(),
-        };
-        let own = view.map_or(0, |view| view.epoch());
-        // What comes over a connection that is closed by now is not read.
-        let own = if is_known { own } else { u32::MAX };
-        if packet.epoch > own {
-            return Err(Fault(format!(
-                "a packet of view {} came to one in view {own}",
-                packet.epoch
-            )));
-        }
-        Ok(())
-    }
-
-    /// A view was heard of: both parts adopt it.
-    pub(super) fn learn(
-        &mut self,
-        local: Time,
-        view: &Arc<View>,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
-        if let Some(lending) = &mut self.lending {
-            let is_over = lending.adopt(local, view, out);
-            lending.hand_over(out)?;
-            if is_over {
-                self.end_lending(out);
-            }
-        }
-        self.borrower.adopt(view, out);
-        self.borrower.hand_over(local, out)
-    }
-
-    fn end_lending(&mut self, out: &mut Outbox) {
-        if let Some(mut lending) = self.lending.take() {
-            self.over = Some(lending.lender.id().reg);
-            lending.hang_up(out);
-        }
-    }
-
-    fn on_time(&mut self, local: Time, out: &mut Outbox) -> Result<(), Fault> {
-        if let Some(lending) = &mut self.lending {
-            lending.on_time(local, out)?;
-        }
-        self.borrower.on_time(local, out)
-    }
-
-    fn call(&mut self, index: usize, stage: &mut Stage<'_, T>) -> Result<(), Fault> {
-        let local = self.borrower.fake_host.now();
-        let waker = self.bell.waker();
-        let mut has_rung = true;
-        while has_rung {
-            for (number, caller) in self.callers.iter_mut().enumerate() {
-                caller.step((index, number), &self.borrower.domain, &waker, stage)?;
-                self.borrower.hand_over(local, stage.out)?;
-            }
-            has_rung = self.bell.has_rung();
-        }
-        Ok(())
-    }
-
-    fn listen(&mut self, out: &mut Outbox) -> Result<(), Fault> {
-        self.notify_by = Time::MAX;
-        for caller in &mut self.callers {
-            let deadline = caller.listen(&mut out.counts)?;
-            self.notify_by = self.notify_by.min(deadline.unwrap_or(Time::MAX));
-        }
-        Ok(())
-    }
-
-    /// Holds of what was claimed, and goes on at another root.
-    fn count_carried(&self, stage: &mut Stage<'_, T>) {
-        for key in core::mem::take(&mut stage.out.carried) {
-            let is_of = |caller: &&Caller<T>| match caller {
-                Caller::Holding(holding) => stage.keys[holding.resource] == key,
-                Caller::Idle(_) | Caller::Asking(_) => false,
-            };
-            stage.out.counts.carried += self.callers.iter().filter(is_of).count() as u64;
-        }
-    }
-
-    fn sweep(&mut self, local: Time, out: &mut Outbox) -> Result<(), Fault> {
-        self.sweep_at = local.after(LEASE / 4);
-        self.borrower.domain.sweep();
-        self.borrower.hand_over(local, out)?;
-        if let Some(lending) = &mut self.lending {
-            lending.domain.sweep();
-            lending.hand_over(out)?;
-        }
-        Ok(())
-    }
-
-    fn transmit(&mut self, local: Time, out: &mut Outbox) -> Result<(), Fault> {
-        if let Some(lending) = &mut self.lending {
-            lending.transmit(local, out);
-            lending.check_answered()?;
-        }
-        self.borrower.transmit(local, out);
-        Ok(())
-    }
-
-    /// Returns whether the process has left in good order.
-    pub(super) fn has_left(&self) -> bool {
-        matches!(&self.seat, Seat::Coordinated(machine) if machine.has_left())
-    }
-
-    /// Returns whether it is to ask somebody for the view now.
-    pub(super) fn asks(&mut self, local: Time) -> bool {
-        let is_due = !self.borrower.is_settled() && local >= self.ask_at;
-        if is_due {
-            self.ask_at = local.after(ASK_AGAIN);
-        }
-        is_due
     }
 }
 
