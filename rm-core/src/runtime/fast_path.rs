@@ -16,7 +16,7 @@
 //! release, whoever made them.
 //!
 //! **Lease.** Under a lease each entry looks at a clock *after* it was let in, and whether the session has ended
-//! ([`Ended`](super::routing::lease_deadline::Ended)). A process that slept in between finds out before it has a guard. The deadline is
+//! ([`EndedSessions`](super::routing::lease_deadline::EndedSessions)). A process that slept in between finds out before it has a guard. The deadline is
 //! the one that was known when the gate was opened; who comes later goes to the lock, which opens it with the present one.
 //!
 //! **Fork.** A gate without a lease stores its process in place of a deadline. The comparison that

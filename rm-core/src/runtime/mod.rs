@@ -11,20 +11,6 @@
 //! WindUp         the future of a graceful drain
 //! ```
 //!
-//! **Layers.** A file imports only from the lines below its own; the step `purity` of `cargo xtask` refuses a circle.
-//!
-//! ```text
-//! inspect lending permit release deadlocks windup ..         one task of a domain each, from its tables down
-//! batches                                                    work on very many resources, some at a time
-//! domain                                                     the tables of all types
-//! wanted convert acquire request_span                        futures of callers
-//! reclaim table shard                                        the resources of one type
-//! resource/                                                  one resource and its parts
-//! transaction compact_book                                   what requests name, and what is left of an idle resource
-//! context any                                                what all resources share, and what all tables can do
-//! trace host observe routes eviction drain_report ..         leaves
-//! ```
-//!
 //! **How an input runs.** Lock the resource; let the owner decide; put its messages into the sessions' queues, still
 //! under the lock, so that they leave in the order in which it decided; note outcomes in the callers'
 //! slots; unlock; only then wake callers and sessions. So no user code (wakers) runs under a lock, and
@@ -40,6 +26,25 @@
 //! may be locked by a thread that does not exist there, and its sessions are the parent's. So each
 //! method that a user can reach checks `is_inherited` before it locks anything. An inherited domain
 //! looks empty, its holds are lost, its requests fail, and its memory is leaked.
+//!
+//! # Layers
+//!
+//! The table lists the lowest layer first. A module imports only from the rows above its own, and
+//! the files of a folder do not import each other in a cycle.
+//!
+//! | Modules | Contents |
+//! |---|---|
+//! | `error`, `fast_path`, `settings`, `unwind` | errors, the lock-free fast path, settings, panic containment |
+//! | `request` | request parameters, and the methods that all lock types share |
+//! | `stats` | observers, counters and the hottest resources |
+//! | `host` | the clocks and the network that a node provides to its domain |
+//! | `trace` | spans and events for `tracing` |
+//! | `routing` | a debtor's sessions with its creditors, and their lease deadlines |
+//! | `context` | state that all resources of a domain share, such as timers |
+//! | `resource` | one resource: its owner, behind a mutex, and its callers |
+//! | `table` | all resources of one type, sharded by name |
+//! | `future` | the futures that callers await, and the holds that they return |
+//! | `domain` | the tables of all types, and the operations that span them |
 
 mod context;
 mod domain;

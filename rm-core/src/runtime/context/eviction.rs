@@ -1,6 +1,6 @@
 //! The age of cached credit, and the verdict on it: sampled LRU, where a use out of the cache halves the age.
 //!
-//! The hand that passes over the resources is that of [`reclaim`](crate::runtime::table::reclaim).
+//! The hand that passes over the resources is that of `table::reclaim`.
 
 use core::time::Duration;
 

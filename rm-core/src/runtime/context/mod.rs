@@ -1,4 +1,9 @@
-//! The context that all resources of a domain share.
+//! The state that all resources of a domain share.
+//!
+//! This file defines [`DomainContext`]. The other files define state that spans resources:
+//! [`timers`], the [`eviction`] policy, lock transactions ([`transaction`], [`transaction_state`]),
+//! the reasons for forced releases ([`release_reasons`]), and the progress of a graceful shutdown
+//! ([`shutdown_report`]).
 
 pub(super) mod eviction;
 pub(super) mod release_reasons;

@@ -1,6 +1,6 @@
 //! Deadlock detection at one node: it looks on behalf of requests that have waited, and passes on the looks of others.
 //!
-//! What a look does here is decided by [`follow`](crate::deadlock::follow). This file tells it what the node knows.
+//! What a look does here is decided by [`follow`]. This file tells it what the node knows.
 //!
 //! **Locks.** Each question locks one resource, for that question alone. Looks are sent, and a victim is denied, without a lock.
 

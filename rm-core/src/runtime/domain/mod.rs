@@ -1,4 +1,9 @@
 //! The domain: one node's resources of all registered types.
+//!
+//! This file defines [`Domain`] and its handles. Each other file adds one group of operations to
+//! it, such as message delivery ([`messages`]), session changes ([`sessions`]), [`failover`],
+//! deadlock detection ([`deadlocks`]) and graceful [`shutdown`]. Operations that touch very many
+//! resources run in [`batches`].
 
 mod access;
 mod batches;

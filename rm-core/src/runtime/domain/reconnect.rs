@@ -1,4 +1,4 @@
-//! The queue of the resources that are to be connected over a new session with a creditor.
+//! Reconnection of resources after a new session with a creditor is established.
 //!
 //! Once it is connected, a resource claims what it borrowed of a former root, and asks for what is waited for there: a message
 //! or more of each of perhaps very many resources. So they are connected in [batches](super::batches), those first that
@@ -126,7 +126,7 @@ impl Domain {
     }
 
     /// Connects what is queued for that session. Whoever calls has listed all resources, and had said that it
-    /// [begins](ConnectQueue::begin_listing).
+    /// [begins](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing).
     pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
         // A view that is adopted from here on begins to list before any resource goes by it.
         let epoch = self.context().routes().epoch();

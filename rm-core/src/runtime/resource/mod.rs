@@ -1,4 +1,8 @@
-//! A resource of the async face: one owner behind a mutex, with the callers that use it.
+//! One resource at one node: its owner, behind a mutex, and the callers that use it.
+//!
+//! This file defines [`Resource`]. The owner is stored in a [`cell`], in full or in [`compact`]
+//! form, and [`slots`] tracks the callers. Inputs run as a [`transition`]. Most other files handle
+//! one kind of input, such as local [`requests`], changes to [`holds`], or [`peer_inputs`].
 
 mod cell;
 pub(super) mod compact;

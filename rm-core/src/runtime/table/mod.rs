@@ -1,4 +1,8 @@
-//! The resources of one type, in shards by name.
+//! All resources of one type, sharded by name.
+//!
+//! This file defines [`Table`], which consists of [`shard`]s. A domain uses it through the
+//! type-[`erased`] interface, which [`inputs`] implements. [`reclaim`] evicts idle resources,
+//! [`quota`] limits each debtor, and [`pagination`] lists resources a page at a time.
 //!
 //! A resource comes to be when it is first named here or first asked for by a peer, and vanishes when nobody
 //! uses it and nothing of its credit is out. What must not be forgotten with it, a root's fencing number and the

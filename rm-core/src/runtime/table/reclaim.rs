@@ -13,7 +13,7 @@
 //! **Which credit goes first.** Of the places that the hand passed in one run, the least recently used; that is a random
 //! sample, since names are dealt to places by their hash, and the oldest of a dozen is nearly the oldest of all. The
 //! hand learns of a use at its next visit, so ages are exact to a turn. If at that visit the cache was found to have
-//! served a request, that halves the age, up to [`REUSES_MAX`](crate::runtime::context::eviction::REUSES_MAX) times. So names that were used once (in a scan over very
+//! served a request, that halves the age, up to `eviction::REUSES_MAX` times. So names that were used once (in a scan over very
 //! many) go before the working set, and that in its turn once it has not been used for long. A list in true order of
 //! use would have to be moved at every use, by all threads at once, and would lose the working set to a scan; here
 //! a use costs the mark that it sets anyway.
