@@ -1,20 +1,61 @@
-//! Usage credit for clusters.
+//! A framework for sharing resources across a cluster by lending credit.
 //!
-//! Anything that can be shared or fought over is a *resource* of some *resource type*; the right to use it is
-//! *usage credit*; nodes lend credit to each other. This crate is the framework: the algebra of credit, the
-//! books that nodes keep, the one function that decides, all as pure state machines without clock,
-//! randomness or I/O.
+//! A *resource* is anything that nodes contend for, such as a lock, a byte range or a pool of
+//! identifiers. The right to use it is called *credit*. Each resource has a fixed amount of credit,
+//! its *capital*, which can be split, moved and merged, but never copied. A reader of a read-write
+//! lock needs one unit and a writer needs all of them, so the two can never hold the lock together.
 //!
-//! | to | see |
-//! |---|---|
-//! | define a type of your own | [`ResourceType`](resource::ResourceType), [`Credit`](credit::Credit) |
-//! | ask for its resources | [`Domain::resource`](runtime::Domain::resource), [`Acquire`](runtime::Acquire), [`Held`](runtime::Held) |
-//! | try it, in all orders of events | `testing::verify`, with the feature `testing` |
-//! | say who may do what | [`access`] |
-//! | look at who holds and who waits | [`inspect`] |
+//! The capital starts at one node, the resource's *root*. Other nodes *borrow* credit and cache it
+//! until their *creditor* recalls it, so repeated use sends no messages. The model comes from the
+//! resource manager of Seagate's Motr. This crate implements it as state machines without I/O, and
+//! provides an async [`runtime`] on top of them.
 //!
-//! `docs/DEFINING_A_RESOURCE_TYPE.md` goes through the first three. The protocol itself is in further modules, which this page
-//! leaves out: they are for those who change it, and may change with each version.
+//! # Three kinds of operations
+//!
+//! | Operations on | Purpose | Defined by | Implemented by |
+//! |---|---|---|---|
+//! | a **resource type** | identify a kind of resource, and set the [capital] and [lending policy] of each resource | [`ResourceType`] | you |
+//! | a **resource** | [look it up][lookup] by name; [acquire][`Acquire`], [convert] and [release][`Held`] its credit | [`Resource`] | the framework |
+//! | **credit** | [join], [subtract], [compare] and [encode] amounts, and detect [conflicts] | [`Credit`] | you, or use [`Units`] or [`Bits`] |
+//!
+//! To add a resource type, implement [`ResourceType`] and choose its [`Credit`]. The framework
+//! derives queueing, caching and recalls from the credit's arithmetic.
+//! `docs/DEFINING_A_RESOURCE_TYPE.md` walks through an example.
+//!
+//! # Barrier pins
+//!
+//! A *pin* ties credit to a request. A granted request pins the credit that it holds, so that the
+//! credit cannot leave the node. A request that has to wait sets a *barrier pin* on the part of its
+//! credit that is already free, so that newer requests cannot take that part. For example, readers
+//! that arrive after a waiting writer queue behind it instead of starving it. Every waiting request
+//! sets a barrier pin automatically, whatever its resource type.
+//!
+//! # Other modules
+//!
+//! - [`access`] defines which identities may use which resources.
+//! - [`inspect`] reports the holders and waiters of a resource.
+//! - `testing`, behind the feature of that name, checks a resource type in all orders of events.
+//!   Start with `testing::verify`.
+//!
+//! The modules that implement the protocol are hidden from this page, and may change in any
+//! version.
+//!
+//! [`Acquire`]: runtime::Acquire
+//! [`Bits`]: credit::Bits
+//! [`Credit`]: credit::Credit
+//! [`Held`]: runtime::Held
+//! [`Resource`]: runtime::Resource
+//! [`ResourceType`]: resource::ResourceType
+//! [`Units`]: credit::Units
+//! [capital]: resource::ResourceType::capital
+//! [compare]: credit::Credit::covers
+//! [conflicts]: credit::Credit::conflicts
+//! [convert]: runtime::Held::convert
+//! [encode]: credit::Credit::encode
+//! [join]: credit::Credit::join
+//! [lending policy]: resource::ResourceType::policy
+//! [lookup]: runtime::Domain::resource
+//! [subtract]: credit::Credit::less
 
 pub mod access;
 #[doc(hidden)]

@@ -4,9 +4,9 @@
 //! of the creditor's for `borrowed - keep`.
 //!
 //! * What is covered by free credit is granted: a hold, a loan, a return.
-//! * Otherwise the item *reserves* what there is of it, so that younger items cannot take it (its BARRIER
-//!   pin), and what is missing is asked of every debtor but the one that asks, and of the creditor: of each
-//!   the whole of it, since nobody knows who can give it first.
+//! * Otherwise the item *reserves* what there is of it, so that younger items cannot take it (its barrier
+//!   pin, [`Walk::pin_barrier`]), and what is missing is asked of every debtor but the one that
+//!   asks, and of the creditor: of each the whole of it, since any of them may answer first.
 //! * A `try` that cannot be served without a holder or an older request letting go is denied, as soon as that
 //!   is known.
 //!
@@ -310,7 +310,7 @@ impl<T: ResourceType> Owner<T> {
     ) {
         let debtor = item.asker.debtor();
         let miss = need.beyond(&T::Level::of(have));
-        walk.free = walk.free.less(have);
+        walk.pin_barrier(have);
         let group = self.group_of(item);
         walk.note_convert(item.order, group, &miss);
         if !miss.is_zero() && !item.try_only && !self.holds.is_empty() {

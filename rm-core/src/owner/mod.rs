@@ -10,10 +10,13 @@
 //! wants      the wants that stand at the creditor
 //! ```
 //!
-//! Every input records what it brought and then calls the one decision function, `balance`, which looks at the
-//! whole owner. What a waiting request reserves of the free credit (its BARRIER pin) exists only inside
-//! that function: it is worked out anew each time, so an older request that arrives late overtakes, and a
-//! cancelled one lifts its barrier by being gone.
+//! Every input records its data and then calls the one decision function, `balance`, which examines
+//! the whole owner.
+//!
+//! **Barrier pins.** A request that has to wait reserves the free credit that it needs, so that
+//! newer requests cannot starve it. This reservation is its barrier pin, set by `Walk::pin_barrier`
+//! in `walk.rs`. Each run of `balance` computes the pins again, so an older request that arrives
+//! late overtakes, and a cancelled request leaves no pin behind.
 //!
 //! **Invariants.** Each unit is in exactly one place ([`Owner::check`] asserts it). Two holds that conflict are
 //! never granted at once, because together they are more than the capital. A token is granted at most once.
