@@ -23,7 +23,7 @@ use crate::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects, VoidReason};
 use super::lease::{CreditorLease, LeaseTerms};
-use super::link::{Data, SessionLink, SessionSide, earliest};
+use super::link::{Data, SessionLink, SessionSide, earliest, link_accessors};
 use super::packet::{Body, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
 use super::sequence::{CannotResume, Window, WindowFull};
 
@@ -340,41 +340,7 @@ impl CreditorSession {
         !self.link.is_over()
     }
 
-    /// Returns whether packets go both ways. If not, there is no connection, or only last words are said.
-    #[must_use]
-    pub const fn is_open(&self) -> bool {
-        self.link.is_open()
-    }
-
-    /// Returns whether the connection is still needed, if only for last words.
-    #[must_use]
-    pub const fn is_connected(&self) -> bool {
-        self.link.is_needed()
-    }
-
-    /// Returns whether [`push`](Self::push) refuses, unless merging makes room.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.link.outgoing().is_full()
-    }
-
-    /// Returns whether many more items can follow at once.
-    #[must_use]
-    pub fn has_room(&self) -> bool {
-        self.link.outgoing().has_room()
-    }
-
-    /// The number of items that were sent over the present connection and not acknowledged.
-    #[must_use]
-    pub const fn under_way(&self) -> usize {
-        self.link.outgoing().under_way()
-    }
-
-    /// Returns whether something is queued that was never sent.
-    #[must_use]
-    pub fn has_unsent(&self) -> bool {
-        self.link.outgoing().has_unsent()
-    }
+    link_accessors!();
 
     /// Returns whether a renewal is still to be answered.
     pub(super) const fn owes_answer(&self) -> bool {

@@ -32,7 +32,7 @@ use crate::time::Time;
 use self::resume::Resuming;
 use super::effect::{EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, VoidReason};
 use super::lease::{DebtorLease, LeaseTerms, Renewed};
-use super::link::{Data, SessionLink, earliest, has_grant, unexpected};
+use super::link::{Data, SessionLink, earliest, has_grant, link_accessors, unexpected};
 use super::packet::{Body, Capital, Hello, Item};
 use super::sequence::{Outgoing, Window, WindowFull};
 use super::ticket::Ticket;
@@ -371,41 +371,7 @@ impl DebtorSession {
         matches!(self.state, DebtorState::Live(_)) && !self.link.is_over()
     }
 
-    /// Returns whether packets go both ways. If not, there is no connection, or only last words are said.
-    #[must_use]
-    pub const fn is_open(&self) -> bool {
-        self.link.is_open()
-    }
-
-    /// Returns whether the connection is still needed, if only for last words.
-    #[must_use]
-    pub const fn is_connected(&self) -> bool {
-        self.link.is_needed()
-    }
-
-    /// Returns whether [`push`](Self::push) refuses, unless merging makes room.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.link.outgoing().is_full()
-    }
-
-    /// Returns whether many more items can follow at once.
-    #[must_use]
-    pub fn has_room(&self) -> bool {
-        self.link.outgoing().has_room()
-    }
-
-    /// The number of items that were sent over the present connection and not acknowledged.
-    #[must_use]
-    pub const fn under_way(&self) -> usize {
-        self.link.outgoing().under_way()
-    }
-
-    /// Returns whether something is queued that was never sent.
-    #[must_use]
-    pub fn has_unsent(&self) -> bool {
-        self.link.outgoing().has_unsent()
-    }
+    link_accessors!();
 
     fn on_renew_ack(&mut self, now: Time, sent: u64, length: Duration, fx: &mut SessionEffects) {
         let DebtorState::Live(live) = &mut self.state else {

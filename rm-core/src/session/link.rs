@@ -312,6 +312,50 @@ impl SessionLink {
     }
 }
 
+/// Defines the accessors that both sides of a session forward to their `link` field.
+macro_rules! link_accessors {
+    () => {
+        /// Returns `true` if packets flow in both directions. Otherwise there is no connection, or
+        /// only the final packets remain to be sent.
+        #[must_use]
+        pub const fn is_open(&self) -> bool {
+            self.link.is_open()
+        }
+
+        /// Returns `true` if the connection is still needed, if only for the final packets.
+        #[must_use]
+        pub const fn is_connected(&self) -> bool {
+            self.link.is_needed()
+        }
+
+        /// Returns `true` if [`push`](Self::push) would fail unless merging frees some capacity.
+        #[must_use]
+        pub fn is_full(&self) -> bool {
+            self.link.outgoing().is_full()
+        }
+
+        /// Returns `true` if the send queue has capacity for many more items.
+        #[must_use]
+        pub fn has_room(&self) -> bool {
+            self.link.outgoing().has_room()
+        }
+
+        /// Returns the number of unacknowledged items sent over the current connection.
+        #[must_use]
+        pub const fn under_way(&self) -> usize {
+            self.link.outgoing().under_way()
+        }
+
+        /// Returns `true` if a queued item has never been sent.
+        #[must_use]
+        pub fn has_unsent(&self) -> bool {
+            self.link.outgoing().has_unsent()
+        }
+    };
+}
+
+pub(super) use link_accessors;
+
 /// Returns whether credit comes with it.
 pub(super) fn has_grant(items: &[Item]) -> bool {
     items

@@ -2,8 +2,10 @@
 
 use core::fmt::{Debug, Write as _};
 
+use crate::credit::Colour;
 use crate::id::Order;
 use crate::message::{Message, Steps};
+use crate::value::Value;
 
 /// A message; `name` says whose request one is.
 pub(crate) fn of_message<C: Debug, L: Debug>(
@@ -22,15 +24,25 @@ pub(crate) fn of_message<C: Debug, L: Debug>(
             ..
         } => format!("Deny {} v{}: {why:?}", name(order), version.0),
         Message::Grant(grant) => format!(
-            "Grant {:?} for {} v{}{}",
+            "Grant {:?}{} for {} v{}{}{}",
             grant.delta,
+            of_colour(grant.colour),
             name(&grant.order),
             grant.version.0,
-            of_steps(&grant.steps, name)
+            of_steps(&grant.steps, name),
+            of_value(grant.value.as_deref())
         ),
         Message::Limit { limit, .. } => format!("Limit {limit:#x}"),
         Message::Recall { steps, .. } => format!("Recall{}", of_steps(steps, name)),
-        Message::Return { delta, .. } => format!("Return {delta:?}"),
+        Message::Return {
+            delta,
+            value,
+            colour,
+            ..
+        } => {
+            let (colour, value) = (of_colour(*colour), of_value(value.as_deref()));
+            format!("Return {delta:?}{colour}{value}")
+        }
         Message::Revoke { .. } => "Revoke".into(),
         Message::Unclaimed { epoch, why, .. } => format!("Unclaimed in {epoch}: {why:?}"),
         Message::Unwant { order } => format!("Unwant {}", name(order)),
@@ -53,5 +65,21 @@ fn of_steps<C: Debug>(steps: &Steps<C>, name: &dyn Fn(&Order) -> String) -> Stri
         text.push_str(if step.try_only { ", try" } else { "" });
         text.push_str(if step.whole { ", whole" } else { "" });
         text
+    })
+}
+
+fn of_colour(colour: Option<Colour>) -> String {
+    colour.map_or_else(String::new, |Colour(number)| format!(" of colour {number}"))
+}
+
+/// The value that a message carries, if it does.
+fn of_value(value: Option<&Value>) -> String {
+    value.map_or_else(String::new, |value| {
+        let doubtful = if value.is_doubtful() {
+            ", doubtful"
+        } else {
+            ""
+        };
+        format!(", value {:?}{doubtful}", value.bytes)
     })
 }

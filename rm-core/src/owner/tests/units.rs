@@ -3,7 +3,7 @@
 use core::cell::Cell;
 use std::sync::Arc;
 
-use crate::credit::{Credit, Malformed};
+use crate::credit::{self, Credit, Malformed};
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
 use crate::id::{
@@ -30,10 +30,23 @@ pub(super) fn joins_during(act: impl FnOnce()) -> usize {
     JOINS.get() - before
 }
 
+/// A count like [`credit::Units`], except that it counts its joins and conflicts as a read-write
+/// lock does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Units(pub(super) u64);
 
+/// Forwards operations that take and return credit to [`credit::Units`].
+macro_rules! forward {
+    ($($name:ident($($arg:ident),*)),*) => {$(
+        fn $name(&self, $($arg: &Self),*) -> Self {
+            Self(credit::Units(self.0).$name($(&credit::Units($arg.0)),*).0)
+        }
+    )*};
+}
+
 impl Credit for Units {
+    forward!(meet(b), sup(b), less(b), restrict(to), raise(b, capital));
+
     fn empty() -> Self {
         Self(0)
     }
@@ -47,35 +60,17 @@ impl Credit for Units {
     fn covers(&self, part: &Self) -> bool {
         self.0 >= part.0
     }
-    fn meet(&self, other: &Self) -> Self {
-        Self(self.0.min(other.0))
-    }
-    fn sup(&self, other: &Self) -> Self {
-        Self(self.0.max(other.0))
-    }
-    fn less(&self, other: &Self) -> Self {
-        Self(self.0.saturating_sub(other.0))
-    }
-    fn raise(&self, other: &Self, capital: &Self) -> Self {
-        Self(self.0.saturating_add(other.0).min(capital.0))
-    }
-    fn restrict(&self, to: &Self) -> Self {
-        if to.is_empty() { Self(0) } else { *self }
-    }
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
         !self.is_empty() && !other.is_empty() && (self == capital || other == capital)
     }
     fn slice(&self, parts: u32) -> Self {
-        Self(self.0 / u64::from(parts))
+        Self(credit::Units(self.0).slice(parts).0)
     }
     fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(self.0.to_be_bytes());
+        credit::Units(self.0).encode(out);
     }
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        bytes
-            .try_into()
-            .map(|bytes| Self(u64::from_be_bytes(bytes)))
-            .map_err(|_| Malformed)
+        credit::Units::decode(bytes).map(|units| Self(units.0))
     }
 }
 

@@ -6,7 +6,6 @@ use std::iter;
 use super::{Cluster, Mail};
 use crate::credit::Credit;
 use crate::id::PeerId;
-use crate::message::Message;
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
 
@@ -40,7 +39,10 @@ impl<T: ResourceType> Cluster<T> {
     pub(super) fn check(&self) {
         self.owners.iter().for_each(Owner::check);
         let here = self.owners.iter().map(Owner::cached);
-        let under_way = self.under_way.iter().filter_map(Mail::credit);
+        let under_way = self
+            .under_way
+            .iter()
+            .filter_map(|mail| mail.message.credit());
         let all = total(here.chain(self.holds_of_all()).chain(under_way));
         // A sum of credits that overlap is none, so no unit is in two places.
         let is_whole = match T::LENDING {
@@ -71,7 +73,7 @@ impl<T: ResourceType> Cluster<T> {
             (mail.from, mail.to) == (debtor, creditor) || (mail.from, mail.to) == (creditor, debtor)
         };
         let under_way = self.under_way.iter().filter(on_link);
-        let under_way = under_way.filter_map(Mail::credit);
+        let under_way = under_way.filter_map(|mail| mail.message.credit());
         let borrowed = total(iter::once(self.owners[debtor].borrowed()).chain(under_way));
         assert_eq!(
             loan,
@@ -109,27 +111,6 @@ impl<T: ResourceType> fmt::Display for Cluster<T> {
             writeln!(f, "{from} -> {to}: {message:?}")?;
         }
         Ok(())
-    }
-}
-
-impl<T: ResourceType> Mail<T> {
-    /// The credit that moves with it.
-    const fn credit(&self) -> Option<&T::Credit> {
-        match &self.message {
-            Message::Grant(grant) => Some(&grant.delta),
-            Message::Return { delta, .. } => Some(delta),
-            Message::AskLimit { .. }
-            | Message::Busy { .. }
-            | Message::Claim(_)
-            | Message::Claimed(_)
-            | Message::Deny { .. }
-            | Message::Limit { .. }
-            | Message::Recall { .. }
-            | Message::Revoke { .. }
-            | Message::Unclaimed { .. }
-            | Message::Unwant { .. }
-            | Message::Want(_) => None,
-        }
     }
 }
 

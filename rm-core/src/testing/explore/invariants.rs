@@ -120,20 +120,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
 
     /// The credit that is under way on a channel.
     fn under_way(&self, channel: usize) -> impl Iterator<Item = &'a T::Credit> {
-        self.messages(channel).filter_map(|message| match message {
-            Message::Grant(Grant { delta, .. }) | Message::Return { delta, .. } => Some(delta),
-            Message::AskLimit { .. }
-            | Message::Busy { .. }
-            | Message::Claim(_)
-            | Message::Claimed(_)
-            | Message::Deny { .. }
-            | Message::Limit { .. }
-            | Message::Recall { .. }
-            | Message::Revoke { .. }
-            | Message::Unclaimed { .. }
-            | Message::Unwant { .. }
-            | Message::Want(_) => None,
-        })
+        self.messages(channel).filter_map(Message::credit)
     }
 
     fn check_exclusion(&self) -> Result<(), Fault> {

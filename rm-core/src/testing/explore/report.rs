@@ -10,11 +10,10 @@ use super::script::Step;
 use super::search::Found;
 use super::store::{Store, Told};
 use super::world::{Action, Phase, World};
-use crate::credit::Colour;
 use crate::id::Order;
-use crate::message::{Message, Steps};
+use crate::message::Message;
 use crate::resource::ResourceType;
-use crate::value::Value;
+use crate::testing::render;
 
 /// The size of an exploration in which nothing was wrong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -255,68 +254,7 @@ impl<T: ResourceType> Plan<T> {
     }
 
     fn message_in_words(&self, message: &Message<T::Credit, T::Level>) -> String {
-        let name = |order: &Order| self.request_name(*order);
-        match message {
-            Message::AskLimit { .. } => "AskLimit".into(),
-            Message::Busy { order, .. } => format!("Busy for {}", name(order)),
-            Message::Claim(claim) => format!("Claim {:?} in {}", claim.amount, claim.epoch),
-            Message::Claimed(claimed) => format!("Claimed in {}", claimed.epoch),
-            Message::Deny {
-                order,
-                version,
-                why,
-                ..
-            } => {
-                format!("Deny {} v{}: {why:?}", name(order), version.0)
-            }
-            Message::Grant(grant) => format!(
-                "Grant {:?}{} for {} v{}{}{}",
-                grant.delta,
-                colour_in_words(grant.colour),
-                name(&grant.order),
-                grant.version.0,
-                self.steps_in_words(&grant.steps),
-                value_in_words(grant.value.as_deref())
-            ),
-            Message::Limit { limit, .. } => format!("Limit {limit:#x}"),
-            Message::Recall { steps, .. } => format!("Recall{}", self.steps_in_words(steps)),
-            Message::Return {
-                delta,
-                value,
-                colour,
-                ..
-            } => {
-                let (colour, value) = (colour_in_words(*colour), value_in_words(value.as_deref()));
-                format!("Return {delta:?}{colour}{value}")
-            }
-            Message::Revoke { .. } => "Revoke".into(),
-            Message::Unclaimed { epoch, why, .. } => format!("Unclaimed in {epoch}: {why:?}"),
-            Message::Unwant { order } => format!("Unwant {}", name(order)),
-            Message::Want(want) => format!(
-                "Want level {:?} for {} v{}{}",
-                want.level,
-                name(&want.order),
-                want.version.0,
-                if want.try_only { ", try" } else { "" }
-            ),
-        }
-    }
-
-    fn steps_in_words(&self, steps: &Steps<T::Credit>) -> String {
-        if steps.is_empty() {
-            return ", no steps".into();
-        }
-        steps.iter().fold(String::new(), |mut text, step| {
-            let _ = write!(
-                text,
-                ", keep {:?} for {}",
-                step.keep,
-                self.request_name(step.order)
-            );
-            text.push_str(if step.try_only { ", try" } else { "" });
-            text.push_str(if step.whole { ", whole" } else { "" });
-            text
-        })
+        render::of_message(message, &|order| self.request_name(*order))
     }
 
     fn books_in_words(&self, world: &World, store: &Store<T>, node: usize) -> String {
@@ -365,20 +303,4 @@ impl<T: ResourceType> Plan<T> {
         text.push(']');
         text
     }
-}
-
-fn colour_in_words(colour: Option<Colour>) -> String {
-    colour.map_or_else(String::new, |Colour(number)| format!(" of colour {number}"))
-}
-
-/// The value that a message carries, if it does.
-fn value_in_words(value: Option<&Value>) -> String {
-    value.map_or_else(String::new, |value| {
-        let doubtful = if value.is_doubtful() {
-            ", doubtful"
-        } else {
-            ""
-        };
-        format!(", value {:?}{doubtful}", value.bytes)
-    })
 }
