@@ -9,6 +9,8 @@
 #[cfg(all(rm_loom, rm_shuttle))]
 compile_error!("rm_loom and rm_shuttle exclude each other: set one of them");
 
+use rm_process::Unpoisoned as _;
+
 #[cfg(not(any(rm_loom, rm_shuttle)))]
 pub use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 #[cfg(not(any(rm_loom, rm_shuttle)))]
@@ -81,10 +83,7 @@ impl<T> Mutex<T> {
     /// Waits for the lock.
     #[cfg_attr(rm_loom, track_caller)]
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        let guard = match self.0.lock() {
-            Ok(guard) => guard,
-            Err(poisoned) => poisoned.into_inner(),
-        };
+        let guard = self.0.lock().unpoisoned();
         // For the steps of a model that fails.
         #[cfg(rm_loom)]
         tracing::trace!(at = %core::panic::Location::caller(), "lock");

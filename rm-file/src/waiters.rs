@@ -9,12 +9,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rm_process::ProcessLocal;
+use rm_process::{ProcessLocal, Unpoisoned as _};
 
 use crate::error::FileLockError;
 use crate::guard::FileGuard;
@@ -73,7 +73,7 @@ enum FileSlotState {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().unpoisoned()
 }
 
 impl FileWaiter {
@@ -113,8 +113,7 @@ impl FileWaiter {
                 return None;
             }
             let left = left.unwrap_or(Duration::MAX);
-            let waited = self.slot.changed.wait_timeout(state, left);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = self.slot.changed.wait_timeout(state, left).unpoisoned().0;
         }
     }
 
@@ -308,8 +307,7 @@ fn keep_time() {
             }
             deadlines = lock(&DEADLINES);
         } else {
-            let waited = EARLIER.wait_timeout(deadlines, left);
-            deadlines = waited.unwrap_or_else(PoisonError::into_inner).0;
+            deadlines = EARLIER.wait_timeout(deadlines, left).unpoisoned().0;
         }
     }
     deadlines.has_thread = false;

@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use rm_process::Unpoisoned as _;
 use rustix::io::Errno;
 use rustix::process::{Pid, getpid};
 
@@ -63,7 +64,7 @@ impl Handles {
 }
 
 fn lock_table() -> MutexGuard<'static, Handles> {
-    OPEN.lock().unwrap_or_else(PoisonError::into_inner)
+    OPEN.lock().unpoisoned()
 }
 
 /// Locks the table, and makes sure that its entries belong to this process.

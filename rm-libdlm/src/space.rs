@@ -6,9 +6,10 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle, ThreadId};
 
+use rm_process::Unpoisoned as _;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType};
@@ -90,7 +91,7 @@ impl ReadTurn {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().unpoisoned()
 }
 
 /// Returns the path of the agent's socket.
@@ -341,8 +342,7 @@ impl OpenSpace {
                 self.take_notice(turn, Some(&closed))?;
                 turn = lock(&self.turn);
             } else {
-                let changed = self.changed.wait(turn);
-                turn = changed.unwrap_or_else(PoisonError::into_inner);
+                turn = self.changed.wait(turn).unpoisoned();
             }
         }
         Ok(())

@@ -7,7 +7,7 @@ use core::pin::pin;
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ use rm_core::owner::Settings;
 use rm_core::runtime::{AcquireError, Domain, DomainSettings, Host, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
-use rm_process::ProcessLocal;
+use rm_process::{ProcessLocal, Unpoisoned as _};
 
 use crate::credit::RwLockType;
 use crate::lock::RwLock;
@@ -97,13 +97,12 @@ impl LocalClock {
                 sweep_at = now.after(SWEEP);
             }
             let due = domain.next_deadline().unwrap_or(sweep_at).min(sweep_at);
-            let is_rearmed = self.is_rearmed.lock();
-            let is_rearmed = is_rearmed.unwrap_or_else(PoisonError::into_inner);
+            let is_rearmed = self.is_rearmed.lock().unpoisoned();
             let pause = due.since(self.now());
             let waited = self
                 .rearmed
                 .wait_timeout_while(is_rearmed, pause, |is_rearmed| !*is_rearmed);
-            *waited.unwrap_or_else(PoisonError::into_inner).0 = false;
+            *waited.unpoisoned().0 = false;
         }
     }
 }
@@ -122,8 +121,7 @@ impl Host for LocalClock {
     fn flush(&self, _: PeerId) {}
 
     fn rearm(&self) {
-        let is_rearmed = self.is_rearmed.lock();
-        *is_rearmed.unwrap_or_else(PoisonError::into_inner) = true;
+        *self.is_rearmed.lock().unpoisoned() = true;
         self.rearmed.notify_one();
     }
 

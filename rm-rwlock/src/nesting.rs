@@ -100,10 +100,10 @@ mod imp {
     use core::panic::Location;
     use core::task::Waker;
     use std::collections::HashMap;
-    use std::sync::{Mutex, MutexGuard, PoisonError};
+    use std::sync::{Mutex, MutexGuard};
 
     use rm_core::credit::Credit;
-    use rm_process::ProcessLocal;
+    use rm_process::{ProcessLocal, Unpoisoned as _};
 
     use super::{Context, LockMode, Resource, RwLockType};
     use crate::credit::RwCredit;
@@ -157,7 +157,7 @@ mod imp {
     }
 
     fn reads() -> MutexGuard<'static, HashMap<Read, Vec<&'static Location<'static>>>> {
-        READS.lock().unwrap_or_else(PoisonError::into_inner)
+        READS.lock().unpoisoned()
     }
 
     impl Site {

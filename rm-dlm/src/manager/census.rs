@@ -8,9 +8,10 @@ use core::future::{Future as _, poll_fn};
 use core::pin::pin;
 use core::task::Poll;
 use core::time::Duration;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use rm_core::runtime::AcquireError;
+use rm_process::Unpoisoned as _;
 
 use super::events::EventCount;
 use crate::guard::OwnedGuard;
@@ -39,7 +40,7 @@ impl CensusHold {
     }
 
     fn guard(&self) -> MutexGuard<'_, Option<OwnedGuard>> {
-        self.guard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.guard.lock().unpoisoned()
     }
 
     /// Takes a census. `changes` counts the announcements of nodes that join or leave.

@@ -2,7 +2,9 @@
 
 use core::future::poll_fn;
 use core::task::{Poll, Waker};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use rm_process::Unpoisoned as _;
 
 /// The number of times that an event has happened.
 #[derive(Debug, Default)]
@@ -17,7 +19,7 @@ struct EventCountState {
 
 impl EventCount {
     fn state(&self) -> MutexGuard<'_, EventCountState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 
     pub(super) fn get(&self) -> u64 {

@@ -11,9 +11,10 @@ use core::future::{Future, poll_fn};
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rm_core::runtime::AcquireError;
+use rm_process::Unpoisoned as _;
 use thiserror::Error;
 
 use super::census::{Census, CensusHold};
@@ -115,7 +116,7 @@ pub(super) async fn announce(lock: &DlmLock) {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock().unpoisoned()
 }
 
 async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, Incarnation), AcquireError> {

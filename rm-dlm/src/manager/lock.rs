@@ -4,9 +4,10 @@ use core::future::{Future, poll_fn};
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use rm_core::value::Value;
+use rm_process::Unpoisoned as _;
 
 use super::call::{CallError, Callback, Flags, LockId, Unlock, ValidCall};
 use super::machine::{Follows, Left, LockMachine, Work};
@@ -124,7 +125,7 @@ impl Lock {
     }
 
     fn state(&self) -> MutexGuard<'_, LockState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unpoisoned()
     }
 
     /// Changes the machine from outside, and wakes the driver for what it finds.

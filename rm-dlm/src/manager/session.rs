@@ -4,9 +4,10 @@ use core::future::poll_fn;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rm_core::runtime::block_on;
+use rm_process::Unpoisoned as _;
 
 use super::call::{Call, CallError, CallTarget, Callback, Flags, LockId, Unlock, ValidCall};
 use super::driver::drive;
@@ -234,7 +235,7 @@ impl Session {
 
 impl LockOwner {
     fn state(&self) -> MutexGuard<'_, LockOwnerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unpoisoned()
     }
 
     fn find(&self, id: LockId) -> Result<Arc<Lock>, CallError> {
@@ -286,8 +287,7 @@ impl LockOwner {
 
 impl Drop for LockOwner {
     fn drop(&mut self) {
-        let state = self.state.get_mut();
-        let state = state.unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.get_mut().unpoisoned();
         for owned in core::mem::take(&mut state.locks).into_values() {
             match owned.lock.leave() {
                 Left::Orphan => self.space.keep_orphan(self.process, owned),

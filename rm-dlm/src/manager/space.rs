@@ -6,10 +6,11 @@ use core::pin::Pin;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use rm_core::error::LostReason;
 use rm_core::runtime::{Domain, Transaction};
+use rm_process::Unpoisoned as _;
 use thiserror::Error;
 
 use super::call::{CallError, LockId, NAME_MAX};
@@ -48,7 +49,7 @@ struct ManagerHost {
 
 impl ManagerHost {
     fn spaces(&self) -> MutexGuard<'_, Vec<Weak<Space>>> {
-        self.spaces.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spaces.lock().unpoisoned()
     }
 
     fn add_space(&self, space: &Arc<Space>) {
@@ -126,7 +127,7 @@ impl Manager {
     }
 
     fn joined(&self) -> MutexGuard<'_, BTreeMap<Box<[u8]>, Joined>> {
-        self.joined.lock().unwrap_or_else(PoisonError::into_inner)
+        self.joined.lock().unpoisoned()
     }
 
     /// Joins a lockspace, which is there from then on until it was left as often.
@@ -433,15 +434,15 @@ impl Space {
     }
 
     fn ids(&self) -> MutexGuard<'_, LockIds> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ids.lock().unpoisoned()
     }
 
     fn orphans(&self) -> MutexGuard<'_, Vec<OrphanLock>> {
-        self.orphans.lock().unwrap_or_else(PoisonError::into_inner)
+        self.orphans.lock().unpoisoned()
     }
 
     fn groups(&self) -> MutexGuard<'_, BTreeMap<u32, Weak<LockOwner>>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.groups.lock().unpoisoned()
     }
 
     /// One more lock, until that is dropped.

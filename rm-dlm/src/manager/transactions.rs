@@ -4,9 +4,10 @@
 //! victim of a deadlock that tries again is as old as it was.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use rm_core::runtime::{Domain, Transaction};
+use rm_process::Unpoisoned as _;
 
 /// So many numbers are remembered: of more, the one that came first is forgotten, and means another transaction from then on.
 const NUMBERS_MAX: usize = 1 << 16;
@@ -28,7 +29,7 @@ impl Transactions {
         if number == 0 {
             return None;
         }
-        let mut named = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut named = self.0.lock().unpoisoned();
         if let Some(known) = named.all.get(&number) {
             return Some(known.clone());
         }

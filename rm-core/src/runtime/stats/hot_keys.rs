@@ -17,6 +17,7 @@
 use std::sync::Mutex;
 
 use hashbrown::HashTable;
+use rm_process::Unpoisoned as _;
 
 use crate::id::{ResourceKey, TypeId};
 use crate::inspect::HotResource;
@@ -75,10 +76,7 @@ impl HotKeys {
 
     /// The resources that move, most first, of those whose name starts with `prefix`.
     pub(in crate::runtime) fn hottest(&self, prefix: &[u8]) -> Vec<HotResource> {
-        let sketch = self
-            .0
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let sketch = self.0.lock().unpoisoned();
         let slots = sketch.resources.iter().zip(&sketch.weights);
         let mut hot: Vec<_> = slots
             .filter(|(resource, _)| resource.key.as_bytes().starts_with(prefix))

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use rm_process::Unpoisoned as _;
 
 use crate::id::{Party, PeerId};
 use crate::runtime::Host;
@@ -54,7 +56,7 @@ struct Inner {
 
 impl DriftingHost {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().unpoisoned()
     }
 
     /// Sets the host's clock to what it shows at the true time `at`.
