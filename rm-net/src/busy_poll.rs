@@ -31,6 +31,8 @@ use smallvec::SmallVec;
 
 use crate::clock::look_at_clock;
 
+const LOG_TARGET: &str = "rm_net::busy_poll";
+
 /// The time after which a poll has failed.
 const WINDOW: Duration = Duration::from_micros(100);
 /// The most credit messages since the last sleep after which a thread polls.
@@ -57,7 +59,7 @@ thread_local! {
 pub fn set_busy_poll(is_on: bool) {
     // Relaxed: one poll more or less does no harm.
     IS_ON.store(is_on, Ordering::Relaxed);
-    tracing::debug!(is_on, "busy polling is set");
+    tracing::debug!(target: LOG_TARGET, is_on, "busy polling is set");
 }
 
 /// Notes that this thread has read so many credit messages from `socket`.

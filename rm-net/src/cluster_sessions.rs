@@ -32,6 +32,8 @@ use crate::server::Server;
 use crate::supervisor::{ATTEMPT, ClientPhase, Supervisor};
 use crate::transport::Transport;
 
+const LOG_TARGET: &str = "rm_net::cluster_sessions";
+
 /// Without any session for so long, the addresses are asked for a view: all members may be others by now, or the only one in a
 /// later life. After each time in vain the pause is twice as long.
 const ASK_AFTER_MIN: Duration = Duration::from_millis(50);
@@ -349,7 +351,7 @@ impl ClusterSessions {
         // What is claimed and asked for from here on goes under the new epoch.
         self.context.standing.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {
-            tracing::info!(%view, "adopted");
+            tracing::info!(target: LOG_TARGET, %view, "adopted");
         }
         self.context.standing.set_adopted(view.epoch());
     }

@@ -42,6 +42,8 @@ use crate::suspend::Suspendable;
 #[cfg(feature = "metrics")]
 use crate::telemetry::{NodePart, Telemetry};
 
+const LOG_TARGET: &str = "rm_net::context";
+
 /// What people read where a debtor's name died with the former life of the server.
 pub(crate) const BEFORE_RESTART: &str = "(before the restart)";
 
@@ -418,6 +420,7 @@ impl Host for NodeContext {
         // Relaxed: the flag guards no data.
         if !IS_TOLD.swap(true, Ordering::Relaxed) {
             tracing::warn!(
+                target: LOG_TARGET,
                 "`blocking` was called in a task, and holds up every other task of its thread: await the request, or call it in `spawn_blocking`"
             );
         }

@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use rm_process::Process;
 use rustix::fs::{FlockOperation, flock};
 
+const LOG_TARGET: &str = "rm_net::durable";
+
 /// The mode of a file that only its owner can use.
 pub(crate) const PRIVATE_MODE: u32 = 0o600;
 
@@ -93,7 +95,7 @@ pub(crate) fn make_private(path: &Path) {
     if mode & 0o077 != 0
         && let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & 0o700))
     {
-        tracing::warn!(%error, "cannot make {} private", path.display());
+        tracing::warn!(target: LOG_TARGET, %error, "cannot make {} private", path.display());
     }
 }
 

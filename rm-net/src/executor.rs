@@ -37,6 +37,8 @@ use crate::busy_poll;
 use crate::error::INHERITED;
 use crate::suspend::{SuspendWatch, Suspendable};
 
+const LOG_TARGET: &str = "rm_net::executor";
+
 /// The thread of clients.
 static CLIENTS: ProcessLocal<LazyExecutor> = ProcessLocal::new(LazyExecutor::default);
 /// The threads of nodes that listen.
@@ -73,7 +75,7 @@ impl Executor {
         match threads {
             Threads::Own => CLIENTS.executor(start_one).or_else(|error| {
                 let present = Self::present().map_err(|_| refused(&error))?;
-                tracing::warn!("no thread can be started: sessions live in the program's runtime, and end with it");
+                tracing::warn!(target: LOG_TARGET, "no thread can be started: sessions live in the program's runtime, and end with it");
                 Ok(present)
             }),
             Threads::Present => Self::present(),
@@ -84,7 +86,7 @@ impl Executor {
     /// started here ends at once, and with it the node.
     pub(crate) fn for_standalone(threads: Threads) -> Self {
         Self::for_client(threads).unwrap_or_else(|error| {
-            tracing::error!(%error, "there is no thread for the node: all its requests fail");
+            tracing::error!(target: LOG_TARGET, %error, "there is no thread for the node: all its requests fail");
             let ended = Builder::new_current_thread().build();
             let ended = ended.expect("it asks the system for nothing");
             Self::on(ended.handle().clone())

@@ -43,6 +43,8 @@ use crate::types::TypeList;
 mod last_member;
 mod recorder;
 
+const LOG_TARGET: &str = "rm_net::member";
+
 /// What is not told is looked at this often.
 const LOOK: Duration = Duration::from_millis(500);
 /// Another member answers a question within so long.
@@ -215,7 +217,7 @@ impl ClusterMember {
             if !was_member && !view.has(registration.me) {
                 registration.server.observe(view);
             } else if registration.server.adopt(view) == Adopted::Evicted {
-                tracing::warn!(%view, "evicted: this node's books are gone, and it registers anew");
+                tracing::warn!(target: LOG_TARGET, %view, "evicted: this node's books are gone, and it registers anew");
                 self.end_registration();
             }
             // After the lender: whoever is told of a view by its root finds that it has adopted it.
@@ -280,7 +282,7 @@ impl ClusterMember {
             .registration
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(registration);
-        tracing::info!(reg, "registered");
+        tracing::info!(target: LOG_TARGET, reg, "registered");
     }
 
     fn end_registration(&self) {

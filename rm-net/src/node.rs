@@ -29,6 +29,8 @@ mod operating;
 
 pub use self::builder::NodeBuilder;
 
+const LOG_TARGET: &str = "rm_net::node";
+
 /// A `try` waits for peers at most this long, and at most an eighth of the lease.
 const TRY_LIMIT: Duration = Duration::from_secs(1);
 /// A stopping node waits so long for goodbyes to leave.
@@ -303,7 +305,7 @@ impl Node {
         let noted = executor.spawn_blocking(close).await;
         let noted = noted.map_err(std::io::Error::other).and_then(|noted| noted);
         if let Err(error) = &noted {
-            tracing::error!(%error, "cannot write to the data directory");
+            tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory");
         }
         StopReport {
             is_clean: noted.unwrap_or(false),

@@ -4,6 +4,8 @@ use rm_core::session::Ticket;
 
 use crate::clock::stamp_now;
 
+const LOG_TARGET: &str = "rm_net::process_identity";
+
 /// The host's name, as far as the system knows one.
 pub(crate) fn host_name() -> String {
     let name = rustix::system::uname()
@@ -19,7 +21,7 @@ pub(crate) fn fresh_ticket() -> Ticket {
     if getrandom::fill(&mut ticket.0).is_err() {
         // Without randomness from the system: the clock and the process, which differ between runs of one machine, but
         // which others may guess.
-        tracing::warn!("the system gives no random numbers: others may guess this run's ticket");
+        tracing::warn!(target: LOG_TARGET, "the system gives no random numbers: others may guess this run's ticket");
         let seed = u128::from(stamp_now().as_nanos()) << 32 | u128::from(std::process::id());
         ticket.0 = seed.to_be_bytes();
     }

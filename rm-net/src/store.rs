@@ -44,6 +44,8 @@ pub(crate) use self::monitor::DataDirMonitor;
 use crate::durable::{found, publish, stage_private};
 use crate::error::StartError;
 
+const LOG_TARGET: &str = "rm_net::store";
+
 const FORMAT: u32 = 1;
 const STATE: &str = "state.json";
 
@@ -111,7 +113,7 @@ impl Inheritance {
             let lock = former.lock.as_ref();
             inherited.epoch = Some(former.epoch);
             if lock.is_some_and(|lock| dir.identity.is_copy_of(lock)) {
-                tracing::warn!("the data directory is a copy: waiting out the original's leases");
+                tracing::warn!(target: LOG_TARGET, "the data directory is a copy: waiting out the original's leases");
                 let epoch = former.epoch.max(first_epoch());
                 inherited.add_unknown(epoch.saturating_add(EPOCH_MARGIN), lease);
             } else if former.lent {

@@ -41,6 +41,8 @@ use crate::transport::Stream;
 mod connectivity;
 mod events;
 
+const LOG_TARGET: &str = "rm_net::supervisor";
+
 /// One attempt at a connection, and the wait for a welcome.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(3);
 /// The first pause between attempts; each further one is twice as long.
@@ -244,7 +246,9 @@ impl Supervisor {
                             .await;
                     }
                     Ok(_) => {}
-                    Err((error, _)) => tracing::debug!(endpoint, error, "no connection"),
+                    Err((error, _)) => {
+                        tracing::debug!(target: LOG_TARGET, endpoint, error, "no connection")
+                    }
                 }
             }
         }
@@ -295,7 +299,7 @@ impl Supervisor {
         });
         // Once for each time that something else goes wrong: it is tried many times a minute.
         if !matches!(former, ClientPhase::Connecting { last, .. } if last == text) {
-            tracing::info!(endpoints = ?self.endpoints, why = text, "no connection");
+            tracing::info!(target: LOG_TARGET, endpoints = ?self.endpoints, why = text, "no connection");
         }
     }
 

@@ -35,6 +35,8 @@ use super::state::State;
 use crate::clock::BootClock;
 use crate::store::{MemberDir, first_epoch};
 
+const LOG_TARGET: &str = "rm_net::coordinator::driver";
+
 /// Requests of the node's that wait for the driver.
 const REQUESTS_MAX: usize = 16;
 /// The longest that anything at etcd may take.
@@ -264,7 +266,7 @@ impl Core {
     fn on_problem(&mut self, error: CoordinatorError) {
         let text = error.to_string();
         if self.problem.as_ref().map(|known| known.to_string()) != Some(text) {
-            tracing::warn!(%error, "no session with etcd");
+            tracing::warn!(target: LOG_TARGET, %error, "no session with etcd");
         }
         self.problem = Some(Arc::new(error));
         self.publish();
@@ -300,7 +302,7 @@ impl Core {
             if let Some(why) = problem.as_ref().filter(|_| is_refused(&problem))
                 && !is_refused(&state.problem)
             {
-                tracing::error!(%why, "no member of the cluster");
+                tracing::error!(target: LOG_TARGET, %why, "no member of the cluster");
             }
             let text = |problem: &Option<Arc<CoordinatorError>>| {
                 problem.as_ref().map(|problem| problem.to_string())
@@ -431,7 +433,7 @@ impl EtcdDriver {
         if let Some(lease) = self.lease.take()
             && let Err(error) = connection.revoke(lease).await
         {
-            tracing::info!(%error, "etcd will delete the record of this node by itself");
+            tracing::info!(target: LOG_TARGET, %error, "etcd will delete the record of this node by itself");
         }
     }
 }
@@ -598,7 +600,7 @@ impl EtcdSession {
             TaskOutcome::KeptAlive(Err(error)) => Err(error),
             TaskOutcome::Compacted(outcome) => {
                 // It may have no right to, or etcd has forgotten that by itself.
-                tracing::debug!(?outcome, "asked etcd to forget old history");
+                tracing::debug!(target: LOG_TARGET, ?outcome, "asked etcd to forget old history");
                 Ok(())
             }
         }

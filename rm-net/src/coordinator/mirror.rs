@@ -13,6 +13,8 @@ use super::generated::{Event, KeyValue, RangeResponse, WatchResponse, event::Eve
 use super::keys::KeyLayout;
 use super::value;
 
+const LOG_TARGET: &str = "rm_net::coordinator::mirror";
+
 /// The mirror of one cluster's keys.
 #[derive(Debug)]
 pub(super) struct Mirror {
@@ -93,6 +95,7 @@ impl Mirror {
                     self.snapshot.records.remove(&key);
                     let key = self.keys.text(&Key::Record(key));
                     tracing::warn!(
+                        target: LOG_TARGET,
                         key,
                         what,
                         "a record at etcd is damaged: it counts as absent"

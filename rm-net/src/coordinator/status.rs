@@ -14,6 +14,8 @@ use super::health::EndpointHealth;
 use super::state::State;
 use crate::operator_state::OperatorState;
 
+const LOG_TARGET: &str = "rm_net::coordinator::status";
+
 /// How often each endpoint is asked for its version, and how long it takes to answer.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
@@ -45,7 +47,7 @@ pub(crate) async fn tell(
                 view.is_connected = state.connected;
                 let namesake = namesake(&state);
                 if let Some(why) = namesake.as_ref().filter(|why| **why != view.last_error) {
-                    tracing::warn!(why, "no member yet");
+                    tracing::warn!(target: LOG_TARGET, why, "no member yet");
                 }
                 let problem = state.problem.as_ref().map(ToString::to_string);
                 view.last_error = namesake.or(problem).unwrap_or_default();

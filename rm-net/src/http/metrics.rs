@@ -21,6 +21,8 @@ use crate::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
 use crate::server::files::for_clients;
 use crate::telemetry;
 
+const LOG_TARGET: &str = "rm_net::http::metrics";
+
 /// Where the buckets of spans end, in seconds: from a cached acquire over the network to a stuck one.
 const BUCKETS: [f64; 14] = [
     0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0,
@@ -285,6 +287,7 @@ impl Metrics {
             let handle = recorder.handle();
             if metrics::set_global_recorder(recorder).is_err() {
                 tracing::warn!(
+                    target: LOG_TARGET,
                     "another recorder of metrics is there already: /metrics has what is its own"
                 );
             }

@@ -54,6 +54,8 @@ mod query;
 mod ready;
 mod routes;
 
+const LOG_TARGET: &str = "rm_net::http";
+
 /// Connections at once. Later ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 256;
 /// Connections at once from one address: more are closed at once, so that one caller leaves room for those who look whether the
@@ -193,7 +195,7 @@ async fn accept(listener: TcpListener, state: Arc<HttpState>, stopping: Cancella
                 ));
             }
             Err(error) => {
-                tracing::debug!(%error, "cannot accept over HTTP");
+                tracing::debug!(target: LOG_TARGET, %error, "cannot accept over HTTP");
                 tokio::time::sleep(ACCEPT_AGAIN).await;
             }
         }
@@ -222,7 +224,7 @@ async fn converse(
     tokio::select! {
         ended = connection.as_mut() => {
             if let Err(error) = ended {
-                tracing::debug!(%peer, %error, "HTTP");
+                tracing::debug!(target: LOG_TARGET, %peer, %error, "HTTP");
             }
             return;
         }

@@ -17,6 +17,8 @@ use tokio_util::sync::CancellationToken;
 use crate::coordinator::State;
 use crate::store::MemberDir;
 
+const LOG_TARGET: &str = "rm_net::member::recorder";
+
 /// How long to wait before repeating a failed write.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -53,6 +55,7 @@ pub(super) async fn record(
             match &written {
                 Ok(()) => on_disk = wanted,
                 Err(error) if !is_failing => tracing::error!(
+                    target: LOG_TARGET,
                     %error,
                     "cannot write to the data directory: until it works again, a new member grants no locks, and any other member may not notice after a restart that etcd lost its data"
                 ),

@@ -23,6 +23,8 @@ use crate::executor::Executor;
 use crate::process_identity::fresh_ticket;
 use crate::transport::Transport;
 
+const LOG_TARGET: &str = "rm_net::objects::client";
+
 /// A server welcomes whoever calls within so long, or another one is asked.
 const DIALLING: Duration = Duration::from_secs(3);
 /// A home says who it is within so long after its welcome. That is before the first ping: a server of an earlier version takes one for an
@@ -342,7 +344,7 @@ impl ObjectClient {
         self.executor.spawn(async move {
             let why = connection::converse(opened, inlet, |reader| requests.deliver(reader, tell));
             let why = why.await;
-            tracing::debug!(why, "connection to a home is over");
+            tracing::debug!(target: LOG_TARGET, why, "connection to a home is over");
             requests.close();
         });
         let introduction = match timeout(INTRODUCTION, told).await {

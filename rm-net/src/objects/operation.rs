@@ -33,6 +33,8 @@ use self::record::{OperationRecord, is_transient};
 use super::CommitError;
 use crate::Client;
 
+const LOG_TARGET: &str = "rm_net::objects::operation";
+
 /// Names of operations and phases are cut to this many bytes.
 const NAME_BYTES_MAX: usize = 80;
 
@@ -255,7 +257,7 @@ impl Operation {
         let restored = record.restore(RESTORE_TIMEOUT).await;
         if let Err(error) = &restored {
             let operation = self.id;
-            tracing::warn!(%operation, %error, "the journal may list an operation that never ran");
+            tracing::warn!(target: LOG_TARGET, %operation, %error, "the journal may list an operation that never ran");
             if is_transient(error) {
                 let retry = async move { record.restore(BACKGROUND_RESTORE_TIMEOUT).await };
                 self.client.executor().spawn(retry);

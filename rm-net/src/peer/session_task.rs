@@ -22,6 +22,8 @@ use crate::executor::AbortOnDrop;
 use crate::frame::PacketCodec;
 use crate::standing::NodeStanding;
 
+const LOG_TARGET: &str = "rm_net::peer::session_task";
+
 /// So much is read at once.
 const READ_BYTES: usize = 64 << 10;
 
@@ -180,7 +182,7 @@ impl Peer {
                 return Some(later);
             }
             Close::Offence(why) => {
-                tracing::warn!(peer = %self.id, name = self.name, why, "closing the connection");
+                tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, why, "closing the connection");
                 let text = why.clone();
                 handler.on_offence(&text);
                 self.act(tell(handler), |session, now, fx| {
@@ -295,7 +297,7 @@ impl Peer {
         if let Some(&full) = self.overrun.get()
             && self.can_resume()
         {
-            tracing::warn!(peer = %self.id, name = self.name, "takes nothing: {full}");
+            tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, "takes nothing: {full}");
             self.act(tell(handler), |session, now, fx| {
                 session.abandon(now, EndReason::Overrun(full), fx);
             });

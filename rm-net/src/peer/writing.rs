@@ -19,6 +19,8 @@ use crate::clock::{look_at_clock, stamp_now};
 use crate::connection::{Connection, WriteBuffer};
 use crate::executor;
 
+const LOG_TARGET: &str = "rm_net::peer::writing";
+
 /// So many bytes are gathered before they are written.
 const WRITE_BYTES: usize = 64 << 10;
 
@@ -193,7 +195,7 @@ impl Peer {
         };
         if let Err(error) = output.codec.encode(&packet, &mut output.bytes) {
             // Only an answer to a question can be too large; whoever asked hears nothing, and asks for less.
-            tracing::warn!(peer = %self.id, %error, "a packet could not be encoded");
+            tracing::warn!(target: LOG_TARGET, peer = %self.id, %error, "a packet could not be encoded");
         }
     }
 

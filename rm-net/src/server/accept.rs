@@ -18,6 +18,8 @@ use crate::connection_limiter::ConnectionLimiter;
 use crate::context::NodeContext;
 use crate::transport::{Caller, Listeners};
 
+const LOG_TARGET: &str = "rm_net::server::accept";
+
 /// Connections without a session at once. Later ones wait to be accepted.
 const CALLERS_MAX: usize = 16_384;
 /// Maximum number of admitted connections: one for each session, as many object connections, and
@@ -108,7 +110,7 @@ pub(crate) async fn accept(
             Err(error) => {
                 // Once for each time that it begins: it is tried many times a second.
                 if !std::mem::replace(&mut is_failing, true) {
-                    tracing::warn!(%error, "cannot accept connections: is the limit of open files too low?");
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot accept connections: is the limit of open files too low?");
                 }
                 tokio::time::sleep(ACCEPT_AGAIN).await;
             }

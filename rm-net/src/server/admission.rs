@@ -24,6 +24,8 @@ use crate::operator::is_operator;
 use crate::peer::Peer;
 use crate::transport::{Caller, Unopened};
 
+const LOG_TARGET: &str = "rm_net::server::admission";
+
 /// What a TLS connection starts with, and no hello.
 const TLS_HANDSHAKE: &[u8] = &[22, 3];
 
@@ -45,7 +47,7 @@ impl Server {
             Ok(Ok(opened)) => opened,
             Ok(Err(Unopened { why, stream })) => {
                 if let Some(suppressed) = self.refusals.note(self.context.now()) {
-                    tracing::info!(%from, why, suppressed, unsaid = suppressed, "no connection");
+                    tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "no connection");
                 }
                 if let Some(stream) = stream {
                     say_and_close(stream, self.packet(protocol(why))).await;
@@ -53,7 +55,7 @@ impl Server {
                 return;
             }
             Err(_) => {
-                tracing::debug!(%from, "no handshake in time");
+                tracing::debug!(target: LOG_TARGET, %from, "no handshake in time");
                 return;
             }
         };
@@ -95,7 +97,7 @@ impl Server {
             Ok(Err(text)) => protocol(text),
             Err(_) => protocol("no hello came: close connections that are not used".into()),
         };
-        tracing::debug!(%from, ?answer, "no session");
+        tracing::debug!(target: LOG_TARGET, %from, ?answer, "no session");
         pending.turn_away(self.packet(answer)).await;
         drop(permit);
     }
@@ -183,7 +185,7 @@ impl Server {
         }
         match admission {
             Err(error) => {
-                tracing::error!(%error, "cannot write to the data directory");
+                tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory");
                 let text = format!("the server cannot write to its data directory: {error}");
                 Err(Body::Refuse {
                     code: RefuseCode::Limit,

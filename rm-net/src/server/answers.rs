@@ -18,6 +18,8 @@ use crate::context::BEFORE_RESTART;
 use crate::error::InspectError;
 use crate::peer::Peer;
 
+const LOG_TARGET: &str = "rm_net::server::answers";
+
 /// Debtors that are asked about one resource.
 const ASKED_MAX: usize = 64;
 /// A debtor that does not answer a question within so long is called silent; half of it where a creditor asks.
@@ -28,7 +30,7 @@ pub(super) const LONG_QUESTIONS_MAX: usize = 2;
 impl Server {
     pub(crate) fn on_question(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: Query) {
         let Ok(permit) = Arc::clone(&peer.questions).try_acquire_owned() else {
-            tracing::debug!(peer = %peer.id, name = peer.name, "asks too much at once");
+            tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, "asks too much at once");
             return;
         };
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));

@@ -14,6 +14,8 @@ use crate::clock::stamp_now;
 use crate::operator::is_operator;
 use crate::peer::{Conduct, Handler, Peer};
 
+const LOG_TARGET: &str = "rm_net::server::events";
+
 /// The handler of one session at a server.
 pub(super) struct ServerHandler<'a> {
     pub(super) server: &'a Arc<Server>,
@@ -32,7 +34,7 @@ impl Handler for ServerHandler<'_> {
             let walls = (Time::from_nanos(packet.wall_nanos), stamp_now());
             if let Some(off) = server.wrong_clocks.note(now, &peer.name, walls) {
                 let (name, off) = (&*peer.name, off.to_string());
-                tracing::warn!(name, off, "its wall clock is wrong: let NTP set it");
+                tracing::warn!(target: LOG_TARGET, name, off, "its wall clock is wrong: let NTP set it");
             }
         }
     }
@@ -70,7 +72,7 @@ impl Handler for ServerHandler<'_> {
 
     fn on_broken(&mut self, error: &io::Error) {
         let peer = self.peer;
-        tracing::debug!(peer = %peer.id, name = peer.name, %error, "connection broke");
+        tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, %error, "connection broke");
     }
 }
 
@@ -96,11 +98,11 @@ impl Server {
             SessionEffect::Silent => domain.on_debtor_silent(peer.id),
             // Until it is heard over another connection, or its lease ends.
             SessionEffect::Disconnected(why) | SessionEffect::Ended(why) => {
-                tracing::debug!(peer = %peer.id, name = peer.name, why = why.to_string(), "connection over");
+                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "connection over");
                 domain.on_debtor_silent(peer.id);
             }
             SessionEffect::Void(why) => {
-                tracing::debug!(peer = %peer.id, name = peer.name, why = why.to_string(), "session over");
+                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "session over");
                 let had = domain.take_back(peer.id);
                 if had > 0 && why == VoidReason::TakenBack {
                     self.context.operators.count_lease_lost();

@@ -13,6 +13,8 @@ use super::Server;
 use super::access::CallerRole;
 use crate::operator::is_operator;
 
+const LOG_TARGET: &str = "rm_net::server::files";
+
 /// Files that no client gets; where few may be open, a quarter of them.
 const KEPT: u64 = 64;
 
@@ -43,7 +45,7 @@ impl Server {
         }
         if let Some(suppressed) = self.crowded.note(self.context.now()) {
             let name = String::from_utf8_lossy(&hello.name);
-            tracing::warn!(%name, most, suppressed, "no session: too few files may be open; raise the limit (ulimit -n, or LimitNOFILE of the unit)");
+            tracing::warn!(target: LOG_TARGET, %name, most, suppressed, "no session: too few files may be open; raise the limit (ulimit -n, or LimitNOFILE of the unit)");
         }
         Err(Refusal {
             code: RefuseCode::Limit,

@@ -10,6 +10,8 @@ use rm_core::runtime::Host as _;
 use super::Server;
 use crate::store::LoanNotes;
 
+const LOG_TARGET: &str = "rm_net::server::maintenance";
+
 impl Server {
     /// Changes what is noted on disk, where that may wait.
     pub(super) fn note(self: &Arc<Self>, change: impl FnOnce(&mut LoanNotes) + Send + 'static) {
@@ -46,7 +48,9 @@ impl Server {
             let epoch = self.notes().next_epoch();
             match epoch {
                 Ok(epoch) => self.enter(epoch),
-                Err(error) => tracing::error!(%error, "cannot write the next epoch"),
+                Err(error) => {
+                    tracing::error!(target: LOG_TARGET, %error, "cannot write the next epoch")
+                }
             }
         }
         if is_ours && self.grace().is_zero() {
@@ -55,7 +59,7 @@ impl Server {
         if self.is_quiet()
             && let Err(error) = self.note_all_back()
         {
-            tracing::error!(%error, "cannot write to the data directory");
+            tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory");
         }
     }
 

@@ -27,6 +27,8 @@ use rm_core::id::{Boot, NodeId, Party};
 
 use crate::durable::{create_private, found, staged};
 
+const LOG_TARGET: &str = "rm_net::store::borrowers";
+
 const LIST: &str = "borrowers";
 
 /// A list is written anew when it has so many lines, and four times as many as entries.
@@ -163,7 +165,7 @@ impl BorrowerList {
         if let Err(error) = self.rewrite()
             && !was_stale
         {
-            tracing::warn!(%error, "cannot remove the list of borrowers");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot remove the list of borrowers");
         }
     }
 

@@ -13,6 +13,8 @@ use crate::durable::{
 };
 use crate::error::StartError;
 
+const LOG_TARGET: &str = "rm_net::store::directory";
+
 /// The file with the name of the server that last used the directory.
 const NAME: &str = "name";
 
@@ -118,6 +120,7 @@ pub(crate) fn record_name(dir: &Path, name: &str) {
     match fs::read_to_string(&path) {
         Ok(known) if known == name => return,
         Ok(known) => tracing::warn!(
+            target: LOG_TARGET,
             "the data directory {} was last used by the server {known:?}, and now belongs to \
              {name:?}: unless that server was renamed, check --data-dir",
             dir.display()
@@ -125,7 +128,7 @@ pub(crate) fn record_name(dir: &Path, name: &str) {
         Err(_) => {}
     }
     if let Err(error) = stage_private(&path, name.as_bytes()).and_then(|()| publish(&path)) {
-        tracing::warn!(%error, "cannot write {}", path.display());
+        tracing::warn!(target: LOG_TARGET, %error, "cannot write {}", path.display());
     }
 }
 

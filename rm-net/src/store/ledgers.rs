@@ -27,6 +27,8 @@ use super::{FORMAT, millis};
 use crate::durable::{create_private, found, publish, stage_private, sync_dir};
 use crate::wire::{append_book, take_book};
 
+const LOG_TARGET: &str = "rm_net::store::ledgers";
+
 const LEDGERS: &str = "ledgers";
 const SEAL: &str = "ledgers.seal";
 
@@ -78,14 +80,14 @@ pub(super) fn save(dir: &LockedDir, saved_by: SavedBy, saved: &SavedLedgers) {
     if dir.check_owner().is_ok()
         && let Err(error) = write(dir, saved_by, saved)
     {
-        tracing::error!(%error, "cannot save counters and lock values: they will be in doubt after the next start");
+        tracing::error!(target: LOG_TARGET, %error, "cannot save counters and lock values: they will be in doubt after the next start");
     }
 }
 
 /// Removes the saved ledgers from the directory, and returns them unless they may be stale.
 pub(super) fn take(dir: &LockedDir) -> Option<(SavedBy, SavedLedgers)> {
     read_and_remove(dir).unwrap_or_else(|error| {
-        tracing::warn!(%error, "discarding the saved counters and lock values");
+        tracing::warn!(target: LOG_TARGET, %error, "discarding the saved counters and lock values");
         None
     })
 }
@@ -100,6 +102,7 @@ pub(super) fn of_standalone(
         return Some(saved);
     }
     tracing::warn!(
+        target: LOG_TARGET,
         "discarding the saved counters and lock values: another server may have changed them since"
     );
     None

@@ -23,6 +23,8 @@ use crate::renewal_hold::RenewalHold;
 use crate::server::{Server, commands};
 use crate::transport;
 
+const LOG_TARGET: &str = "rm_net::supervisor::events";
+
 /// The effects of one session's packets and ticks on the client.
 pub(super) struct ClientHandler {
     pub(super) connectivity: watch::Sender<Connectivity>,
@@ -103,7 +105,7 @@ impl ClientHandler {
             SessionEffect::Extended { deadline } => self.on_extended(domain, deadline),
             SessionEffect::Disconnected(why) => {
                 let why = self.reason(&why);
-                tracing::info!(endpoint = self.endpoint, why, "connecting again");
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, why, "connecting again");
                 self.cluster.stay_until_settled();
                 self.set(ClientPhase::Connecting {
                     last: self.reason(&why),
@@ -112,11 +114,12 @@ impl ClientHandler {
             }
             SessionEffect::Resumed => {
                 self.broke = None;
-                tracing::info!(endpoint = self.endpoint, "the session goes on");
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the session goes on");
                 self.on_connected();
             }
             SessionEffect::Ended(why) => {
                 tracing::info!(
+                    target: LOG_TARGET,
                     endpoint = self.endpoint,
                     why = why.to_string(),
                     "the session cannot go on"
@@ -136,7 +139,7 @@ impl ClientHandler {
                 );
             }
             SessionEffect::JeopardyCleared => {
-                tracing::info!(endpoint = self.endpoint, "the lease is good again");
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the lease is good again");
             }
             SessionEffect::Void(why) => {
                 let lost = if why == VoidReason::Expired {
@@ -148,6 +151,7 @@ impl ClientHandler {
                 self.withhold_renewals();
                 domain.on_creditor_down(self.peer.id, lost);
                 tracing::debug!(
+                    target: LOG_TARGET,
                     endpoint = self.endpoint,
                     why = why.to_string(),
                     "the session is over"
@@ -311,6 +315,7 @@ impl Handler for ClientHandler {
                 .send_if_modified(|now| now.on_effect(&effect));
             if matches!(effect, SessionEffect::Silent) {
                 tracing::info!(
+                    target: LOG_TARGET,
                     endpoint = self.endpoint,
                     "nothing is heard: connecting again"
                 );

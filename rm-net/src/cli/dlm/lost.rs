@@ -22,6 +22,8 @@ use super::server::{DlmContext, Ending, LOOK_AT_END};
 use crate::cli::args::{LossPolicy, OnLost};
 use crate::cli::lock::watch::LeaseWatch;
 
+const LOG_TARGET: &str = "rm_net::cli::dlm::lost";
+
 /// The longest and the shortest time between two checks of the lease.
 const CHECK_INTERVALS: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1)];
 
@@ -130,8 +132,8 @@ pub(super) fn start_command(on_lost: &LossPolicy) -> Option<Child> {
     let LossPolicy::Command(command) = on_lost else {
         return None;
     };
-    tracing::error!(command, "this host is about to lose locks");
+    tracing::error!(target: LOG_TARGET, command, "this host is about to lose locks");
     let started = Command::new("/bin/sh").args(["-c", command]).spawn();
-    let report = |error: &_| tracing::error!(command, %error, "cannot run the on-lost command");
+    let report = |error: &_| tracing::error!(target: LOG_TARGET, command, %error, "cannot run the on-lost command");
     started.inspect_err(report).ok()
 }

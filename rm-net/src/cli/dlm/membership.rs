@@ -19,6 +19,8 @@ use tokio::time::{sleep, timeout};
 
 use super::files::Files;
 
+const LOG_TARGET: &str = "rm_net::cli::dlm::membership";
+
 /// The delay before a census that follows a change, which may not have been complete.
 const RECHECK_SOON: Duration = Duration::from_secs(1);
 /// The delay between censuses otherwise. Each census sends a message to every other host.
@@ -92,7 +94,7 @@ impl LockspaceMembership {
             return;
         };
         if let Err(error) = self.files.hide(name) {
-            tracing::warn!(%error, lockspace = name, "cannot remove the files of a lockspace");
+            tracing::warn!(target: LOG_TARGET, %error, lockspace = name, "cannot remove the files of a lockspace");
         }
         shown.task.abort();
         drop(shown.task.await);
@@ -139,7 +141,7 @@ async fn follow(files: Arc<Files>, name: String, space: Lockspace, visible: watc
 async fn write(files: &Files, name: &str, is_alone: bool) {
     let mut pause = PAUSE;
     while let Err(error) = files.show(name, is_alone) {
-        tracing::warn!(%error, lockspace = name, "cannot update the files of a lockspace; retrying");
+        tracing::warn!(target: LOG_TARGET, %error, lockspace = name, "cannot update the files of a lockspace; retrying");
         sleep(pause).await;
         pause = (pause * 2).min(RECHECK);
     }

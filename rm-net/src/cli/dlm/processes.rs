@@ -12,6 +12,8 @@ use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal, test_kill_process};
 
+const LOG_TARGET: &str = "rm_net::cli::dlm::processes";
+
 /// Maximum number of running processes that can make calls on one connection.
 const PROCESSES_MAX: usize = 1024;
 
@@ -82,10 +84,12 @@ impl Processes {
         list.is_killed |= signal == Signal::KILL;
         for process in list.all.iter().filter(|process| !process.has_exited()) {
             let id = process.id;
-            tracing::error!(process = %id, ?signal, "signaling a program that is losing its locks");
+            tracing::error!(target: LOG_TARGET, process = %id, ?signal, "signaling a program that is losing its locks");
             match process.signal(signal) {
                 Ok(()) | Err(Errno::SRCH) => {}
-                Err(error) => tracing::error!(process = %id, %error, "cannot signal the program"),
+                Err(error) => {
+                    tracing::error!(target: LOG_TARGET, process = %id, %error, "cannot signal the program")
+                }
             }
         }
     }

@@ -25,6 +25,8 @@ use super::server::{DlmContext, Ending};
 use super::socket::{PacketOrigin, PacketSocket};
 use crate::cli::args::LossPolicy;
 
+const LOG_TARGET: &str = "rm_net::cli::dlm::program";
+
 /// How long a join waits for the agent to connect to a server, as it must right after its start.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -88,7 +90,7 @@ async fn enter(shared: &DlmContext, open: &packet::Open) -> Result<Lockspace, Co
     };
     if let Err(error) = shared.membership.show(&space).await {
         // Without the files, lvmlockd would conclude that no other host is in the lockspace.
-        tracing::error!(%error, "cannot create the files of a lockspace; refusing the join");
+        tracing::error!(target: LOG_TARGET, %error, "cannot create the files of a lockspace; refusing the join");
         if open.how != 0 {
             let _ = shared.leave(name, false).await;
         }
@@ -220,6 +222,7 @@ impl Program {
         }
         if self.shared.on_lost == LossPolicy::Kill && !self.processes.can_kill(caller) {
             tracing::warn!(
+                target: LOG_TARGET,
                 process = %caller,
                 "refusing a program that this agent may not signal and that has provided no kill \
                  switch; give the agent CAP_KILL"

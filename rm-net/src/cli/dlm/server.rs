@@ -24,6 +24,8 @@ use crate::cli::args::LossPolicy;
 use crate::cli::args::ServingArgs;
 use crate::cli::output::Output;
 
+const LOG_TARGET: &str = "rm_net::cli::dlm::server";
+
 /// The pause after a connection could not be accepted, such as for want of files.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a stopping agent waits for the programs that it has killed to exit.
@@ -92,7 +94,7 @@ impl DlmServer {
         if shared.on_lost != LossPolicy::Close {
             let exited = tokio::time::timeout(EXIT_TIMEOUT, shared.ending.closed()).await;
             if exited.is_err() {
-                tracing::error!("programs that hold locks are still running");
+                tracing::error!(target: LOG_TARGET, "programs that hold locks are still running");
             }
         }
         if shared.manager.holds_any() {
@@ -121,7 +123,7 @@ async fn accept(listener: DlmListener, shared: &Arc<DlmContext>) -> Infallible {
                     programs.spawn(abandon::without_unwinding(program));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a program cannot connect for locks");
+                    tracing::warn!(target: LOG_TARGET, %error, "a program cannot connect for locks");
                     tokio::time::sleep(PAUSE).await;
                 }
             },

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
+const LOG_TARGET: &str = "rm_net::cli::serve::notify";
+
 /// The server lends, or will as soon as it may; its addresses can be connected to.
 pub(super) fn ready(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
@@ -15,7 +17,9 @@ pub(super) fn ready(status: &str) {
 pub(super) fn reloading() {
     match NotifyState::monotonic_usec_now() {
         Ok(now) => tell(&[NotifyState::Reloading, now]),
-        Err(error) => tracing::warn!(%error, "cannot tell the service manager of the reload"),
+        Err(error) => {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot tell the service manager of the reload")
+        }
     }
 }
 
@@ -41,6 +45,6 @@ pub(super) fn watched_every() -> Option<Duration> {
 
 fn tell(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "cannot tell the service manager");
+        tracing::warn!(target: LOG_TARGET, %error, "cannot tell the service manager");
     }
 }

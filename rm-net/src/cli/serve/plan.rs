@@ -26,6 +26,8 @@ use crate::types::TypeList;
 #[cfg(all(feature = "etcd", feature = "tls"))]
 use crate::{TlsConfig, TlsFiles};
 
+const LOG_TARGET: &str = "rm_net::cli::serve::plan";
+
 /// Settings that make sense together.
 pub(super) struct ServePlan {
     /// Where the epoch is kept, or what saves a member a wait after a crash.
@@ -120,7 +122,7 @@ impl ServePlan {
     /// Logs what is no error and has to change all the same, and what the node does not log by itself.
     pub(super) fn remark(&self) {
         for warning in &self.setting_warnings {
-            tracing::warn!("{warning}");
+            tracing::warn!(target: LOG_TARGET, "{warning}");
         }
         for warning in &self.rule_warnings {
             // A rule that protects nothing is reported regardless of the log filter.

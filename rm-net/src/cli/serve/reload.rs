@@ -16,6 +16,8 @@ use crate::cli::signals::Signals;
 use crate::transport::Transport;
 use crate::types::TypeList;
 
+const LOG_TARGET: &str = "rm_net::cli::serve::reload";
+
 /// The context of a reload.
 pub(super) struct Reload<'a> {
     pub(super) argv: Vec<OsString>,
@@ -45,7 +47,7 @@ impl Reload<'_> {
                 Ok(newer) => *settings = newer,
                 Err(failure) => {
                     let hint = failure.hint.as_deref().unwrap_or_default();
-                    tracing::error!(error = %failure.error, hint, "settings are as before");
+                    tracing::error!(target: LOG_TARGET, error = %failure.error, hint, "settings are as before");
                 }
             }
             notify::ready(&self.status);
@@ -70,6 +72,7 @@ impl Reload<'_> {
         if plan.rules.is_open() && self.node.has_rules() {
             // A line that got lost must not open everything to everybody.
             tracing::warn!(
+                target: LOG_TARGET,
                 key = "rules",
                 "no rules are named any more: those from before stay in force until the next start"
             );
@@ -94,10 +97,10 @@ fn tell(settings: &DaemonSettings, newer: &DaemonSettings) {
         changes += 1;
         let value = told.value.as_deref().unwrap_or("unset");
         if told.is_live() {
-            tracing::info!(key = told.key, value, source = %told.source, "changed");
+            tracing::info!(target: LOG_TARGET, key = told.key, value, source = %told.source, "changed");
         } else {
-            tracing::warn!(key = told.key, value, source = %told.source, "changes at the next start");
+            tracing::warn!(target: LOG_TARGET, key = told.key, value, source = %told.source, "changes at the next start");
         }
     }
-    tracing::info!(changes, "settings read again");
+    tracing::info!(target: LOG_TARGET, changes, "settings read again");
 }

@@ -6,6 +6,8 @@ use super::event::ServeEvent;
 use crate::Node;
 use crate::cli::signals::Signals;
 
+const LOG_TARGET: &str = "rm_net::cli::serve::stop";
+
 /// Hands over what the others are to be the roots of from now on, until the time is over or another signal comes.
 pub(super) async fn hand_over(node: &Node, within: Duration, signals: &mut Signals) {
     if within.is_zero() {
@@ -17,6 +19,7 @@ pub(super) async fn hand_over(node: &Node, within: Duration, signals: &mut Signa
     };
     if !relieved {
         tracing::warn!(
+            target: LOG_TARGET,
             "the others have not taken everything over in time: what they do not know of has to wait for leases"
         );
     }

@@ -27,6 +27,8 @@ use crate::objects::wire::pb::maintenance_reply::Reply;
 use crate::objects::wire::{self, pb};
 use crate::objects::{MARK, OBJECT_TYPE};
 
+const LOG_TARGET: &str = "rm_net::objects::home::backups";
+
 /// Maximum time for which a backup pauses commits.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Maximum time between two requests of a backup.
@@ -129,7 +131,7 @@ impl DatabaseReader {
                     None => reader.back_up(),
                 };
                 if let Err(ReadFailure(code, text)) = result {
-                    tracing::warn!(caller = %reader.who, "a backup or summary has failed: {text}");
+                    tracing::warn!(target: LOG_TARGET, caller = %reader.who, "a backup or summary has failed: {text}");
                     // A failure between two requests is reported in the answer to the next one.
                     let next = || Some(reader.steps.recv_timeout(PAUSE_MAX).ok()?.1);
                     if let Some(reply) = reader.reply.take().or_else(next) {

@@ -35,6 +35,8 @@ mod future_ids;
 pub(super) mod maintenance;
 mod operator;
 
+const LOG_TARGET: &str = "rm_net::objects::home::driver";
+
 /// What was not answered is said again after so long; the pause doubles each time.
 const REMIND: Duration = Duration::from_millis(500);
 const REMIND_MAX: Duration = Duration::from_secs(30);
@@ -169,7 +171,7 @@ impl HomeDriver {
     fn finish_jobs(&mut self) {
         let jobs = self.log.unfinished_jobs();
         let jobs =
-            jobs.inspect_err(|error| tracing::error!(%error, "cannot read what is to be applied"));
+            jobs.inspect_err(|error| tracing::error!(target: LOG_TARGET, %error, "cannot read what is to be applied"));
         jobs.into_iter()
             .flatten()
             .for_each(|job| self.start_job(job));

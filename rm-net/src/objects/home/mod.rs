@@ -56,6 +56,8 @@ use self::participants::Job;
 pub(crate) use self::participants::Participants;
 pub use self::participants::{Change, Participant, Rejected};
 
+const LOG_TARGET: &str = "rm_net::objects::home";
+
 /// How often the driver checks its files and the age of its transactions.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -313,7 +315,9 @@ impl ObjectHome {
         } else {
             self.places.introduce(home, place, outlet)
         };
-        for (home, place) in introduced.inspect_err(|why| tracing::error!("{why}"))? {
+        for (home, place) in
+            introduced.inspect_err(|why| tracing::error!(target: LOG_TARGET, "{why}"))?
+        {
             self.tell(HomeEvent::Place(home, place));
         }
         let expected = introduction.owners.iter().find(|it| it.node == self.node);

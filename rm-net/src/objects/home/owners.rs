@@ -17,6 +17,8 @@ use super::driver::maintenance::Upkeep;
 use super::log::OwnerRecord;
 use crate::objects::wire::{self, pb};
 
+const LOG_TARGET: &str = "rm_net::objects::home::owners";
+
 /// How long a server with an empty database waits for its peers before it serves requests.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a starting cluster member checks whether it knows the other members.
@@ -90,12 +92,14 @@ impl DatabaseOwners {
             }
             if generation.is_some() && !is_newer {
                 tracing::error!(
+                    target: LOG_TARGET,
                     "the server '{node}' has started on another data directory, and its objects \
                      are suspended: see 'rmctl objects status'"
                 );
                 return None;
             }
             tracing::warn!(
+                target: LOG_TARGET,
                 "the object database of '{node}' was restored or replaced: that server may have \
                  lost its part of transactions that are committed here"
             );

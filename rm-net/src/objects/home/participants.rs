@@ -13,6 +13,8 @@ use thiserror::Error;
 use super::driver::HomeEvent;
 use crate::executor::Executor;
 
+const LOG_TARGET: &str = "rm_net::objects::home::participants";
+
 /// Changes that could not be made are tried again after so long; the pause doubles each time.
 const AGAIN: Duration = Duration::from_millis(100);
 const AGAIN_MAX: Duration = Duration::from_secs(30);
@@ -159,7 +161,7 @@ impl Participants {
                         let Err(error) = applied else {
                             break Input::Applied(id);
                         };
-                        tracing::error!(transaction = %id.transaction, %error, "a participant cannot make its changes: their objects stay locked");
+                        tracing::error!(target: LOG_TARGET, transaction = %id.transaction, %error, "a participant cannot make its changes: their objects stay locked");
                         tokio::time::sleep(pause).await;
                         pause = (2 * pause).min(AGAIN_MAX);
                     }

@@ -20,6 +20,8 @@ use crate::objects::outlet::{Inlet, Outlet};
 use crate::objects::wire::frame::{self, ObjectFrame, weight};
 use crate::objects::wire::{self, Said, pb};
 
+const LOG_TARGET: &str = "rm_net::objects::home::peers";
+
 /// Timeout for connecting to another object server.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum length of a server's name or address.
@@ -150,8 +152,10 @@ impl ObjectHome {
         let dialing = connection::dial(&self.transport, address);
         let opened = match tokio::time::timeout(DIAL_TIMEOUT, dialing).await {
             Ok(Ok(opened)) => opened,
-            Ok(Err(error)) => return tracing::debug!(address, %error, "cannot reach a home"),
-            Err(_) => return tracing::debug!(address, "a home does not answer"),
+            Ok(Err(error)) => {
+                return tracing::debug!(target: LOG_TARGET, address, %error, "cannot reach a home");
+            }
+            Err(_) => return tracing::debug!(target: LOG_TARGET, address, "a home does not answer"),
         };
         let who = opened.stream.server_identity();
         if let Err(why) = self.check_dialed(&who) {
@@ -180,7 +184,7 @@ impl ObjectHome {
             }
         });
         let why = why.await;
-        tracing::debug!(address, why, "connection to a home is over");
+        tracing::debug!(target: LOG_TARGET, address, why, "connection to a home is over");
     }
 
     async fn read_dialed(
@@ -210,7 +214,7 @@ impl ObjectHome {
                     ..
                 })) => {
                     let why = wire::cut(&refusal.text, TEXT_BYTES_MAX);
-                    tracing::warn!(why, "another object server refuses this server");
+                    tracing::warn!(target: LOG_TARGET, why, "another object server refuses this server");
                     self.places.note_refusal(node, why.into());
                     return Err("it refuses this home".into());
                 }

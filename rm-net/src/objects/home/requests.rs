@@ -34,6 +34,8 @@ use crate::objects::wire::pb::request::Question as WireQuestion;
 use crate::objects::wire::{self, Said, pb};
 use crate::server::RefusalLog;
 
+const LOG_TARGET: &str = "rm_net::objects::home::requests";
+
 /// How long a large frame may take to arrive once memory is reserved for it.
 const LARGE_FRAME_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum length of the reason that an operator gives for a settlement.
@@ -125,7 +127,7 @@ impl ObjectHome {
             }
         });
         let why = why.await;
-        tracing::debug!(%identity, why, "connection for objects is over");
+        tracing::debug!(target: LOG_TARGET, %identity, why, "connection for objects is over");
     }
 }
 

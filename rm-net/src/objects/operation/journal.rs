@@ -13,6 +13,8 @@ use super::OperationId;
 use super::slot::{CellWrite, JournalSlot};
 use crate::objects::{CommitError, Fate, ObjectClient, Snapshot, Transaction};
 
+const LOG_TARGET: &str = "rm_net::objects::operation::journal";
+
 /// Maximum number of entities in one read or transaction. An entity takes up to five steps.
 pub(super) const BATCH_MAX: usize = 128;
 
@@ -72,7 +74,7 @@ impl OperationJournal {
         for slot in slots.chunks(1) {
             match self.read(slot).await {
                 Err(CommitError::NotAllowed { text }) => {
-                    tracing::warn!("cannot check the journal entry of a shared entity: {text}");
+                    tracing::warn!(target: LOG_TARGET, "cannot check the journal entry of a shared entity: {text}");
                 }
                 result => permitted.extend(result?),
             }

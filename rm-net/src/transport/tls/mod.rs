@@ -41,6 +41,8 @@ mod stream;
 pub use self::files::{CertificateRole, CertificateView};
 pub(crate) use self::stream::{TlsProblem, TlsStream};
 
+const LOG_TARGET: &str = "rm_net::transport::tls";
+
 /// What both sides speak above TLS.
 const ALPN: &[u8] = b"rm/1";
 
@@ -239,11 +241,11 @@ impl TlsConfig {
         loaded.told.call_once(|| {
             for (is_refused, text) in loaded.remarks(SystemTime::now()) {
                 if is_refused {
-                    tracing::error!("{text}");
+                    tracing::error!(target: LOG_TARGET, "{text}");
                 } else {
                     // The one remark for which nobody is refused is that of an open key.
                     let file = loaded.open_key.as_ref().map(|key| key.display());
-                    tracing::warn!(file = file.map(tracing::field::display), "{text}");
+                    tracing::warn!(target: LOG_TARGET, file = file.map(tracing::field::display), "{text}");
                 }
             }
         });
@@ -297,8 +299,10 @@ impl TlsConfig {
             return;
         }
         match self.reload() {
-            Ok(()) => tracing::info!("new certificates are in use"),
-            Err(error) => tracing::error!(%error, "the new certificates are not used"),
+            Ok(()) => tracing::info!(target: LOG_TARGET, "new certificates are in use"),
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "the new certificates are not used")
+            }
         }
     }
 

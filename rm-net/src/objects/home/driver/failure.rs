@@ -8,6 +8,8 @@ use super::{Broken, HomeDriver, HomeEvent, Question, RECOVER};
 use crate::objects::home::Responder;
 use crate::objects::wire::{self, pb};
 
+const LOG_TARGET: &str = "rm_net::objects::home::driver::failure";
+
 /// Maximum number of requests that wait for one transaction whose outcome is unknown.
 const WAITING_MAX: usize = 8;
 
@@ -50,7 +52,7 @@ impl HomeDriver {
 
     /// Handles a failed write. None of the batch's messages and answers has been sent.
     pub(super) fn on_failure(&mut self, error: &rusqlite::Error) {
-        tracing::error!(%error, "cannot write to the database of objects: transactions fail until the disk works again");
+        tracing::error!(target: LOG_TARGET, %error, "cannot write to the database of objects: transactions fail until the disk works again");
         let why = self.cannot_write(error);
         for effect in std::mem::take(&mut self.effects) {
             match effect {

@@ -19,6 +19,8 @@ use crate::objects::wire::pb::maintenance_reply::Reply;
 use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{self, pb};
 
+const LOG_TARGET: &str = "rm_net::objects::home::driver::maintenance";
+
 /// How often the versions that this server and its peers have reached are saved for witnesses.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -79,7 +81,7 @@ impl HomeDriver {
             )
         });
         if let Some(message) = message.as_ref() {
-            tracing::error!("{message}");
+            tracing::error!(target: LOG_TARGET, "{message}");
         }
         face.set_suspension(self.log.generation(), message.clone());
         self.maintenance.suspension = message;

@@ -26,6 +26,8 @@ use thiserror::Error;
 use super::{FILE, Log, failure, out};
 use crate::durable::{PRIVATE_MODE, found, make_private};
 
+const LOG_TARGET: &str = "rm_net::objects::home::log::files";
+
 /// The names of the database file, its write-ahead log, and the index of that log.
 pub(super) const FILES: [&str; 3] = [FILE, "objects.db-wal", "objects.db-shm"];
 /// The name of the needs-log marker in `meta`. The marker's value is the run that wrote it.
@@ -221,7 +223,7 @@ impl Log {
         self.checkpoints.is_marked |= self.set_meta(NEEDS_LOG, out(self.run)).is_ok();
         let sql = "PRAGMA wal_checkpoint(PASSIVE)";
         if let Err(error) = self.database.query_row(sql, [], |_| Ok(())) {
-            tracing::warn!(%error, "cannot checkpoint the object database");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot checkpoint the object database");
         }
         self.delete_marker();
     }
@@ -267,7 +269,7 @@ impl Log {
                 removed.map_err(|error| failure(SQLITE_CANTOPEN, error))?;
             }
             self.database = self.files.connect()?;
-            tracing::warn!("{fault}; the server has saved its contents and created a new one");
+            tracing::warn!(target: LOG_TARGET, "{fault}; the server has saved its contents and created a new one");
         }
         Ok(true)
     }

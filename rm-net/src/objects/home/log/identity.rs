@@ -24,6 +24,8 @@ use super::{FILE, Log, home, number, out, since_2020};
 use crate::clock::stamp_now;
 use crate::durable::{publish, stage_private};
 
+const LOG_TARGET: &str = "rm_net::objects::home::log::identity";
+
 /// The file that remembers the database of a data directory.
 const WITNESS: &str = "objects.json";
 /// How far versions skip if the clock is behind them.
@@ -89,7 +91,7 @@ impl Log {
                 return log.set_complete_since(Duration::ZERO);
             }
             // A database that has data but no identity was prepared for a restore.
-            tracing::warn!("the object database was restored: later changes are lost");
+            tracing::warn!(target: LOG_TARGET, "the object database was restored: later changes are lost");
             log.begin_generation()
         })
     }
@@ -107,7 +109,7 @@ impl Log {
             return Ok(Some(owner));
         }
         let name = server.name;
-        tracing::warn!("the server was renamed: the objects {owner}:KEY are now {name}:KEY");
+        tracing::warn!(target: LOG_TARGET, "the server was renamed: the objects {owner}:KEY are now {name}:KEY");
         Ok(None)
     }
 
@@ -126,6 +128,7 @@ impl Log {
                 .is_some_and(|known| known != file)
             {
                 tracing::warn!(
+                    target: LOG_TARGET,
                     "the object database is a copy, and lacks any changes that the original has \
                      made since; versions skip ahead so that none repeats"
                 );
@@ -312,7 +315,9 @@ impl Log {
         let staged = text.and_then(|text| stage_private(&path, &text));
         match staged.and_then(|()| publish(&path)) {
             Ok(()) => self.lineage.witnessed = Some(record),
-            Err(error) => tracing::warn!(%error, "cannot write {}", path.display()),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "cannot write {}", path.display())
+            }
         }
     }
 

@@ -9,6 +9,8 @@ use super::{DONE, Log, REFUSED, number, out};
 use crate::clock::stamp_now;
 use crate::objects::wire::{self, pb};
 
+const LOG_TARGET: &str = "rm_net::objects::home::log::outcomes";
+
 /// The outcomes that are kept.
 const OUTCOMES_MAX: i64 = 1_000_000;
 /// So many are forgotten at once.
@@ -42,6 +44,7 @@ impl Log {
             return Ok(());
         }
         tracing::warn!(
+            target: LOG_TARGET,
             "the horizon of transaction outcomes was in the future: resetting it to the present"
         );
         let sql = "DELETE FROM outcomes WHERE version = ? AND stamp NOT BETWEEN 0 AND ?";
