@@ -10,6 +10,9 @@ use thiserror::Error;
 
 use crate::address::AddressError;
 
+#[cfg(feature = "etcd")]
+pub(crate) mod etcd;
+
 /// The message of errors about a client, node or operator that a forked child has inherited.
 pub(crate) const INHERITED: &str = "the connection was inherited through fork and belongs to the parent process: connect again in this process";
 
@@ -85,7 +88,7 @@ pub enum StartError {
     /// The coordinator cannot be used like that.
     #[cfg(feature = "etcd")]
     #[error(transparent)]
-    Coordinator(#[from] crate::coordinator::CoordinatorError),
+    Coordinator(#[from] etcd::CoordinatorError),
     /// The facts that others are to be told of this node cannot be.
     #[error("this node cannot be a member like that: {0}")]
     Member(#[from] rm_core::view::BadView),

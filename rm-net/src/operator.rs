@@ -20,21 +20,14 @@ use tokio_util::codec::{Decoder as _, Encoder as _};
 use crate::clock::BootClock;
 use crate::error::{ConnectError, InspectError};
 use crate::frame::PacketCodec;
+use crate::peer::role::OPERATOR_PREFIX;
 use crate::process_identity::{fresh_ticket, host_name};
 use crate::transport::{self, Stream, Transport};
 
 /// An answer comes within so long, or not at all.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// What operators' names begin with: by that a server knows them before they have asked anything.
-const OPERATOR: &str = "operator@";
 /// Nothing is borrowed, so nothing is ever said in sequence.
 const WINDOW: Window = Window { items: 1, bytes: 1 };
-
-/// Returns whether somebody of that name only asks and orders. A server always has a file for it, and lends it nothing, so that it
-/// is on no list of borrowers.
-pub(crate) fn is_operator(name: &[u8]) -> bool {
-    name.starts_with(OPERATOR.as_bytes())
-}
 
 /// A connection to one server.
 ///
@@ -122,7 +115,7 @@ impl Operator {
         let now = BootClock::new().now();
         let ticket = fresh_ticket();
         let config = DebtorConfig {
-            name: format!("{OPERATOR}{}/{}", host_name(), std::process::id()).into_bytes(),
+            name: format!("{OPERATOR_PREFIX}{}/{}", host_name(), std::process::id()).into_bytes(),
             boot: ticket.boot(),
             ticket,
             session: 1,

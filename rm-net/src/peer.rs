@@ -46,6 +46,7 @@ use crate::frame::PacketCodec;
 use crate::standing::NodeStanding;
 
 mod alarm;
+pub(crate) mod role;
 mod session_task;
 mod writing;
 

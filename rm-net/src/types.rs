@@ -14,6 +14,11 @@ use rm_dlm::{CounterType, DlmType};
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, IdRangeType, SemaphoreType, SequenceType};
 
+/// The type ID that stands for objects in access rules.
+pub(crate) const OBJECT_TYPE: TypeId = TypeId(7);
+/// The type name that stands for objects in access rules.
+pub(crate) const OBJECT_TYPE_NAME: &str = "object";
+
 /// The registration of a type of this project. These are registered by their own crates, which have compiled all that is generic
 /// in them.
 type Own = fn(Domain) -> Domain;
@@ -53,8 +58,8 @@ impl TypeList {
     #[cfg(feature = "cli")]
     pub(crate) fn id_of(&self, name: &str) -> Option<TypeId> {
         #[cfg(feature = "txn")]
-        if name == crate::objects::OBJECT_TYPE_NAME {
-            return Some(crate::objects::OBJECT_TYPE);
+        if name == OBJECT_TYPE_NAME {
+            return Some(OBJECT_TYPE);
         }
         let mut all = self.by_id.iter();
         all.find(|(_, (known, _))| *known == name)

@@ -24,7 +24,7 @@ use toml::Spanned;
 pub(crate) use self::lint::RuleContext;
 use super::exit::{Exit, Failure};
 use super::text_file;
-use crate::objects::OBJECT_TYPE_NAME;
+use crate::types::OBJECT_TYPE_NAME;
 use crate::types::TypeList;
 
 mod lint;

@@ -25,10 +25,11 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::config::{CoordinatorError, EtcdConfig};
+use super::config::EtcdConfig;
 use super::generated as pb;
 use super::keys::KeyLayout;
 use super::value;
+use crate::error::etcd::CoordinatorError;
 
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const COMPACT: &str = "/etcdserverpb.KV/Compact";

@@ -28,11 +28,12 @@ use tonic::Streaming;
 
 use super::client::{EtcdClient, EtcdConnection};
 use super::compaction::Compaction;
-use super::config::{CoordinatorError, EtcdConfig};
+use super::config::EtcdConfig;
 use super::generated::WatchResponse;
 use super::mirror::Mirror;
 use super::state::State;
 use crate::clock::BootClock;
+use crate::error::etcd::CoordinatorError;
 use crate::store::{MemberDir, first_epoch};
 
 const LOG_TARGET: &str = "rm_net::coordinator::driver";

@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use super::client::EtcdConnection;
-use super::config::{CoordinatorError, EtcdConfig};
+use super::config::EtcdConfig;
 use super::driver::EtcdCoordinator;
 use super::generated::StatusResponse;
+use crate::error::etcd::CoordinatorError;
 use crate::transport::is_loopback;
 
 /// The versions without any fault that is known.

@@ -68,10 +68,11 @@ mod status;
 #[doc(hidden)]
 pub mod value;
 
-pub use self::config::{CLUSTER_BYTES_MAX, CoordinatorError, ENDPOINTS_MAX, EtcdConfig, EtcdTls};
+pub use self::config::{EtcdConfig, EtcdTls};
 #[doc(hidden)]
 pub use self::driver::{Departure, EtcdCoordinator, EtcdHandle, NodeRecord};
 pub use self::health::EndpointHealth;
 #[doc(hidden)]
 pub use self::state::State;
 pub(crate) use self::status::tell;
+pub use crate::error::etcd::{CLUSTER_BYTES_MAX, CoordinatorError, ENDPOINTS_MAX};

@@ -8,10 +8,11 @@ use std::time::Duration;
 use rm_core::inspect::{CoordinatorView, WARNINGS_MAX};
 use tokio::sync::watch;
 
-use super::config::{CoordinatorError, EtcdConfig};
+use super::config::EtcdConfig;
 use super::driver::EtcdCoordinator;
 use super::health::EndpointHealth;
 use super::state::State;
+use crate::error::etcd::CoordinatorError;
 use crate::operator_state::OperatorState;
 
 const LOG_TARGET: &str = "rm_net::coordinator::status";

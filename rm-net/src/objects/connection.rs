@@ -17,20 +17,14 @@ use super::outlet::Inlet;
 use super::wire::frame::{self, ObjectFrame};
 use crate::error::ConnectError;
 use crate::frame::PacketCodec;
+use crate::peer::role::OBJECTS_PREFIX;
 use crate::process_identity::{fresh_ticket, host_name};
 use crate::transport::{Stream, Transport};
 
-/// What the names begin with of those who come for objects.
-const NAME: &str = "objects@";
 /// A side that says nothing for so long is gone.
 const SILENCE: Duration = Duration::from_secs(10);
 /// So much is read at once.
 const READ_BYTES: usize = 64 << 10;
-/// Returns whether somebody of that name comes for objects.
-#[cfg(feature = "objects")]
-pub(crate) fn is_for_objects(name: &[u8]) -> bool {
-    name.starts_with(NAME.as_bytes())
-}
 
 /// A connection that was welcomed, and what was read behind the welcome.
 pub(crate) struct WelcomedConnection {
@@ -54,7 +48,7 @@ pub(crate) async fn dial(
     let ticket = fresh_ticket();
     let hello = Hello {
         version: WIRE_VERSION,
-        name: format!("{NAME}{}/{}", host_name(), std::process::id()).into_bytes(),
+        name: format!("{OBJECTS_PREFIX}{}/{}", host_name(), std::process::id()).into_bytes(),
         boot: ticket.boot(),
         ticket,
         session: 1,

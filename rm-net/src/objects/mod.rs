@@ -8,8 +8,6 @@ use core::fmt;
 use core::str::FromStr;
 use std::sync::Arc;
 
-#[cfg(any(feature = "cli", feature = "objects"))]
-use rm_core::id::TypeId;
 use rm_txn::{BadKey, KEY_BYTES_MAX, Key};
 use thiserror::Error;
 
@@ -43,8 +41,6 @@ pub(crate) mod wire;
 
 pub use self::admin::Fate;
 pub(crate) use self::client::ObjectClient;
-#[cfg(feature = "objects")]
-pub(crate) use self::connection::is_for_objects;
 pub use self::error::CommitError;
 pub use self::fencing::Hold;
 #[cfg(feature = "objects")]
@@ -52,13 +48,6 @@ pub use self::home::{Change, Participant, Rejected};
 pub use self::marks::Mark;
 pub use self::snapshot::Snapshot;
 pub use self::transaction::{Committed, Transaction};
-
-/// The number by which rules know objects.
-#[cfg(any(feature = "cli", feature = "objects"))]
-pub(crate) const OBJECT_TYPE: TypeId = TypeId(7);
-/// The type of objects in rules.
-#[cfg(feature = "cli")]
-pub(crate) const OBJECT_TYPE_NAME: &str = "object";
 
 /// What the keys of locks' marks begin with. Clients can name no such object.
 pub(crate) const MARK: &[u8] = b"\0lock/";

@@ -20,8 +20,8 @@ use crate::clock::stamp_now;
 use crate::connection::{PendingConnection, say_and_close};
 use crate::connection_limiter::ConnectionPermit;
 use crate::frame::PacketCodec;
-use crate::operator::is_operator;
 use crate::peer::Peer;
+use crate::peer::role::is_operator;
 use crate::transport::{Caller, Unopened};
 
 const LOG_TARGET: &str = "rm_net::server::admission";
@@ -76,7 +76,7 @@ impl Server {
                 }
                 #[cfg(feature = "objects")]
                 if let Body::Hello(hello) = &packet.body
-                    && crate::objects::is_for_objects(&hello.name)
+                    && crate::peer::role::is_for_objects(&hello.name)
                 {
                     return self.serve_objects(packet, pending, permit).await;
                 }

@@ -11,7 +11,7 @@ use rm_core::time::Time;
 
 use super::Server;
 use crate::clock::stamp_now;
-use crate::operator::is_operator;
+use crate::peer::role::is_operator;
 use crate::peer::{Conduct, Handler, Peer};
 
 const LOG_TARGET: &str = "rm_net::server::events";

@@ -11,7 +11,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::Server;
 use super::access::CallerRole;
-use crate::operator::is_operator;
+use crate::peer::role::is_operator;
 
 const LOG_TARGET: &str = "rm_net::server::files";
 
@@ -69,7 +69,7 @@ fn has_reserve(name: &[u8], role: CallerRole, left: u64) -> bool {
         // Object connections of operators and programs have the same name, so they get only the
         // first half of the reserve.
         #[cfg(feature = "objects")]
-        CallerRole::Operator if crate::objects::is_for_objects(name) => left > KEPT / 2,
+        CallerRole::Operator if crate::peer::role::is_for_objects(name) => left > KEPT / 2,
         CallerRole::Operator => is_operator(name),
     }
 }

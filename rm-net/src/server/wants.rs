@@ -11,8 +11,8 @@ use rm_core::runtime::{Domain, Host as _, Quota};
 use rm_core::session::packet::Item;
 
 use super::Server;
-use crate::operator::is_operator;
 use crate::peer::Peer;
+use crate::peer::role::is_operator;
 
 /// Wants of all sessions that wait at once, where nobody said otherwise; more are refused.
 pub(super) const WANTS_MAX: u64 = 4_194_304;

@@ -15,12 +15,15 @@ use rm_dlm::packet::{SOCKET_VARIABLE, VERSION};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::NO_DAEMON;
 use super::files::Files;
 use super::socket::DlmCaller;
 use crate::cli::args::{DlmArgs, DlmCommand, default_dlm_socket};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::output::{self, Output, hex, readable};
+
+/// The hint for a daemon that does not answer.
+const NO_DAEMON: &str =
+    "start 'rmd --agent --dlm' on this host, or name its socket with --socket or RM_DLM_SOCKET";
 
 /// The directory where the kernel shows its configuration.
 const CONFIG: &str = "/sys/kernel/config";

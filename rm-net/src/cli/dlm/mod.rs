@@ -12,7 +12,6 @@
 //! socket      Unix sockets of packets
 //! ```
 
-use self::files::HOST_NUMBER;
 pub(in crate::cli) use self::server::DlmServer;
 
 mod abandon;
@@ -24,7 +23,3 @@ mod processes;
 mod program;
 mod server;
 mod socket;
-
-/// Says what to do about a daemon that does not answer.
-const NO_DAEMON: &str =
-    "start 'rmd --agent --dlm' on this host, or name its socket with --socket or RM_DLM_SOCKET";

@@ -19,6 +19,7 @@ use rustix::net::SendFlags;
 use rustix::process::Pid;
 use tokio::sync::oneshot;
 
+use super::files::HOST_NUMBER;
 use super::lost;
 use super::processes::Processes;
 use super::server::{DlmContext, Ending};
@@ -279,7 +280,7 @@ impl Program {
     /// Releases what processes of this host left behind. Another host does that for its own.
     fn purge(&self, call: packet::Purge) -> Result<u64, Code> {
         let process = u32::try_from(call.process).map_err(|_| Code::Invalid)?;
-        if call.node != 0 && call.node != super::HOST_NUMBER {
+        if call.node != 0 && call.node != HOST_NUMBER {
             return Err(Code::Invalid);
         }
         self.session.purge(process);

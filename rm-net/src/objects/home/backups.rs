@@ -21,11 +21,12 @@ use rm_txn::KEY_BYTES_MAX;
 
 use super::log::DatabaseSnapshot;
 use super::{ObjectHome, Responder};
+use crate::objects::MARK;
 use crate::objects::wire::pb::backup_step::Kind;
 use crate::objects::wire::pb::failure::Code;
 use crate::objects::wire::pb::maintenance_reply::Reply;
 use crate::objects::wire::{self, pb};
-use crate::objects::{MARK, OBJECT_TYPE};
+use crate::types::OBJECT_TYPE;
 
 const LOG_TARGET: &str = "rm_net::objects::home::backups";
 

@@ -22,11 +22,12 @@ use super::ObjectHome;
 use super::driver::HomeEvent;
 use super::submitters::OwnedTransaction;
 use crate::clock::{look_at_clock, stamp_now};
+use crate::objects::marks;
 use crate::objects::operation::JournalEntry;
 use crate::objects::operation::slot::JOURNAL_PREFIX;
 use crate::objects::wire::pb;
 use crate::objects::wire::pb::failure::Code;
-use crate::objects::{OBJECT_TYPE, marks};
+use crate::types::OBJECT_TYPE;
 
 /// The code and text of a refused request.
 pub(super) type Denial = (Code, String);

@@ -12,8 +12,9 @@ use tokio::time::Instant;
 use super::ObjectHome;
 use super::driver::Submission;
 use crate::clock::stamp_now;
+use crate::objects::marks;
 use crate::objects::wire::{self, pb};
-use crate::objects::{OBJECT_TYPE, marks};
+use crate::types::OBJECT_TYPE;
 
 /// No transaction waits for longer: what others have done beside it is kept as long as it waits.
 const WITHIN_MAX: Duration = Duration::from_secs(10 * 60);

@@ -1,0 +1,21 @@
+//! The role of a caller, which the prefix of its name announces before it sends a request.
+
+/// Prefix of the names of operator connections.
+pub(crate) const OPERATOR_PREFIX: &str = "operator@";
+/// Prefix of the names of object connections.
+#[cfg(feature = "txn")]
+pub(crate) const OBJECTS_PREFIX: &str = "objects@";
+
+/// Returns `true` if the caller only sends queries and commands.
+///
+/// A server reserves file descriptors for such callers. It lends them nothing, so they never
+/// appear in the list of borrowers.
+pub(crate) fn is_operator(name: &[u8]) -> bool {
+    name.starts_with(OPERATOR_PREFIX.as_bytes())
+}
+
+/// Returns `true` if the caller speaks the object protocol.
+#[cfg(feature = "objects")]
+pub(crate) fn is_for_objects(name: &[u8]) -> bool {
+    name.starts_with(OBJECTS_PREFIX.as_bytes())
+}
