@@ -25,74 +25,40 @@
 
 #[cfg(all(feature = "cli", unix))]
 #[doc(hidden)]
-pub mod cli;
-pub mod client;
-#[doc(hidden)]
-pub mod clock;
-#[cfg(feature = "etcd")]
-pub mod coordinator;
-pub mod error;
-pub mod fenced_file;
-#[doc(hidden)]
-pub mod frame;
-pub mod node;
-#[cfg(feature = "txn")]
-pub mod objects;
-pub mod operator;
-#[cfg(feature = "metrics")]
-pub mod telemetry;
-#[cfg(all(feature = "testing", unix))]
-#[doc(hidden)]
-pub mod testing;
-#[cfg(feature = "tower")]
-pub mod tower;
-pub mod transport;
-#[doc(hidden)]
-pub mod wire;
-
-mod access_rules;
-mod address;
-mod backoff;
-mod busy_poll;
-mod cluster_sessions;
-mod connection;
-mod connection_limiter;
-mod context;
-mod domain;
-mod durable;
-mod executor;
-mod hold_checks;
-#[cfg(all(feature = "http", unix))]
-mod http;
-mod inquiry;
-mod list_scan;
-mod locks;
-mod maintenance;
-#[cfg(feature = "etcd")]
-mod member;
-mod operator_state;
-mod peer;
-mod peer_table;
-mod process_identity;
-mod renewal_hold;
-mod self_connections;
-mod server;
-mod standing;
-mod store;
-mod supervisor;
-mod suspend;
-mod types;
-
+pub use rm_cli as cli;
+#[cfg(all(feature = "cli", unix))]
+#[doc(inline)]
+pub use rm_cli::Daemon;
 #[cfg(feature = "dlm")]
 pub use rm_dlm as dlm;
-
-pub use self::busy_poll::set_busy_poll;
-#[cfg(all(feature = "cli", unix))]
-pub use self::cli::Daemon;
-pub use self::client::{Client, ClientBuilder, DEFAULT_ENDPOINT};
-pub use self::error::{ConnectError, InspectError, StartError};
-pub use self::node::{Node, NodeBuilder, StopReport};
-pub use self::operator::Operator;
-pub use self::transport::{Address, AddressError, Transport};
+#[doc(hidden)]
+pub use rm_node::clock;
+#[cfg(feature = "etcd")]
+#[doc(inline)]
+pub use rm_node::etcd;
+#[cfg(feature = "etcd")]
+#[doc(hidden)]
+pub use rm_node::etcd as coordinator;
+#[cfg(feature = "txn")]
+#[doc(inline)]
+pub use rm_node::objects;
+#[cfg(feature = "metrics")]
+#[doc(inline)]
+pub use rm_node::telemetry;
+#[cfg(all(feature = "testing", unix))]
+#[doc(hidden)]
+pub use rm_node::testing;
+#[cfg(feature = "tower")]
+#[doc(inline)]
+pub use rm_node::tower;
+#[doc(inline)]
+pub use rm_node::{
+    Address, AddressError, Client, ClientBuilder, ConnectError, DEFAULT_ENDPOINT, InspectError,
+    Node, NodeBuilder, Operator, StartError, StopReport, Transport, client, error, fenced_file,
+    node, operator, set_busy_poll, transport,
+};
 #[cfg(feature = "tls")]
-pub use self::transport::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
+#[doc(inline)]
+pub use rm_node::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
+#[doc(hidden)]
+pub use rm_wire::{self as wire, frame};

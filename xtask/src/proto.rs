@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 
 /// Each schema, and the file that is made from it.
 const SCHEMAS: [(&str, &str); 3] = [
-    ("rm-net/proto/rm.proto", "rm-net/src/wire/generated.rs"),
+    ("rm-net/proto/rm.proto", "rm-net/wire/src/generated.rs"),
     (
         "rm-net/proto/etcd.proto",
-        "rm-net/src/coordinator/generated.rs",
+        "rm-net/node/src/etcd/generated.rs",
     ),
     (
         "rm-net/proto/objects.proto",
-        "rm-net/src/objects/generated.rs",
+        "rm-net/node/src/objects/generated.rs",
     ),
 ];
 

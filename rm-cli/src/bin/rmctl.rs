@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    rm_net::cli::rmctl()
+    rm_cli::rmctl()
 }

@@ -2,7 +2,7 @@
 
 /// The layer for `tower`, in a router of `axum`.
 #[cfg(doctest)]
-#[doc = include_str!("../../../rm-net/src/tower_example.md")]
+#[doc = include_str!("../../../rm-net/node/src/tower_example.md")]
 struct Tower;
 
 /// Fencing in SQL, with SQLite.

@@ -1,0 +1,148 @@
+//! Unix sockets of sequenced packets, for a runtime of `tokio`, which knows those of streams.
+
+use std::io::{self, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::os::unix::net as sync;
+use std::path::Path;
+
+use rm_node::internal::{SocketFile, place};
+use rustix::io::Errno;
+use rustix::net::{
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, SocketAddrUnix,
+    SocketFlags, SocketType, bind, listen, recvmsg, send, socket_with, sockopt,
+};
+use rustix::process::Pid;
+use tokio::io::Interest;
+use tokio::net::{UnixListener, UnixStream};
+
+/// Connections that wait to be accepted.
+const BACKLOG: i32 = 128;
+
+/// A socket that programs connect to. Its file goes with it.
+#[derive(Debug)]
+pub(crate) struct DlmListener {
+    socket: UnixListener,
+    _file: SocketFile,
+}
+
+impl DlmListener {
+    pub(crate) async fn bind(path: &Path, mode: u32) -> io::Result<Self> {
+        let bound = |path: &Path| {
+            let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+            let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
+            bind(&socket, &SocketAddrUnix::new(path)?)?;
+            Ok(socket)
+        };
+        let (socket, file): (OwnedFd, _) = place(path, mode, bound).await?;
+        listen(&socket, BACKLOG)?;
+        Ok(Self {
+            socket: UnixListener::from_std(sync::UnixListener::from(socket))?,
+            _file: file,
+        })
+    }
+
+    pub(crate) async fn accept(&self) -> io::Result<PacketSocket> {
+        let (socket, _) = self.socket.accept().await?;
+        sockopt::set_socket_passcred(&socket, true)?;
+        Ok(PacketSocket(socket))
+    }
+}
+
+/// A connection with a program. A read takes one packet, and a write makes one.
+#[derive(Debug)]
+pub(crate) struct PacketSocket(UnixStream);
+
+impl PacketSocket {
+    /// The process at the other end.
+    pub(crate) fn process(&self) -> io::Result<Pid> {
+        let process = self.0.peer_cred()?.pid().and_then(Pid::from_raw);
+        process.ok_or_else(|| io::Error::other("the program is in another world of processes"))
+    }
+
+    /// The next packet, as far as it has room. An empty one: the other end has closed.
+    pub(crate) async fn receive<'a>(&self, room: &'a mut [u8]) -> io::Result<&'a [u8]> {
+        loop {
+            self.0.readable().await?;
+            match self.0.try_read(room) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => {
+                    let len = read?;
+                    return Ok(&room[..len]);
+                }
+            }
+        }
+    }
+
+    /// Receives a packet like [`receive`](Self::receive), and returns its origin too.
+    pub(crate) async fn receive_from<'a>(
+        &self,
+        room: &'a mut [u8],
+    ) -> io::Result<(&'a [u8], PacketOrigin)> {
+        let receive = || {
+            let mut control =
+                [MaybeUninit::uninit(); rustix::cmsg_space!(ScmCredentials(1), ScmRights(2))];
+            let mut control = RecvAncillaryBuffer::new(&mut control);
+            let packet = &mut [IoSliceMut::new(room)];
+            let received = recvmsg(&self.0, packet, &mut control, RecvFlags::CMSG_CLOEXEC)?;
+            let mut origin = PacketOrigin::default();
+            control.drain().for_each(|message| origin.add(message));
+            Ok((received.bytes, origin))
+        };
+        let (len, origin) = self.0.async_io(Interest::READABLE, receive).await?;
+        Ok((&room[..len], origin))
+    }
+
+    /// Sends a packet, and waits while the other end reads none.
+    pub(crate) async fn send(&self, packet: &[u8]) -> io::Result<()> {
+        loop {
+            self.0.writable().await?;
+            match self.0.try_write(packet) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                written => return written.map(drop),
+            }
+        }
+    }
+}
+
+/// The sender of a packet, and the descriptors that it attached.
+#[derive(Debug, Default)]
+pub(crate) struct PacketOrigin {
+    pub(crate) process: Option<Pid>,
+    pub(crate) descriptors: Vec<OwnedFd>,
+}
+
+impl PacketOrigin {
+    fn add(&mut self, message: RecvAncillaryMessage<'_>) {
+        match message {
+            RecvAncillaryMessage::ScmCredentials(sender) => self.process = Some(sender.pid),
+            RecvAncillaryMessage::ScmRights(descriptors) => self.descriptors.extend(descriptors),
+            _ => {}
+        }
+    }
+}
+
+/// A connection of a command to the daemon, for one call after the other.
+#[derive(Debug)]
+pub(crate) struct DlmCaller(OwnedFd);
+
+impl DlmCaller {
+    pub(crate) fn connect(path: &Path) -> io::Result<Self> {
+        let flags = SocketFlags::CLOEXEC;
+        let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
+        rustix::net::connect(&socket, &SocketAddrUnix::new(path)?)?;
+        Ok(Self(socket))
+    }
+
+    /// Sends a packet, and returns the answer.
+    pub(crate) fn call<'a>(&self, packet: &[u8], room: &'a mut [u8]) -> io::Result<&'a [u8]> {
+        send(&self.0, packet, SendFlags::NOSIGNAL)?;
+        let len = loop {
+            match rustix::io::read(&self.0, &mut *room) {
+                Err(Errno::INTR) => {}
+                read => break read?,
+            }
+        };
+        Ok(&room[..len])
+    }
+}

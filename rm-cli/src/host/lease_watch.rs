@@ -1,0 +1,287 @@
+//! The decision when to warn, end or kill the command, which follows from how long the locks are still good.
+//!
+//! **Invariants.** The command is told to end an eighth of a lease before the locks are lost, and killed when they
+//! are: nobody else can have them before. Time comes in as an argument. It is asked for at least every
+//! 250 ms, whatever the runtime's timers say: those stand still while the machine sleeps.
+//!
+//! An operation's command can also have a time limit. It gets SIGTERM at the limit, never earlier,
+//! and SIGKILL after a grace period, during which the locks are still held.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::args::OnLost;
+
+/// The longest time between two looks.
+const LOOK_MAX: Duration = Duration::from_millis(250);
+/// The shortest: a timer is no more exact.
+const LOOK_MIN: Duration = Duration::from_millis(1);
+
+/// The state of a running command's locks.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaseWatch {
+    on_lost: OnLost,
+    lease: Duration,
+    /// The longest remaining validity that the locks have had so far.
+    longest_validity: Duration,
+    stage: LeaseHealth,
+    is_operation: bool,
+    /// How long the command may run.
+    limit: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum LeaseHealth {
+    Good,
+    AboutToBeLost,
+    Lost,
+}
+
+/// The action to take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WatchAction {
+    /// What the command's process group gets.
+    pub(crate) signal: Option<Signal>,
+    /// What people are told.
+    pub(crate) notice: &'static str,
+}
+
+impl LeaseWatch {
+    /// For locks under a lease of this length.
+    pub(crate) fn new(on_lost: OnLost, lease: Duration) -> Self {
+        Self {
+            on_lost,
+            lease,
+            longest_validity: Duration::ZERO,
+            stage: LeaseHealth::Good,
+            is_operation: false,
+            limit: None,
+        }
+    }
+
+    /// Creates the watch for an operation's command, which may run for `limit`.
+    pub(crate) fn for_operation(lease: Duration, limit: Option<Duration>) -> Self {
+        Self {
+            is_operation: true,
+            limit,
+            ..Self::new(OnLost::Kill, lease)
+        }
+    }
+
+    /// Returns `true` if processes that outlive the command must be killed.
+    pub(crate) fn must_kill(&self) -> bool {
+        self.is_lost() && self.on_lost == OnLost::Kill
+    }
+
+    /// Returns whether the locks were lost, or were about to be and the command was told to end.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.stage != LeaseHealth::Good
+    }
+
+    /// Returns whether the locks were lost for good: nothing can change any more.
+    pub(crate) fn is_over(&self) -> bool {
+        self.stage == LeaseHealth::Lost
+    }
+
+    /// Decides what to do now that the locks are good for `left`; `None`: for ever.
+    pub(crate) fn look(&mut self, left: Option<Duration>) -> Option<WatchAction> {
+        self.longest_validity = self.longest_validity.max(left.unwrap_or_default());
+        let stage = match left {
+            Some(Duration::ZERO) => LeaseHealth::Lost,
+            Some(left) if left <= self.margin() => LeaseHealth::AboutToBeLost,
+            _ => LeaseHealth::Good,
+        };
+        if stage < self.stage {
+            // The server is back. But a command that was told to end was told for good.
+            let may_go_on = self.on_lost == OnLost::Notify && self.stage != LeaseHealth::Lost;
+            if may_go_on {
+                self.stage = stage;
+            }
+            return None;
+        }
+        if stage == self.stage {
+            return None;
+        }
+        self.stage = stage;
+        Some(self.action())
+    }
+
+    /// Returns how long before the deadline the command is warned.
+    ///
+    /// A relay grants no more validity than it has itself, which can be far less than the lease
+    /// that it announces. The margin must stay below the validity that healthy renewals maintain.
+    fn margin(&self) -> Duration {
+        (self.lease / 8).min(self.longest_validity / 4)
+    }
+
+    fn action(&self) -> WatchAction {
+        let is_lost = self.stage == LeaseHealth::Lost;
+        let signal = match self.on_lost {
+            OnLost::Kill if is_lost => Some(Signal::KILL),
+            OnLost::Kill | OnLost::Term => Some(Signal::TERM),
+            OnLost::Notify => None,
+        };
+        let notice = match (self.on_lost, is_lost) {
+            _ if self.is_operation && is_lost => "the operation is over: killing the command",
+            _ if self.is_operation => {
+                "the operation is about to lose a lock: telling the command to end"
+            }
+            (OnLost::Kill, true) => "the lock is lost: killing the command",
+            (OnLost::Term, true) => "the lock is lost: the command was told to end",
+            (OnLost::Notify, true) => "the lock is lost: the command goes on without it",
+            (OnLost::Kill | OnLost::Term, false) => {
+                "the server does not answer and the lock is about to be lost: telling the command to end"
+            }
+            (OnLost::Notify, false) => {
+                "the server does not answer and the lock is about to be lost"
+            }
+        };
+        WatchAction { signal, notice }
+    }
+
+    /// The time to wait before the next look.
+    pub(crate) fn pause(&self, left: Option<Duration>) -> Duration {
+        let left = left.unwrap_or(LOOK_MAX);
+        let to_next = match self.stage {
+            LeaseHealth::Good => left.saturating_sub(self.margin()),
+            LeaseHealth::AboutToBeLost => left,
+            LeaseHealth::Lost => LOOK_MAX,
+        };
+        to_next.clamp(LOOK_MIN, LOOK_MAX)
+    }
+
+    /// Returns the running times at which the command gets SIGTERM and SIGKILL.
+    fn limits(&self) -> Option<(Duration, Duration)> {
+        let limit = self.limit?;
+        Some((limit, limit.saturating_add(limit.min(self.lease) / 8)))
+    }
+
+    /// Decides what to do now that the command has run for `elapsed`.
+    pub(crate) fn check_limit(&mut self, elapsed: Duration) -> Option<WatchAction> {
+        let (term, kill) = self.limits()?;
+        let (signal, notice) = if elapsed >= term && self.stage == LeaseHealth::Good {
+            self.stage = LeaseHealth::AboutToBeLost;
+            let notice = "the time limit is reached: telling the command to end";
+            (Signal::TERM, notice)
+        } else if elapsed >= kill && self.stage == LeaseHealth::AboutToBeLost {
+            self.stage = LeaseHealth::Lost;
+            let notice = "the time limit is exceeded: killing the command";
+            (Signal::KILL, notice)
+        } else {
+            return None;
+        };
+        let signal = Some(signal);
+        Some(WatchAction { signal, notice })
+    }
+
+    /// Returns how long to wait before the next call of [`check_limit`](Self::check_limit).
+    pub(crate) fn limit_pause(&self, elapsed: Duration) -> Duration {
+        let due = match (self.limits(), self.stage) {
+            (Some((term, _)), LeaseHealth::Good) => term,
+            (Some((_, kill)), LeaseHealth::AboutToBeLost) => kill,
+            (None, _) | (_, LeaseHealth::Lost) => return LOOK_MAX,
+        };
+        due.saturating_sub(elapsed).clamp(LOOK_MIN, LOOK_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE: Duration = Duration::from_secs(8);
+
+    fn secs(secs: f64) -> Option<Duration> {
+        Some(Duration::from_secs_f64(secs))
+    }
+
+    /// Returns a watch that has seen a full lease.
+    fn renewed(on_lost: OnLost) -> LeaseWatch {
+        let mut watch = LeaseWatch::new(on_lost, LEASE);
+        assert_eq!(watch.look(Some(LEASE)), None);
+        watch
+    }
+
+    fn signal(watch: &mut LeaseWatch, left: Option<Duration>) -> Option<Signal> {
+        watch.look(left).and_then(|action| action.signal)
+    }
+
+    #[test]
+    fn a_command_gets_term_an_eighth_before_the_end_and_kill_at_the_end_each_once() {
+        let mut watch = renewed(OnLost::Kill);
+        assert_eq!(signal(&mut watch, secs(1.1)), None);
+        assert!(!watch.is_lost());
+        assert_eq!(signal(&mut watch, secs(1.0)), Some(Signal::TERM));
+        assert_eq!(signal(&mut watch, secs(0.5)), None);
+        assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::KILL));
+        assert_eq!(signal(&mut watch, secs(0.0)), None);
+        assert!(watch.is_lost());
+    }
+
+    #[test]
+    fn a_command_whose_lock_is_found_lost_is_killed_at_once() {
+        let mut watch = renewed(OnLost::Kill);
+        assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::KILL));
+    }
+
+    #[test]
+    fn with_term_nothing_is_killed() {
+        let mut watch = renewed(OnLost::Term);
+        assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
+        assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::TERM));
+    }
+
+    #[test]
+    fn with_notify_people_are_told_and_a_server_that_comes_back_in_time_is_forgiven() {
+        let mut watch = renewed(OnLost::Notify);
+        assert_eq!(
+            watch.look(secs(0.5)).map(|action| action.signal),
+            Some(None)
+        );
+        assert!(watch.is_lost());
+        assert_eq!(watch.look(secs(8.0)), None);
+        assert!(!watch.is_lost());
+        assert!(watch.look(secs(0.0)).is_some());
+        assert!(watch.is_lost());
+    }
+
+    #[test]
+    fn a_command_that_was_told_to_end_counts_as_lost_even_if_the_server_comes_back() {
+        let mut watch = renewed(OnLost::Kill);
+        assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
+        assert_eq!(watch.look(secs(8.0)), None);
+        assert!(watch.is_lost());
+    }
+
+    #[test]
+    fn a_limited_command_gets_term_at_its_limit_and_kill_after_the_grace_period() {
+        let mut watch = LeaseWatch::for_operation(LEASE, secs(16.0));
+        let mut at = |millis| {
+            let action = watch.check_limit(Duration::from_millis(millis));
+            action.and_then(|action| action.signal)
+        };
+        assert_eq!(at(15_999), None);
+        assert_eq!(at(16_000), Some(Signal::TERM));
+        assert_eq!(at(16_999), None);
+        assert_eq!(at(17_000), Some(Signal::KILL));
+        assert_eq!(at(17_001), None);
+    }
+
+    #[test]
+    fn locks_without_a_lease_are_good_for_ever() {
+        let mut watch = renewed(OnLost::Kill);
+        assert_eq!(watch.look(None), None);
+        assert!(!watch.is_lost());
+    }
+
+    #[test]
+    fn the_next_look_is_when_something_is_due_and_never_later_than_250_ms() {
+        let mut watch = renewed(OnLost::Kill);
+        assert_eq!(watch.pause(secs(8.0)), LOOK_MAX);
+        assert_eq!(watch.pause(secs(1.1)), Duration::from_millis(100));
+        watch.look(secs(0.9));
+        assert_eq!(watch.pause(secs(0.05)), Duration::from_millis(50));
+        assert_eq!(watch.pause(secs(0.0)), LOOK_MIN);
+    }
+}

@@ -1,0 +1,8 @@
+//! Input and output of the process: exit codes, printing, signals, standard input and text files.
+
+pub(crate) mod escape;
+pub(crate) mod exit;
+pub(crate) mod output;
+pub(crate) mod signals;
+pub(crate) mod stdin;
+pub(crate) mod text_file;

@@ -1,0 +1,127 @@
+//! A merge of what several servers list: one list in the order that each of them has, by type and then by name.
+//!
+//! No more than a page of each server is kept.
+
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::inspect::Summary;
+
+use super::pages::{Inspector, Pages};
+use crate::io::exit::Failure;
+
+/// The lists of several servers, read as one.
+#[derive(Debug)]
+pub(crate) struct Merge<'a, A>(Vec<ServerList<'a, A>>);
+
+/// One server's list.
+#[derive(Debug)]
+struct ServerList<'a, A> {
+    server: &'a mut A,
+    pages: Pages,
+    /// Listed, and not handed on.
+    ahead: Vec<Summary>,
+}
+
+impl<'a, A: Inspector> Merge<'a, A> {
+    /// Begins with the first resource of these servers whose name starts with `prefix`.
+    pub(crate) fn new(servers: impl Iterator<Item = &'a mut A>, prefix: &[u8]) -> Self {
+        let list = |server| ServerList {
+            server,
+            pages: Pages::new(prefix.to_vec()),
+            ahead: Vec::new(),
+        };
+        Self(servers.map(list).collect())
+    }
+
+    /// Returns the resources that come next; none after the end. One that moves may be known to two servers, and is there once.
+    pub(crate) async fn next(&mut self) -> Result<Vec<Summary>, Failure> {
+        for list in &mut self.0 {
+            while list.ahead.is_empty()
+                && let Some(page) = list.pages.next(list.server).await?
+            {
+                list.ahead = page;
+            }
+        }
+        // Up to here nobody has anything that is not ahead.
+        let last = self.0.iter().filter_map(|list| list.ahead.last());
+        let Some(last) = last.min_by_key(|last| place(last)).cloned() else {
+            return Ok(Vec::new());
+        };
+        let mut next = Vec::new();
+        for list in &mut self.0 {
+            next.extend(
+                list.ahead
+                    .extract_if(.., |summary| place(summary) <= place(&last)),
+            );
+        }
+        next.sort_by(|one, other| place(one).cmp(&place(other)));
+        next.dedup_by(|one, other| place(one) == place(other));
+        Ok(next)
+    }
+
+    /// Returns what is known of those that come after that.
+    pub(crate) fn ahead(&self) -> impl Iterator<Item = &Summary> {
+        self.0.iter().flat_map(|list| &list.ahead)
+    }
+}
+
+fn place(summary: &Summary) -> (TypeId, &ResourceKey) {
+    (summary.type_id, &summary.key)
+}
+
+#[cfg(test)]
+mod tests {
+    use rm_core::inspect::{Answer, Query};
+
+    use super::*;
+    use rm_node::error::InspectError;
+
+    /// A server that has these, and tells two at a time.
+    struct Lists(Vec<(u32, &'static str)>);
+
+    impl Inspector for Lists {
+        async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
+            let Query::List { after, .. } = query else {
+                return Ok(Answer::Unknown);
+            };
+            let all = self.0.iter().map(|(type_id, name)| Summary {
+                type_id: TypeId(*type_id),
+                type_name: String::new(),
+                key: ResourceKey::new(name.as_bytes()).expect("a name"),
+                holds: 0,
+                debtors: 0,
+                waiting: 0,
+            });
+            let is_later = |summary: &Summary| {
+                let after = after.as_ref().map(|(type_id, key)| (*type_id, key));
+                after.is_none_or(|after| place(summary) > after)
+            };
+            let mut resources: Vec<_> = all.filter(is_later).collect();
+            let more = resources.len() > 2;
+            resources.truncate(2);
+            Ok(Answer::List { resources, more })
+        }
+    }
+
+    #[tokio::test]
+    async fn the_lists_of_all_servers_become_one_in_order_and_each_resource_is_there_once() {
+        let mut servers = [
+            Lists(vec![(1, "a"), (1, "d"), (1, "e"), (1, "f"), (2, "a")]),
+            Lists(vec![]),
+            Lists(vec![(1, "b"), (1, "c"), (1, "d"), (1, "g")]),
+        ];
+        let mut merge = Merge::new(servers.iter_mut(), b"");
+        let mut merged = Vec::new();
+        loop {
+            let next = merge.next().await.expect("all answer");
+            if next.is_empty() {
+                break;
+            }
+            let names = next.iter().map(|summary| {
+                let name = String::from_utf8_lossy(summary.key.as_bytes());
+                format!("{}{name}", summary.type_id.0)
+            });
+            merged.extend(names);
+        }
+        assert_eq!(merged, ["1a", "1b", "1c", "1d", "1e", "1f", "1g", "2a"]);
+    }
+}

@@ -1,0 +1,10 @@
+//! Connections from a command to servers: endpoints, clients, operator connections and paged lists.
+
+pub(crate) mod connect;
+pub(crate) mod contact;
+pub(crate) mod endpoints;
+pub(crate) mod merge;
+pub(crate) mod old_servers;
+pub(crate) mod pages;
+pub(crate) mod servers;
+pub(crate) mod target;

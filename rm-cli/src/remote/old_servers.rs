@@ -1,0 +1,52 @@
+//! Recognition of servers that predate counters and six-mode locks.
+//!
+//! Such a server refuses an unknown resource type without a reason, exactly as it refuses a request
+//! beyond its limits. Only its status tells the two cases apart.
+
+use std::time::Duration;
+
+use rm_core::inspect::StatusView;
+use rm_rwlock::AcquireError;
+
+use super::servers::Servers;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, tame};
+
+/// A status counter that every release with counters and six-mode locks reports.
+const MARKER: &str = "grants";
+
+/// Maximum time that the query adds to a refusal.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs `command`. If it uses `feature` and is refused by a server that is too old for that, the
+/// failure says so, with an exit code that does not invite a retry.
+pub(crate) async fn explain(
+    endpoints: &[String],
+    feature: Option<&str>,
+    command: impl Future<Output = Result<Exit, Failure>>,
+) -> Result<Exit, Failure> {
+    let done = command.await;
+    let refused = AcquireError::Refused.to_string();
+    let is_refused = matches!(&done, Err(failure) if failure.error.ends_with(&refused));
+    if let Some(feature) = feature.filter(|_| is_refused)
+        && let Ok(old) = tokio::time::timeout(QUERY_TIMEOUT, find(endpoints)).await
+        && !old.is_empty()
+    {
+        let error = format_args!("the server is too old for {feature}");
+        let hint = format!("upgrade rmd on {}", old.join(", "));
+        return Err(Failure::new(Exit::PROTOCOL, error).hint(hint));
+    }
+    done
+}
+
+/// Returns the names of the old servers, or none if they cannot be queried.
+async fn find(endpoints: &[String]) -> Vec<String> {
+    let Ok(mut servers) = Servers::open(endpoints, Output::new(false).quiet()).await else {
+        return Vec::new();
+    };
+    let statuses = servers.statuses().await.unwrap_or_default();
+    servers.close().await;
+    let is_old = |status: &&StatusView| status.counters.iter().all(|(name, _)| name != MARKER);
+    let old = statuses.iter().filter(is_old);
+    old.map(|status| tame(&status.name)).collect()
+}

@@ -1,0 +1,65 @@
+//! A server that is asked: over a connection of an operator's; or by another member of its cluster, which has a session with it
+//! anyway, and by itself.
+
+use rm_core::inspect::{Answer, Query};
+#[cfg(feature = "http")]
+use rm_core::view::RootId;
+use rm_node::Operator;
+use rm_node::error::InspectError;
+#[cfg(feature = "http")]
+use rm_node::internal::NodeExt as _;
+use rm_node::internal::OperatorExt as _;
+#[cfg(feature = "http")]
+use rm_node::node::Node;
+
+use super::contact;
+use super::pages::Inspector;
+
+/// One of them.
+#[derive(Debug)]
+pub(crate) enum AskedServer {
+    Operators(Box<Operator>),
+    /// The server asks itself.
+    #[cfg(feature = "http")]
+    Own(Node),
+    /// The server asks that other member.
+    #[cfg(feature = "http")]
+    Member(Node, RootId),
+}
+
+impl AskedServer {
+    pub(crate) async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
+        match self {
+            Self::Operators(operator) => {
+                let asked = operator.ask(query.clone()).await;
+                let Err(InspectError::Unavailable) = asked else {
+                    return asked;
+                };
+                // The server gives up who is silent for long, as while a pager keeps this process waiting.
+                let Ok(anew) = contact::open(operator.address()).await else {
+                    return asked;
+                };
+                **operator = anew;
+                operator.ask(query).await
+            }
+            #[cfg(feature = "http")]
+            Self::Own(node) => Ok(node.inspect(query).await),
+            #[cfg(feature = "http")]
+            Self::Member(node, member) => node.ask_member(*member, query).await,
+        }
+    }
+
+    pub(crate) async fn close(self) {
+        match self {
+            Self::Operators(operator) => operator.close().await,
+            #[cfg(feature = "http")]
+            Self::Own(_) | Self::Member(..) => {}
+        }
+    }
+}
+
+impl Inspector for AskedServer {
+    async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
+        Self::ask(self, query).await
+    }
+}

@@ -1,0 +1,221 @@
+//! `rmctl backup`: one file with the objects of several servers, as they were at one moment.
+//!
+//! The command asks all servers to pause their commits, and resumes none before all have paused.
+//! Each server confirms that its pause lasted until then, so the pauses overlap, and the snapshots
+//! that the servers opened meanwhile are consistent. A backup whose pauses did not overlap starts
+//! again. The chunks go to a temporary file, which gets its name when it is complete and synced.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use rm_node::clock::stamp_now;
+use rm_node::internal::objects::{ObjectAdmin, OpenBackup, SnapshotChunk};
+use rm_node::internal::sync_dir;
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::task::JoinSet;
+
+use self::file::{BackedUpServer, BackupManifest, BackupRecord, BackupWriter};
+use super::objects::{ask_each, maintenance_failure};
+use super::txn::object_admin;
+use crate::args::BackupArgs;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, tame};
+use crate::io::signals::{ENDING, Signals};
+use crate::remote::contact::not_understood;
+
+mod file;
+#[cfg(feature = "objects")]
+pub(crate) mod restore;
+
+/// How often the command tries to pause all servers, and to fetch one chunk.
+const ATTEMPTS: usize = 3;
+
+/// One server of a complete backup.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct BackupLine {
+    /// The name of the server.
+    node: String,
+    /// The number of its objects in the backup.
+    objects: u64,
+}
+
+pub(crate) async fn run(
+    endpoints: &[String],
+    args: &BackupArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let name = tame(&args.file.display().to_string());
+    let unwritable = |error: io::Error| Failure::system(&format!("cannot write {name}"), &error);
+    // Renaming the backup onto a device or a link would replace that.
+    if (args.file.symlink_metadata()).is_ok_and(|file| !args.force || !file.is_file()) {
+        let failure = Failure::new(Exit::USAGE, format_args!("{name} already exists"));
+        return Err(failure.hint("choose another name, or add --force to replace a regular file"));
+    }
+    let mut signals = Signals::listen(&ENDING)
+        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let dir = args.file.parent().filter(|dir| *dir != Path::new(""));
+    let dir = dir.unwrap_or(Path::new("."));
+    let mut builder = tempfile::Builder::new();
+    let partial = builder.prefix(".rmctl-backup-").suffix(".partial");
+    let partial = partial.tempfile_in(dir).map_err(unwritable)?;
+    let admin = object_admin(endpoints).await?;
+    let mut open = Vec::new();
+    let copied = async {
+        let servers = select_servers(&admin, &args.servers, output).await?;
+        snapshot(&admin, &servers, &mut open).await?;
+        download(&open, partial.as_file(), unwritable).await
+    };
+    let copied = tokio::select! {
+        copied = copied => copied,
+        signal = signals.next() => {
+            let exit = Exit::signalled(signal.as_raw());
+            Err(Failure::new(exit, "interrupted: no backup was written"))
+        }
+    };
+    if copied.is_err() {
+        cancel(&mut open).await;
+    }
+    let lines = copied?;
+    partial.as_file().sync_all().map_err(unwritable)?;
+    let persisted = match args.force {
+        true => partial.persist(&args.file),
+        false => partial.persist_noclobber(&args.file),
+    };
+    persisted.map_err(|error| unwritable(error.error))?;
+    sync_dir(dir).map_err(unwritable)?;
+    for line in lines {
+        let text = || format!("{}: {} objects in {name}", tame(&line.node), line.objects);
+        output.print(&line, text)?;
+    }
+    Ok(Exit::OK)
+}
+
+/// Returns the servers to back up, and warns if that leaves any out.
+async fn select_servers(
+    admin: &ObjectAdmin,
+    chosen: &[String],
+    output: Output,
+) -> Result<Vec<String>, Failure> {
+    let mut known = admin.discover_servers().await?;
+    if chosen.is_empty() {
+        return Ok(known);
+    }
+    known.retain(|node| !chosen.contains(node));
+    if !known.is_empty() {
+        let text = format!("the backup leaves out {}", tame(&known.join(", ")));
+        output.notice("rmctl", &text);
+    }
+    let mut chosen = chosen.to_vec();
+    chosen.sort();
+    chosen.dedup();
+    Ok(chosen)
+}
+
+/// Ends the pause at all servers. Returns the first failure.
+async fn resume(open: &[OpenBackup]) -> Option<Failure> {
+    let backups = open.iter().cloned();
+    let requests = backups.map(|it| (it.node.clone(), async move { it.resume().await }));
+    ask_each(requests).await.into_values().find_map(Result::err)
+}
+
+/// Frees the servers' snapshots. A server that misses this frees its snapshot after a timeout.
+async fn cancel(open: &mut Vec<OpenBackup>) {
+    // The list is cleared only afterward, so that an interrupted call can be repeated.
+    let backups = open.iter().cloned();
+    ask_each(backups.map(|it| (it.node.clone(), async move { it.cancel().await }))).await;
+    open.clear();
+}
+
+/// Makes all servers open a snapshot at the same moment.
+async fn snapshot(
+    admin: &ObjectAdmin,
+    servers: &[String],
+    open: &mut Vec<OpenBackup>,
+) -> Result<(), Failure> {
+    let hint = "start or repair that server, or leave it out with --servers";
+    // No server is paused in vain for one that is known not to answer.
+    for node in servers {
+        let reached = admin.ping(node);
+        reached.await.map_err(|it| Failure::from(it).hint(hint))?;
+    }
+    let mut attempt = 1;
+    loop {
+        let requests = servers.iter().cloned().map(|node| {
+            let admin = admin.clone();
+            (node.clone(), async move { admin.begin_backup(&node).await })
+        });
+        let mut failed = None;
+        for reply in ask_each(requests).await.into_values() {
+            match reply {
+                Ok(backup) => open.push(backup),
+                Err(failure) => failed = Some(failure),
+            }
+        }
+        if failed.is_none() {
+            failed = resume(open).await;
+        }
+        match failed {
+            None => return Ok(()),
+            Some(failure) if failure.exit != Exit::UNAVAILABLE => return Err(failure),
+            Some(failure) if attempt == ATTEMPTS => return Err(failure.hint(hint)),
+            Some(_) => cancel(open).await,
+        }
+        attempt += 1;
+    }
+}
+
+/// Copies all snapshots to `file`, with one request in flight for each server.
+async fn download(
+    open: &[OpenBackup],
+    file: &File,
+    unwritable: impl Fn(io::Error) -> Failure,
+) -> Result<Vec<BackupLine>, Failure> {
+    let servers = open.iter().map(|backup| BackedUpServer {
+        name: backup.node.clone(),
+        home: backup.database.clone(),
+    });
+    let manifest = BackupManifest {
+        taken_ms: stamp_now().as_nanos() / 1_000_000,
+        servers: servers.collect(),
+    };
+    let mut writer = BackupWriter::new(file, &manifest).map_err(&unwritable)?;
+    let request = |server: u32, number| {
+        let fetched = fetch(open[server as usize].clone(), number);
+        async move { (server, fetched.await) }
+    };
+    let first = (0..).zip(open).map(|(server, _)| request(server, 1));
+    let (mut fetching, mut lines) = (first.collect::<JoinSet<_>>(), Vec::new());
+    while let Some(fetched) = fetching.join_next().await {
+        let (server, chunk) = fetched.map_err(|error| Failure::new(Exit::SYSTEM, error))?;
+        match chunk? {
+            SnapshotChunk::End { objects } => {
+                let node = open[server as usize].node.clone();
+                lines.push(BackupLine { node, objects });
+            }
+            SnapshotChunk::Rows { number, rows } => {
+                fetching.spawn(request(server, number.saturating_add(1)));
+                let record = BackupRecord { server, rows };
+                writer.append(&record).map_err(&unwritable)?;
+            }
+        }
+    }
+    writer.finish().map_err(&unwritable)?;
+    lines.sort_by(|a, b| a.node.cmp(&b.node));
+    Ok(lines)
+}
+
+/// Fetches one chunk, and asks again if the answer is lost or late.
+async fn fetch(backup: OpenBackup, number: u64) -> Result<SnapshotChunk, Failure> {
+    let mut first_failure = None;
+    for _ in 0..ATTEMPTS {
+        let chunk = backup.chunk(number).await;
+        match chunk.map_err(|error| maintenance_failure(&backup.node, error)) {
+            Ok(chunk) => return Ok(chunk),
+            Err(failure) if failure.exit != Exit::UNAVAILABLE => return Err(failure),
+            Err(failure) => drop(first_failure.get_or_insert(failure)),
+        }
+    }
+    Err(first_failure.unwrap_or_else(not_understood))
+}

@@ -1,0 +1,179 @@
+//! `rmctl restore`: puts one server's objects from a backup into its data directory.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::time::Duration;
+
+use rm_node::clock::stamp_now;
+use rm_node::internal::objects::{Restore, RestoreReport, parse_database_id};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::file::{BackupManifest, BackupReader, BackupRecord, MAGIC, damaged};
+use crate::args::RestoreArgs;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, readable, span, tame};
+use crate::rmctl::objects::offline_failure;
+
+/// The first bytes of an SQLite database.
+const DATABASE_MAGIC: &[u8; 16] = b"SQLite format 3\0";
+/// Maximum number of lost objects that the text output names.
+const NAMES_SHOWN: usize = 10;
+
+/// The result of a restore.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct RestoreLine {
+    /// The name of the server.
+    node: String,
+    /// The number of objects that it has now.
+    objects: u64,
+    /// The age of the backup; null for a copy of `objects.db`.
+    age_ms: Option<u64>,
+    /// Transactions that were in flight during the backup and are now committed.
+    committed: u64,
+    /// Transactions that were in flight and are now aborted.
+    aborted: u64,
+    /// Transactions that stay prepared because their coordinator is not in the backup.
+    undecided: u64,
+    /// The other object servers, which keep their part of later transactions unless they are
+    /// restored from the same backup.
+    other_servers: Vec<String>,
+    /// The directory that now has the previous database; null if there was none.
+    replaced: Option<String>,
+    /// The number of objects that differed in the previous database; null if that is unknown.
+    lost_changes: Option<u64>,
+    /// The readable names of up to 100 of those objects.
+    lost_objects: Vec<String>,
+}
+
+pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
+    let unreadable = |error: io::Error| {
+        let text = format!("cannot restore from {}: {error}", args.file.display());
+        Failure::new(Exit::USAGE, tame(&text))
+    };
+    let failed = |error| offline_failure(&args.data_dir, error);
+    let begin = || Restore::begin(&args.data_dir, &args.name, args.force).map_err(failed);
+    let mut file = File::open(&args.file).map_err(unreadable)?;
+    let mut magic = Vec::new();
+    let read = (&mut file).take(MAGIC.len() as u64).read_to_end(&mut magic);
+    read.map_err(unreadable)?;
+    if magic == DATABASE_MAGIC {
+        let mut restore = begin()?;
+        restore.add_database(&args.file).map_err(failed)?;
+        return report(args, None, restore.finish().map_err(failed)?, output);
+    }
+    if magic != MAGIC {
+        let text = "it is neither a backup of this version of rmctl nor a copy of objects.db";
+        return Err(unreadable(io::Error::other(text)));
+    }
+    let mut reader = BackupReader::new(file);
+    let manifest = reader
+        .next::<BackupManifest>()
+        .and_then(|it| it.ok_or_else(damaged));
+    let manifest = manifest.map_err(unreadable)?;
+    let mut servers = Vec::new();
+    for server in &manifest.servers {
+        let home = parse_database_id(&server.home).ok_or_else(|| unreadable(damaged()))?;
+        servers.push((&*server.name, home));
+    }
+    let names: Vec<_> = servers.iter().map(|(name, _)| *name).collect();
+    if !names.contains(&&*args.name) {
+        let text = format!(
+            "it has no server '{}', only {}",
+            args.name,
+            names.join(", ")
+        );
+        return Err(unreadable(io::Error::other(text)));
+    }
+    let mut restore = begin()?;
+    servers
+        .iter()
+        .for_each(|(_, it)| restore.add_coordinator(*it));
+    // Damage is reported as such, even if it first shows as a row that cannot be inserted.
+    let mut added = Ok(());
+    while let Some(record) = reader.next::<BackupRecord>().map_err(unreadable)? {
+        let server = servers.get(record.server as usize);
+        let (name, home) = server.ok_or_else(|| unreadable(damaged()))?;
+        added = added.and_then(|()| restore.add_chunk(name, *home, &record.rows));
+    }
+    let restored = added.and_then(|()| restore.finish()).map_err(failed)?;
+    let age_ms = (stamp_now().as_nanos() / 1_000_000).saturating_sub(manifest.taken_ms);
+    report(args, Some(age_ms), restored, output)
+}
+
+fn report(
+    args: &RestoreArgs,
+    age_ms: Option<u64>,
+    report: RestoreReport,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let (lost_changes, keys) = report.lost.unzip();
+    let keys = keys.into_iter().flatten();
+    let line = RestoreLine {
+        node: args.name.clone(),
+        objects: report.objects,
+        age_ms,
+        committed: report.committed,
+        aborted: report.aborted,
+        undecided: report.undecided,
+        other_servers: report.peers,
+        replaced: report.replaced.map(|dir| dir.display().to_string()),
+        lost_changes,
+        lost_objects: keys
+            .map(|it| format!("{}:{}", args.name, readable(&it)))
+            .collect(),
+    };
+    output.print(&line, || line.describe())?;
+    if !line.other_servers.is_empty() {
+        let text = format!(
+            "restore {} from the same backup before you start any server: otherwise a transaction \
+             since the backup is kept there and lost at {}",
+            line.other_servers.join(", "),
+            line.node
+        );
+        output.notice("rmctl", &tame(&text));
+    }
+    Ok(Exit::OK)
+}
+
+impl RestoreLine {
+    fn describe(&self) -> String {
+        let age = self.age_ms.map(|ms| span(Duration::from_millis(ms)));
+        let age = age.map_or_else(String::new, |age| format!(" as they were {age} ago"));
+        let mut lines = vec![format!(
+            "{}: restored {} objects{age}; all later changes at this server are lost",
+            self.node, self.objects
+        )];
+        if let Some(count @ 1..) = self.lost_changes {
+            let names = &self.lost_objects[..self.lost_objects.len().min(NAMES_SHOWN)];
+            let more = if count > names.len() as u64 {
+                ", ..."
+            } else {
+                ""
+            };
+            lines.push(format!(
+                "{count} objects had changed: {}{more}",
+                names.join(", ")
+            ));
+        }
+        if self.committed + self.aborted > 0 {
+            lines.push(format!(
+                "of the transactions in flight, {} are committed and {} are aborted",
+                self.committed, self.aborted
+            ));
+        }
+        if self.undecided > 0 {
+            lines.push(format!(
+                "{} transactions wait for a coordinator that is not in the backup: see 'rmctl txn ls'",
+                self.undecided
+            ));
+        }
+        lines.extend(
+            self.replaced
+                .iter()
+                .map(|it| format!("the previous database is in {it}")),
+        );
+        let lines: Vec<_> = lines.iter().map(|line| tame(line)).collect();
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,116 @@
+//! `rmctl counter`: a number that all nodes count on.
+//!
+//! JSON shape, stable: one [`CounterLine`].
+
+use std::process;
+use std::time::Duration;
+
+use rm_dlm::{Counter, CounterError};
+use rm_node::internal::host_name;
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::time::sleep;
+
+use crate::args::CounterArgs;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, hex, readable, span};
+use crate::io::signals::{ENDING, Signals};
+use crate::remote::connect::connect_as;
+
+/// How long to wait for the server to confirm that it has the new number.
+const FLUSH_MAX: Duration = Duration::from_secs(1);
+
+/// A counter.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct CounterLine {
+    /// The name, readable: bytes that are no text as `\xNN`.
+    name: String,
+    /// The name exactly: its bytes in hexadecimal.
+    name_hex: String,
+    /// Its number, as text: it may have 128 bits.
+    number: String,
+}
+
+pub(crate) async fn run(
+    endpoints: &[String],
+    args: &CounterArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let name = args.name.as_bytes();
+    let client = connect_as(
+        endpoints,
+        format!("rmctl@{}/{}", host_name(), process::id()),
+    )
+    .await?;
+    // From here on, a signal must not end the process while it may have the counter's credit.
+    let mut signals = Signals::listen(&ENDING)
+        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let counter = client.counter(name).width(args.bits);
+    let counted = tokio::select! {
+        biased;
+        counted = count(&counter, args) => counted.map_err(|error| failure(name, &error)),
+        () = sleep(args.wait.unwrap_or(Duration::MAX)) => Err(timed_out(args)),
+        signal = signals.next() => {
+            let error = format_args!("counter '{}': interrupted; nothing was changed", readable(name));
+            Err(Failure::new(Exit::signalled(signal.as_raw()), error))
+        }
+    };
+    if args.is_change() {
+        // If this fails, the disconnect still returns the number.
+        let _ = counter.timeout(FLUSH_MAX).flush().await;
+    }
+    client.close().await;
+    let number = counted?;
+    let line = CounterLine {
+        name: readable(name),
+        name_hex: hex(name),
+        number: number.to_string(),
+    };
+    output.print(&line, || line.number.clone())?;
+    Ok(Exit::OK)
+}
+
+/// Makes the change that the options ask for, and returns the resulting number.
+async fn count(counter: &Counter, args: &CounterArgs) -> Result<u128, CounterError> {
+    match (args.add, args.sub, args.set, args.at_least) {
+        (Some(by), ..) => counter.add(by).await,
+        (_, Some(by), ..) => counter.sub(by).await,
+        (.., Some(number), _) => counter.set(number).await.map(|()| number),
+        (.., Some(number)) => counter.at_least(number).await,
+        _ if args.delete => counter.delete().await.map(|()| 0),
+        _ => counter.current().await,
+    }
+}
+
+fn timed_out(args: &CounterArgs) -> Failure {
+    let name = readable(args.name.as_bytes());
+    let waited = span(args.wait.unwrap_or_default());
+    let error =
+        format_args!("counter '{name}': not available within {waited}; nothing was changed");
+    Failure::new(Exit::NOT_DONE, error).hint("run 'rmctl why' with its name to see what blocks it")
+}
+
+fn failure(name: &[u8], error: &CounterError) -> Failure {
+    let name = format!("counter '{}'", readable(name));
+    match error {
+        CounterError::Acquire(error) => Failure::not_had(&name, error, Exit::NOT_DONE),
+        CounterError::Doubtful { last } => {
+            let known = last.map_or_else(
+                || "after a crash, upgrade or restore, the server cannot tell whether it was ever used".into(),
+                |last| format!("it was at {last}, but later changes may have been lost in a crash"),
+            );
+            Failure::new(Exit::NOT_DONE, format_args!("{name} is in doubt: {known}")).hint(
+                "give --at-least with the highest number that may have been used (0 for a new counter); \
+                 for a counter that survives crashes, use 'rmctl txn put --add NODE:KEY=N'",
+            )
+        }
+        CounterError::OtherWidth { is, .. } => {
+            Failure::new(Exit::USAGE, format_args!("{name} has {is}"))
+                .hint(format!("give --bits {}", is.bits()))
+        }
+        CounterError::Underflow { .. } => {
+            Failure::new(Exit::NOT_DONE, format_args!("{name}: {error}"))
+        }
+        _ => Failure::new(Exit::USAGE, format_args!("{name}: {error}")),
+    }
+}

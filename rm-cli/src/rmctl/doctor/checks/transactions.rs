@@ -1,0 +1,102 @@
+//! The checks of an object server: its database, and transactions that keep objects locked.
+
+use std::time::Duration;
+
+use rm_node::internal::objects::{PendingState, PendingTransactions};
+use rm_node::internal::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
+
+use super::super::finding::{Finding, Severity};
+use super::super::probe::ServerFacts;
+use crate::io::output::span;
+use crate::report::status::is_set;
+
+const CHECK: &str = "objects";
+/// Whatever takes longer waits for somebody who is away.
+const LONG: Duration = Duration::from_secs(60);
+
+/// Returns a finding if the server keeps objects and cannot serve them.
+pub(super) fn unusable(address: &str, seen: &ServerFacts) -> Option<Finding> {
+    let fail =
+        |text: &str, advice: &str| Finding::bad(Severity::Fail, CHECK, address, text, advice);
+    if is_set(&seen.status, OBJECTS_SUSPENDED) {
+        let advice = format!(
+            "start the server on its own data directory, restore a backup, or accept the loss \
+             with 'rmctl objects accept {}'",
+            seen.status.name
+        );
+        let text = "the objects are suspended: the database is blank, outdated or another one";
+        return Some(fail(text, &advice));
+    }
+    let dir = seen.health.as_ref()?.data_dir.as_ref()?;
+    let text = format!("objects cannot be changed: {}", dir.error);
+    let advice = "repair the disk; if objects.db is lost, stop the server and use 'rmctl restore'";
+    (is_set(&seen.status, KEEPS_OBJECTS) && !dir.error.is_empty()).then(|| fail(&text, advice))
+}
+
+/// Returns what of the transactions at one server is worth a word.
+pub(super) fn all(address: &str, pending: &PendingTransactions) -> Finding {
+    let long: Vec<_> = (pending.entries.iter())
+        .filter(|entry| entry.age >= LONG)
+        .collect();
+    let Some(oldest) = long.iter().max_by_key(|entry| entry.age) else {
+        let text = "no transaction has been under way for a minute";
+        return Finding::ok(CHECK, address, text);
+    };
+    let id = oldest.id.map(|id| id.to_string()).unwrap_or_default();
+    let mut waits_for = oldest.waits_for.clone();
+    if oldest.state == PendingState::Prepared {
+        waits_for.push(oldest.coordinator.clone());
+    }
+    let waits_for = if waits_for.is_empty() {
+        "others".into()
+    } else {
+        waits_for.join(", ")
+    };
+    let more = match long.len() - 1 {
+        0 => String::new(),
+        more => format!("; {more} more have been for a minute"),
+    };
+    let text = format!(
+        "transaction {id} has been under way for {}, and waits for {waits_for}{more}",
+        span(oldest.age)
+    );
+    let advice = "start the server that it waits for; where its disk is lost, 'rmctl txn settle'";
+    Finding::bad(Severity::Warn, CHECK, address, text, advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rm_node::internal::objects::PendingTransaction;
+
+    fn entry(secs: u64, state: PendingState, waits_for: &[&str]) -> PendingTransaction {
+        PendingTransaction {
+            state,
+            coordinator: "n1".into(),
+            waits_for: waits_for.iter().map(ToString::to_string).collect(),
+            age: Duration::from_secs(secs),
+            ..PendingTransaction::default()
+        }
+    }
+
+    fn of(entries: &[PendingTransaction]) -> Finding {
+        let entries = entries.to_vec();
+        let pending = PendingTransactions {
+            entries,
+            omitted: 0,
+        };
+        all("n2:7600", &pending)
+    }
+
+    #[test]
+    fn a_transaction_that_takes_a_minute_is_a_warning_with_whom_it_waits_for() {
+        let young = entry(59, PendingState::Prepared, &[]);
+        assert_eq!(of(std::slice::from_ref(&young)).level, Severity::Ok);
+        let prepared = of(&[young.clone(), entry(60, PendingState::Prepared, &[])]);
+        assert_eq!(prepared.level, Severity::Warn);
+        assert!(prepared.text.ends_with("waits for n1"), "{}", prepared.text);
+        let committed = entry(90, PendingState::Committed, &["n3"]);
+        let two = of(&[entry(60, PendingState::Prepared, &[]), committed]).text;
+        assert!(two.contains("waits for n3; 1 more"), "{two}");
+    }
+}

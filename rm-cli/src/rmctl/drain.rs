@@ -1,0 +1,285 @@
+//! `rmctl drain`: a server hands over what it has, and stops.
+//!
+//! The order goes to the server itself, which refuses new requests, calls credit home and waits for holders, as long as
+//! it is told. This command looks on, and is done when the server has gone: alone, when nobody answers any more; in a
+//! cluster, when no view has it.
+//!
+//! Objects are not handed over, so the command first reports those that become unreachable.
+//!
+//! JSON shape, stable: an [`DrainEvent`] a line.
+
+use std::time::{Duration, Instant};
+
+use rm_core::command::{Action, Outcome};
+use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
+use rm_node::internal::KEEPS_OBJECTS;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::objects::maintenance_failure;
+use super::txn::object_admin;
+use crate::args::DrainArgs;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, readable, tame};
+use crate::remote::contact;
+use crate::remote::endpoints::addresses;
+use crate::report::status::{standing, standing_in_words};
+
+/// How often is looked.
+const LOOK: Duration = Duration::from_millis(250);
+/// A server that has done all it can has so long to go.
+const LAST_STEPS: Duration = Duration::from_secs(10);
+
+/// Maximum number of unreachable objects that are named.
+const NAMES_SHOWN: u32 = 10;
+
+/// An event of `drain`.
+#[derive(JsonSchema, Serialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+#[schemars(rename = "Event")]
+pub(crate) enum DrainEvent {
+    /// The server keeps objects, which are unreachable until it runs again. Printed first.
+    ObjectsUnreachable {
+        /// The server, by its name.
+        node: String,
+        /// The number of its objects; null if the server does not report it.
+        objects: Option<u64>,
+        /// The readable names of up to 10 of them.
+        names: Vec<String>,
+    },
+    /// It has begun. Printed anew when something changed.
+    Draining(LocksLeft),
+    /// It has gone. `clean`: everything had come back.
+    Drained {
+        /// The server, by its name.
+        node: String,
+        /// Whether everything had come back.
+        clean: bool,
+    },
+    /// It is still there, and the time is over.
+    NotDrained(LocksLeft),
+}
+
+/// The locks that a server that drains still has.
+#[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
+#[schemars(rename = "Progress")]
+pub(crate) struct LocksLeft {
+    /// The node, by its name.
+    node: String,
+    /// `active`, `gathering`, `suspended`, `leaving` or `outside`.
+    standing: &'static str,
+    /// Loans that are out.
+    loans: u64,
+    /// Guards of the server's own process.
+    holds: u64,
+    #[serde(skip)]
+    standing_in_words: &'static str,
+}
+
+/// The state of a server that drains, as far as it can be seen.
+enum DrainStatus {
+    There(LocksLeft),
+    Gone,
+}
+
+pub(crate) async fn run(
+    endpoints: &[String],
+    args: &DrainArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let addresses = addresses(endpoints)?;
+    let action = Action::Drain {
+        node: args.node.clone(),
+        within: args.timeout,
+    };
+    // A server that has no locks stops immediately, and cannot be asked afterwards.
+    let unreachable = unreachable_objects(endpoints, &args.node).await;
+    let began = Instant::now();
+    let (outcome, address) = contact::order(&addresses, action, &args.reason).await?;
+    let Outcome::Draining = outcome else {
+        return Err(contact::not_understood());
+    };
+    if let Some(event) = unreachable {
+        output.print(&event, || event.in_words())?;
+    }
+    let mut others = addresses;
+    others.retain(|other| *other != address);
+    let mut last: Option<LocksLeft> = None;
+    while began.elapsed() < args.timeout + LAST_STEPS {
+        match look(&address, &mut others, &args.node).await {
+            DrainStatus::Gone => {
+                // The holds of an agent are the locks of its libdlm programs.
+                let had_locks = last.is_some_and(|last| last.loans > 0 || last.holds > 0);
+                let clean = began.elapsed() < args.timeout || !had_locks;
+                let node = args.node.clone();
+                let event = DrainEvent::Drained { node, clean };
+                output.print(&event, || event.in_words())?;
+                return Ok(if clean { Exit::OK } else { Exit::NOT_DONE });
+            }
+            DrainStatus::There(progress) if last.as_ref() != Some(&progress) => {
+                let event = DrainEvent::Draining(progress.clone());
+                output.print(&event, || event.in_words())?;
+                last = Some(progress);
+            }
+            DrainStatus::There(_) => {}
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    if let Some(last) = last {
+        let event = DrainEvent::NotDrained(last);
+        output.print(&event, || event.in_words())?;
+    }
+    Ok(Exit::NOT_DONE)
+}
+
+/// Returns the objects of the server `node`, unless it has none or cannot be asked.
+async fn unreachable_objects(endpoints: &[String], node: &str) -> Option<DrainEvent> {
+    let address = address_of(endpoints, node).await?;
+    let mut operator = contact::open(&address).await.ok()?;
+    let status = operator.ask(Query::Status).await;
+    operator.close().await;
+    let Ok(Answer::Status(status)) = status else {
+        return None;
+    };
+    let keeps_objects = status
+        .counters
+        .iter()
+        .find(|(name, _)| name == KEEPS_OBJECTS);
+    if keeps_objects.is_some_and(|(_, value)| *value == 0) {
+        return None;
+    }
+    let admin = object_admin(&[address]).await.ok()?;
+    let status = admin.database_status(node, NAMES_SHOWN).await;
+    let (objects, keys) = match status.map_err(|error| maintenance_failure(node, error)) {
+        Ok(status) if status.objects == 0 => return None,
+        Ok(status) => (Some(status.objects), status.keys),
+        // A server of an earlier version shows that it keeps objects only by its refusal.
+        Err(failure) if keeps_objects.is_none() && failure.exit != Exit::PROTOCOL => return None,
+        Err(_) => (None, Vec::new()),
+    };
+    let names = keys.iter().map(|key| format!("{node}:{}", readable(key)));
+    Some(DrainEvent::ObjectsUnreachable {
+        node: node.into(),
+        objects,
+        names: names.collect(),
+    })
+}
+
+/// Returns the address of the server `node`, as the first endpoint that answers knows it.
+async fn address_of(endpoints: &[String], node: &str) -> Option<String> {
+    let (address, mut operator) = contact::open_first(&addresses(endpoints).ok()?)
+        .await
+        .ok()?;
+    let members = contact::members(&mut operator).await;
+    operator.close().await;
+    let members = members.ok()?;
+    if members.node == node {
+        return Some(address);
+    }
+    let view = members.view?;
+    let member = view.members().iter().find(|it| it.name == node.as_bytes());
+    member.map(|member| member.address.clone())
+}
+
+/// Looks at the server, and where it does not answer, at what others say of it; who they are, it says itself.
+async fn look(address: &str, others: &mut Vec<String>, node: &str) -> DrainStatus {
+    if let Some((progress, view)) = ask(address, node).await {
+        let is_member = view.role == NodeRole::Member;
+        let members = view.view.as_ref().filter(|_| is_member);
+        for member in members.map_or(&[][..], |view| view.members()) {
+            if member.name != node.as_bytes() && !others.contains(&member.address) {
+                others.push(member.address.clone());
+            }
+        }
+        return DrainStatus::There(progress);
+    }
+    for other in others {
+        if let Ok(mut operator) = contact::open(other).await {
+            let view = contact::members(&mut operator).await;
+            operator.close().await;
+            let Ok(view) = view else { continue };
+            let members = view.view.as_ref().map_or(&[][..], |view| view.members());
+            if members.iter().any(|member| member.name == node.as_bytes()) {
+                return DrainStatus::There(LocksLeft {
+                    node: node.into(),
+                    standing: "gone",
+                    loans: 0,
+                    holds: 0,
+                    standing_in_words: "gone, and still a member in the view of others",
+                });
+            }
+            return DrainStatus::Gone;
+        }
+    }
+    DrainStatus::Gone
+}
+
+async fn ask(address: &str, node: &str) -> Option<(LocksLeft, MembersView)> {
+    let mut operator = contact::open(address).await.ok()?;
+    let view = contact::members(&mut operator).await;
+    let status = operator.ask(Query::Status).await;
+    operator.close().await;
+    // Another server may have come to that address.
+    let view = view.ok().filter(|view| view.node == node)?;
+    let Ok(Answer::Status(status)) = status else {
+        return None;
+    };
+    let count = |name: &str| {
+        let counter = status.counters.iter().find(|(counter, _)| counter == name);
+        counter.map_or(0, |(_, count)| *count)
+    };
+    let progress = LocksLeft {
+        node: node.into(),
+        standing: standing(view.standing),
+        loans: count("loans"),
+        holds: count("holds"),
+        standing_in_words: standing_in_words(view.standing),
+    };
+    Some((progress, view))
+}
+
+impl DrainEvent {
+    fn in_words(&self) -> String {
+        match self {
+            Self::ObjectsUnreachable {
+                node,
+                objects,
+                names,
+            } => {
+                let count = objects.map_or_else(String::new, |count| format!("{count} "));
+                let mut names = names.clone();
+                if objects.is_none_or(|count| count > names.len() as u64) {
+                    names.push(format!("all of {node}:*"));
+                }
+                tame(&format!(
+                    "{node}: its {count}objects are not handed over, and are unreachable until it \
+                     runs again on its data directory: {}",
+                    names.join(", ")
+                ))
+            }
+            Self::Draining(progress) => progress.in_words(),
+            Self::Drained { node, clean: true } => {
+                format!("{}: drained, everything had come back", tame(node))
+            }
+            Self::Drained { node, .. } => format!(
+                "{}: it stopped when its time was over, with locks still in use: they end with their leases",
+                tame(node)
+            ),
+            Self::NotDrained(progress) => format!(
+                "the time is over, and it has not stopped: {}",
+                progress.in_words()
+            ),
+        }
+    }
+}
+
+impl LocksLeft {
+    fn in_words(&self) -> String {
+        let Self {
+            node, loans, holds, ..
+        } = self;
+        let node = tame(node);
+        let standing = self.standing_in_words;
+        format!("{node}: {standing}; {loans} loans out, {holds} held by itself")
+    }
+}

@@ -1,0 +1,218 @@
+//! The variables by which a command learns which locks are held for it.
+//!
+//! `RM_LOCK`, `RM_MODE` and `RM_FENCE` describe only the innermost call. `RM_HOLDS` has one line
+//! for each enclosing call that holds fencing tokens, outermost first:
+//!
+//! ```text
+//! TYPE ENDPOINT,ENDPOINT OPERATION NAME=TOKEN NAME=TOKEN
+//! ```
+//!
+//! An empty field is written as `-`. Names and endpoints are [escaped](crate::io::escape).
+
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::process::Command;
+
+use rm_core::id::TypeId;
+use rm_core::resource::ResourceType as _;
+use rm_node::Address;
+
+use super::acquire::Taken;
+use crate::args::{parse_type, type_in_words};
+use crate::io::escape::{escape, unescape};
+use crate::io::exit::{Exit, Failure};
+use crate::remote::endpoints::addresses;
+
+const HOLDS: &str = "RM_HOLDS";
+/// Maximum length of `RM_HOLDS`. Linux starts no process with a variable of 128 KiB.
+const HOLDS_BYTES_MAX: usize = 120 * 1_024;
+/// Replaces a value that is too long, so that the command runs but cannot omit a lock from a fence.
+const OVERFLOW: &str = "overflow";
+const EMPTY_FIELD: &str = "-";
+/// The null mode. It conflicts with no other mode, so it cannot fence a write.
+const NULL_MODE: &str = "nl";
+
+/// Lock names with their fencing tokens.
+pub(crate) type NamedTokens = Vec<(Vec<u8>, u64)>;
+
+/// The locks of one `rmctl lock` or `rmctl op run`: a line of `RM_HOLDS`.
+#[derive(Debug)]
+pub(crate) struct CallHolds {
+    pub(crate) type_id: TypeId,
+    /// The lock service that issued the tokens. Empty if it is not known.
+    pub(crate) endpoints: Vec<String>,
+    /// The ID of the operation, if the locks are its entities.
+    pub(crate) operation: Option<String>,
+    pub(crate) locks: NamedTokens,
+}
+
+impl CallHolds {
+    /// Returns the holds of all enclosing calls, outermost first.
+    pub(crate) fn inherited() -> Result<Vec<Self>, Failure> {
+        let text = env::var_os(HOLDS).unwrap_or_default();
+        if text.as_bytes().starts_with(OVERFLOW.as_bytes()) {
+            let error = "the enclosing calls hold more locks than RM_HOLDS can list";
+            return Err(Failure::new(Exit::USAGE, error).hint("use fewer locks or shorter names"));
+        }
+        let calls = text
+            .to_str()
+            .and_then(|text| text.lines().map(Self::decode).collect());
+        calls.ok_or_else(|| {
+            Failure::new(Exit::USAGE, "RM_HOLDS is malformed")
+                .hint("pass it on exactly as 'rmctl lock' sets it, with its newlines")
+        })
+    }
+
+    fn encode(&self) -> String {
+        let field = |text: String| {
+            if text.is_empty() {
+                EMPTY_FIELD.into()
+            } else {
+                text
+            }
+        };
+        let endpoints = self
+            .endpoints
+            .iter()
+            .map(|it| escape(it.as_bytes(), &[',']));
+        let head = [
+            type_in_words(self.type_id),
+            field(endpoints.collect::<Vec<_>>().join(",")),
+            field(self.operation.clone().unwrap_or_default()),
+        ];
+        let locks = self.locks.iter();
+        let locks = locks.map(|(name, token)| format!("{}={token}", escape(name, &['='])));
+        head.into_iter().chain(locks).collect::<Vec<_>>().join(" ")
+    }
+
+    fn decode(line: &str) -> Option<Self> {
+        let mut fields = line.split(' ');
+        let type_id = parse_type(fields.next()?).ok()?;
+        let endpoints = fields.next()?.split(',').filter(|it| *it != EMPTY_FIELD);
+        let endpoints = endpoints.map(|it| String::from_utf8(unescape(it.as_bytes()).ok()?).ok());
+        let operation = Some(fields.next()?).filter(|it| *it != EMPTY_FIELD);
+        let locks = fields.map(|lock| {
+            let (name, token) = lock.split_once('=')?;
+            Some((unescape(name.as_bytes()).ok()?, token.parse().ok()?))
+        });
+        Some(Self {
+            type_id,
+            endpoints: endpoints.collect::<Option<_>>()?,
+            operation: operation.map(String::from),
+            locks: locks.collect::<Option<_>>()?,
+        })
+    }
+}
+
+/// Sets the variables for `taken`, and removes inherited ones that would contradict them.
+pub(crate) fn export(taken: &Taken, command: &mut Command) {
+    let fences = taken.fences();
+    let names: Vec<_> = fences.iter().map(|(name, _)| *name).collect();
+    command.env("RM_LOCK", OsString::from_vec(names.join(&b'\n')));
+    command.env("RM_MODE", taken.mode());
+    if !taken.is_fenced() {
+        command.env_remove("RM_FENCE");
+        return;
+    }
+    let tokens: Vec<_> = fences.iter().map(|(_, token)| token.to_string()).collect();
+    command.env("RM_FENCE", tokens.join("\n"));
+    if taken.mode().eq_ignore_ascii_case(NULL_MODE) {
+        return;
+    }
+    // A plain lock inside an operation leaves the operation's variables in place.
+    let operation = taken.operation().map(|working| {
+        let id = working.operation.id().to_string();
+        command.env("RM_OP", &id).env_remove("RM_JOURNAL");
+        command.envs(working.journal.iter().map(|node| ("RM_JOURNAL", node)));
+        id
+    });
+    let own = CallHolds {
+        type_id: taken.type_id(),
+        endpoints: taken.issuer().to_vec(),
+        operation,
+        locks: fences
+            .iter()
+            .map(|(name, token)| (name.to_vec(), *token))
+            .collect(),
+    };
+    let mut holds = env::var_os(HOLDS).unwrap_or_default();
+    if !holds.is_empty() {
+        holds.push("\n");
+    }
+    holds.push(own.encode());
+    let fits = holds.len() <= HOLDS_BYTES_MAX;
+    command.env(HOLDS, if fits { &holds } else { OsStr::new(OVERFLOW) });
+}
+
+/// Returns the addresses that `endpoints` stands for, in a form that survives a change of the
+/// working directory.
+pub(crate) fn portable_addresses(endpoints: &[String]) -> Vec<String> {
+    let absolute = |text: &str| {
+        let Ok(Address::Unix(path)) = text.parse() else {
+            return None;
+        };
+        let text = format!("unix:{}", std::path::absolute(path).ok()?.to_str()?);
+        // The absolute path may be too long for a socket.
+        text.parse::<Address>().is_ok().then_some(text)
+    };
+    let given = addresses(endpoints).unwrap_or_default().into_iter();
+    given.map(|text| absolute(&text).unwrap_or(text)).collect()
+}
+
+/// Returns the type of the locks in `RM_LOCK`, or `None` if they fence nothing.
+///
+/// An earlier version of `rmctl lock` sets no `RM_HOLDS`, so `RM_MODE` tells the type. Next to
+/// `RM_HOLDS`, a lock that is not listed there is one that a script has named, and an RW lock.
+pub(crate) fn innermost_type(calls: &[CallHolds]) -> Option<TypeId> {
+    let mode = env::var("RM_MODE").unwrap_or_default();
+    let is_mode = |name: &str| mode.eq_ignore_ascii_case(name);
+    if is_mode(NULL_MODE) {
+        None
+    } else if calls.is_empty() && ["cr", "cw", "pr", "pw", "ex"].into_iter().any(is_mode) {
+        Some(rm_dlm::DlmType::ID)
+    } else {
+        Some(rm_rwlock::RwLockType::ID)
+    }
+}
+
+/// Returns the locks in `RM_LOCK` and `RM_FENCE`, or none if either variable is not set.
+pub(crate) fn innermost_locks() -> Result<NamedTokens, Failure> {
+    let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+    let (Some(names), Some(tokens)) = (variable("RM_LOCK"), variable("RM_FENCE")) else {
+        return Ok(Vec::new());
+    };
+    let tokens = tokens.to_str().and_then(|tokens| {
+        let lines = tokens.lines();
+        lines
+            .map(|token| token.parse().ok())
+            .collect::<Option<Vec<u64>>>()
+    });
+    let tokens = tokens.ok_or_else(|| {
+        Failure::new(
+            Exit::USAGE,
+            "RM_FENCE must have a fencing token on each line",
+        )
+    })?;
+    let names = names.as_bytes();
+    // A name with a newline is only ever locked alone, and then RM_HOLDS has it too.
+    if let [token] = tokens[..] {
+        let mut held = CallHolds::inherited()?
+            .into_iter()
+            .flat_map(|call| call.locks);
+        if let Some(lock) = held.find(|lock| lock.0 == names && lock.1 == token) {
+            return Ok(vec![lock]);
+        }
+    }
+    let names = names.strip_suffix(b"\n").unwrap_or(names);
+    let names: Vec<_> = names
+        .split(|byte| *byte == b'\n')
+        .map(<[u8]>::to_vec)
+        .collect();
+    if names.len() != tokens.len() {
+        let error = "RM_LOCK and RM_FENCE must have the same number of lines";
+        return Err(Failure::new(Exit::USAGE, error)
+            .hint("a name with a line break works only as 'rmctl lock' passes it on"));
+    }
+    Ok(names.into_iter().zip(tokens).collect())
+}

@@ -1,0 +1,97 @@
+//! Locks of six modes (`--mode`), several at once: taken in the order of their names, under one deadline.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use rm_core::id::ResourceKey;
+use rm_core::runtime::AcquireError;
+use rm_dlm::{DlmLock, Mode, OwnedGuard};
+use rm_node::Client;
+use rm_rwlock::all::{LockAllError, LostLock};
+
+use crate::args::ModeArgs;
+
+/// Locks that are held, each with its name.
+#[derive(Debug)]
+pub(crate) struct SixModeGuards {
+    held: Vec<(Vec<u8>, OwnedGuard)>,
+}
+
+impl SixModeGuards {
+    /// Takes them. Cancel safe: nothing is held after it was dropped, or after one was not had.
+    pub(crate) async fn take(
+        client: &Client,
+        names: &[ResourceKey],
+        mode: Mode,
+        wanted: &ModeArgs,
+    ) -> Result<Self, LockAllError> {
+        let deadline = wanted
+            .wait
+            .and_then(|wait| Instant::now().checked_add(wait));
+        let mut held = Vec::with_capacity(names.len());
+        for name in names {
+            let lock = client.dlm_lock(name.as_bytes());
+            let guard = take_one(&lock, mode, wanted, deadline).await;
+            let guard = guard.map_err(|why| LockAllError::Lock {
+                name: name.as_bytes().to_vec(),
+                why,
+            })?;
+            held.push((name.as_bytes().to_vec(), guard));
+        }
+        Ok(Self { held })
+    }
+
+    /// Each name with its fencing token.
+    pub(crate) fn fences(&self) -> impl Iterator<Item = (&[u8], u64)> {
+        let held = self.held.iter();
+        held.map(|(name, guard)| (&name[..], guard.fence()))
+    }
+
+    /// Returns how long all of them may still be used; `None` where no lease bounds them.
+    pub(crate) fn valid_for(&self) -> Option<Duration> {
+        let held = self.held.iter();
+        held.filter_map(|(_, guard)| guard.valid_for()).min()
+    }
+
+    /// Waits until one of them is lost.
+    pub(crate) async fn lost(&self) -> LostLock {
+        let losses = self
+            .held
+            .iter()
+            .map(|(name, guard)| (name, Box::pin(guard.lost())));
+        let mut losses: Vec<_> = losses.collect();
+        let first = poll_fn(|cx| {
+            let lost = losses.iter_mut().find_map(|(name, lost)| {
+                let Poll::Ready(why) = pin!(lost).poll(cx) else {
+                    return None;
+                };
+                let name = name.clone();
+                Some(LostLock { name, why })
+            });
+            lost.map_or(Poll::Pending, Poll::Ready)
+        });
+        first.await
+    }
+}
+
+async fn take_one(
+    lock: &DlmLock,
+    mode: Mode,
+    wanted: &ModeArgs,
+    deadline: Option<Instant>,
+) -> Result<OwnedGuard, AcquireError> {
+    let mut request = if wanted.is_try() {
+        lock.try_lock_owned(mode)
+    } else {
+        lock.lock_owned(mode)
+    };
+    if let Some(deadline) = deadline {
+        request = request.deadline(deadline);
+    }
+    if let Some(label) = &wanted.label {
+        request = request.label(label);
+    }
+    request.await
+}

@@ -1,0 +1,145 @@
+//! Locks and command of `rmctl lock`: its arguments, in the forms that people know from `flock`.
+//!
+//! ```text
+//! NAME.. -- CMD..        the command itself
+//! -- NAME.. -- CMD..     where a name begins with a dash
+//! NAME.. -c TEXT         a shell runs the text; also behind the two dashes
+//! ```
+
+use std::ffi::{OsStr, OsString};
+
+use rm_core::id::ResourceKey;
+
+use super::acquire;
+use crate::args::{LockArgs, name_of};
+use crate::io::exit::{Exit, Failure};
+
+/// The shell where SHELL names none.
+const SHELL: &str = "/bin/sh";
+
+/// Linux takes no longer argument or variable, its name and a zero at the end included.
+const VARIABLE_BYTES_MAX: usize = 128 << 10;
+
+/// The locks to take, and the command to run.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct LockTarget {
+    /// In the order in which they are taken.
+    pub(crate) names: Vec<ResourceKey>,
+    /// Not empty.
+    pub(crate) command: Vec<OsString>,
+}
+
+impl LockTarget {
+    /// Reads the arguments; `shell` runs texts.
+    ///
+    /// # Errors
+    /// Where a name or the command is missing, or the names do not fit into one variable.
+    pub(crate) fn of(args: &LockArgs, shell: Option<&OsStr>) -> Result<Self, Failure> {
+        let (mut names, mut command) = (args.names.clone(), args.command.clone());
+        if names.is_empty()
+            && let Some(second) = command.iter().position(|one| one == "--")
+        {
+            for name in command.drain(..=second).take(second) {
+                names.push(name_of(name).map_err(|error| Failure::new(Exit::USAGE, error))?);
+            }
+        }
+        if names.is_empty() || (command.is_empty() && args.text.is_none()) {
+            return Err(Failure::new(
+                Exit::USAGE,
+                "the name of a lock and a command are needed",
+            )
+            .hint("write: rmctl lock NAME -- COMMAND; where the name begins with a dash: rmctl lock -- NAME -- COMMAND"));
+        }
+        let text = args.text.clone().or_else(|| match &command[..] {
+            [flag, text] if flag == "-c" => Some(text.clone()),
+            _ => None,
+        });
+        if let Some(text) = text {
+            let shell = shell.filter(|shell| !shell.is_empty());
+            command = vec![shell.unwrap_or(OsStr::new(SHELL)).into(), "-c".into(), text];
+        }
+        let names = acquire::in_order(&names)?;
+        let together: usize = names.iter().map(|name| name.as_bytes().len() + 1).sum();
+        if "RM_LOCK=".len() + together > VARIABLE_BYTES_MAX {
+            let error = format_args!(
+                "the names of the {} locks are too long together: the command gets them in RM_LOCK, which takes {} KiB",
+                names.len(),
+                VARIABLE_BYTES_MAX >> 10
+            );
+            return Err(Failure::new(Exit::USAGE, error)
+                .hint("take fewer at once, or one lock that stands for several"));
+        }
+        Ok(Self { names, command })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::{Rmctl, RmctlCommand};
+
+    fn target(args: &[&str]) -> Result<(Vec<String>, Vec<String>), Exit> {
+        let all = ["rmctl", "lock"].iter().chain(args);
+        let RmctlCommand::Lock(args) = Rmctl::try_parse_from(all).unwrap().command else {
+            panic!("not a lock")
+        };
+        let target = LockTarget::of(&args, Some(OsStr::new("/bin/zsh"))).map_err(|failure| {
+            assert!(failure.hint.is_some(), "{}", failure.error);
+            failure.exit
+        })?;
+        let names = target.names.iter();
+        let names = names.map(|name| String::from_utf8(name.as_bytes().to_vec()).unwrap());
+        let command = target.command.into_iter().map(|arg| arg.into_string());
+        Ok((names.collect(), command.map(Result::unwrap).collect()))
+    }
+
+    fn expected(names: &[&str], command: &[&str]) -> Result<(Vec<String>, Vec<String>), Exit> {
+        let owned = |all: &[&str]| all.iter().map(ToString::to_string).collect();
+        Ok((owned(names), owned(command)))
+    }
+
+    #[test]
+    fn names_that_begin_with_a_dash_stand_between_two_dashes() {
+        assert_eq!(
+            target(&["--", "-id", "a", "--", "cmd", "--", "x"]),
+            expected(&["-id", "a"], &["cmd", "--", "x"])
+        );
+        assert_eq!(
+            target(&["a", "--", "cmd", "--", "x"]),
+            expected(&["a"], &["cmd", "--", "x"])
+        );
+    }
+
+    #[test]
+    fn a_text_is_for_the_shell_as_with_flock() {
+        let shell = expected(&["job"], &["/bin/zsh", "-c", "exit 0"]);
+        assert_eq!(target(&["-n", "job", "-c", "exit 0"]), shell);
+        assert_eq!(target(&["-n", "job", "--", "-c", "exit 0"]), shell);
+        assert_eq!(
+            target(&["--nb", "-e", "-o", "-F", "job", "--command", "exit 0"]),
+            shell
+        );
+    }
+
+    #[test]
+    fn without_a_name_nothing_is_run() {
+        assert_eq!(target(&["--", "cmd"]), Err(Exit::USAGE));
+        assert_eq!(target(&["-c", "cmd"]), Err(Exit::USAGE));
+        assert_eq!(target(&["--", "a", "--"]), Err(Exit::USAGE));
+    }
+
+    #[test]
+    fn names_that_do_not_fit_into_one_variable_are_refused_before_the_wait() {
+        let names =
+            |count: usize| -> Vec<String> { (0..count).map(|n| format!("{n:0255}")).collect() };
+        let target = |count| {
+            let names = names(count);
+            let all = names.iter().map(String::as_str).chain(["--", "cmd"]);
+            target(&all.collect::<Vec<_>>()).map(|(names, _)| names.len())
+        };
+        assert_eq!(target(511), Ok(511));
+        assert_eq!(target(512), Err(Exit::USAGE));
+    }
+}

@@ -1,0 +1,198 @@
+//! `rmctl objects`: the object databases of servers, and the commands that maintain them.
+
+use std::collections::BTreeMap;
+
+use rm_node::internal::objects::{MaintenanceError, ObjectAdmin};
+#[cfg(feature = "objects")]
+use rm_node::internal::objects::{OfflineError, rename};
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::task::JoinSet;
+
+use super::txn::object_admin;
+use crate::args::{ObjectsArgs, ObjectsCommand, ServerCommandArgs};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{self, Output, hex, table, tame};
+use crate::remote::contact::not_understood;
+
+/// The object database of one server.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct DatabaseLine {
+    /// The name of the server.
+    node: String,
+    /// The identity of the database in hexadecimal. A restore changes it.
+    database: String,
+    /// The number of objects.
+    objects: u64,
+    /// Why the objects are suspended; null if they are not.
+    suspended: Option<String>,
+}
+
+pub(crate) async fn run(
+    endpoints: &[String],
+    args: ObjectsArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    match args.command {
+        ObjectsCommand::Status => status(&object_admin(endpoints).await?, output).await,
+        ObjectsCommand::Accept(args) => accept(&object_admin(endpoints).await?, args, output).await,
+        ObjectsCommand::Forget(args) => forget(&object_admin(endpoints).await?, args, output).await,
+        #[cfg(feature = "objects")]
+        ObjectsCommand::Rename { from, to, data_dir } => {
+            let renamed = rename(&data_dir, &from, &to);
+            renamed.map_err(|error| offline_failure(&data_dir, error))?;
+            let (from, to) = (tame(&from), tame(&to));
+            let text = format!(
+                "the objects {from}:KEY are now {to}:KEY: start the server with --name {to}, and \
+                 update --homes and the access rules at the other servers"
+            );
+            output.notice("rmctl", &text);
+            Ok(Exit::OK)
+        }
+    }
+}
+
+/// Converts the error of a change to the data directory `dir`.
+#[cfg(feature = "objects")]
+pub(crate) fn offline_failure(dir: &std::path::Path, error: OfflineError) -> Failure {
+    if let OfflineError::Directory(error) = error {
+        return error.into();
+    }
+    let text = format!(
+        "cannot change the data directory {}: {error}",
+        dir.display()
+    );
+    Failure::new(Exit::DATA_DIR, tame(&text))
+}
+
+/// Converts the error of a maintenance request to the server `node`.
+pub(crate) fn maintenance_failure(node: &str, error: MaintenanceError) -> Failure {
+    let name = tame(node);
+    let refused = |exit, text: &str| Failure::new(exit, format_args!("{name}: {}", tame(text)));
+    match error {
+        MaintenanceError::Unreachable(error) => error.into(),
+        MaintenanceError::Unsupported => {
+            let error = format_args!("the server '{name}' is too old for this command");
+            Failure::new(Exit::PROTOCOL, error).hint("upgrade that server")
+        }
+        MaintenanceError::NotAllowed(text) => refused(Exit::DENIED, &text),
+        MaintenanceError::Rejected(text) => refused(Exit::NOT_DONE, &text),
+        MaintenanceError::Unavailable(text) => refused(Exit::UNAVAILABLE, &text),
+        MaintenanceError::UnexpectedAnswer => not_understood(),
+    }
+}
+
+/// Runs one maintenance request for each server concurrently. Returns the results by server name.
+pub(crate) async fn ask_each<T, F>(
+    requests: impl IntoIterator<Item = (String, F)>,
+) -> BTreeMap<String, Result<T, Failure>>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, MaintenanceError>> + Send + 'static,
+{
+    let mut asked = JoinSet::new();
+    for (node, request) in requests {
+        asked.spawn(async move {
+            let reply = request.await;
+            let reply = reply.map_err(|error| maintenance_failure(&node, error));
+            (node, reply)
+        });
+    }
+    asked.join_all().await.into_iter().collect()
+}
+
+async fn status(admin: &ObjectAdmin, output: Output) -> Result<Exit, Failure> {
+    let requests = admin.discover_servers().await?.into_iter().map(|node| {
+        let admin = admin.clone();
+        (node.clone(), async move {
+            admin.database_status(&node, 0).await
+        })
+    });
+    let replies = ask_each(requests).await;
+    let mut rows = vec![
+        ["SERVER", "OBJECTS", "DATABASE", "STATE"]
+            .map(String::from)
+            .to_vec(),
+    ];
+    let mut exit = Exit::OK;
+    for (node, reply) in replies {
+        let status = match reply {
+            Ok(status) => status,
+            Err(failure) => {
+                output.fail("rmctl", &failure);
+                exit = failure.exit;
+                continue;
+            }
+        };
+        let line = DatabaseLine {
+            node,
+            database: hex(&status.database),
+            objects: status.objects,
+            suspended: status.suspended,
+        };
+        if let Some(reason) = &line.suspended {
+            output.notice("rmctl", &tame(reason));
+        }
+        if output.is_json() {
+            output::line(&output::json(&line))?;
+        }
+        let state = line.suspended.map_or("active", |_| "suspended");
+        let objects = line.objects.to_string();
+        rows.push(vec![tame(&line.node), objects, line.database, state.into()]);
+    }
+    if !output.is_json() && rows.len() > 1 {
+        output::line(&table(&rows))?;
+    }
+    Ok(exit)
+}
+
+async fn accept(
+    admin: &ObjectAdmin,
+    args: ServerCommandArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let reason = args.reason.unwrap_or_default();
+    let accepted = admin.accept_database(&args.name, &reason).await;
+    let effect = match accepted.map_err(|error| maintenance_failure(&args.name, error))? {
+        true => "serves objects again",
+        false => "was not suspended",
+    };
+    let name = tame(&args.name);
+    let text = format!("{name} {effect}; its database is accepted, and its versions skip ahead");
+    output.notice("rmctl", &text);
+    Ok(Exit::OK)
+}
+
+async fn forget(
+    admin: &ObjectAdmin,
+    args: ServerCommandArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let name = tame(&args.name);
+    let mut servers = admin.discover_servers().await?;
+    servers.retain(|node| *node != args.name);
+    if admin.ping(&args.name).await.is_ok() {
+        let error = format_args!("the server '{name}' is running");
+        return Err(Failure::new(Exit::NOT_DONE, error).hint("stop it first"));
+    }
+    let reason = args.reason.unwrap_or_default();
+    let requests = servers.into_iter().map(|node| {
+        let (admin, removed, reason) = (admin.clone(), args.name.clone(), reason.clone());
+        (node.clone(), async move {
+            admin.forget_server(&node, &removed, &reason).await
+        })
+    });
+    let mut exit = Exit::OK;
+    for (node, reply) in ask_each(requests).await {
+        let node = tame(&node);
+        match reply {
+            Ok(true) => output.notice("rmctl", &format!("{node} forgot {name}")),
+            Ok(false) => output.notice("rmctl", &format!("{node} did not know {name}")),
+            Err(failure) => {
+                output.fail("rmctl", &failure);
+                exit = failure.exit;
+            }
+        }
+    }
+    Ok(exit)
+}

@@ -1,0 +1,170 @@
+//! `rmctl op`: commands that run as operations, and the inspection of their journals.
+
+use std::time::Duration;
+
+use rm_node::internal::objects::{JournalItem, JournalListing, ListingError, OperationEntries};
+use rm_txn::TransactionId;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::txn::{InheritedFences, locks_of_environment, object_admin};
+use crate::args::{OpArgs, OpCommand};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{self, Output, span, table, tame};
+
+mod run;
+
+/// An entity that an operation works on, or left behind.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct OperationLine {
+    /// The entity, readable.
+    entity: String,
+    /// The identity of the operation.
+    id: String,
+    /// Its name.
+    name: String,
+    /// How far it is.
+    phase: String,
+    /// The client that began it.
+    node: String,
+    /// The server that keeps its journal.
+    journal: String,
+    /// For how long it has been at work, in milliseconds.
+    age_ms: u64,
+}
+
+pub(crate) async fn run(
+    endpoints: &[String],
+    args: OpArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    match args.command {
+        OpCommand::Run(args) => run::run(endpoints, &args, output).await,
+        OpCommand::Ls => list(endpoints, None, output).await,
+        OpCommand::Show { id } => list(endpoints, Some(id), output).await,
+        OpCommand::Phase { name } => phase(endpoints, &name).await,
+        OpCommand::End { id, reason, .. } => end(endpoints, id, &reason, output).await,
+    }
+}
+
+impl From<JournalItem<'_>> for OperationLine {
+    fn from(item: JournalItem<'_>) -> Self {
+        Self {
+            entity: output::readable(item.entity),
+            age_ms: item.age_ms,
+            id: item.entry.id.clone(),
+            name: tame(&item.entry.name),
+            phase: tame(&item.entry.phase),
+            node: tame(&item.entry.node),
+            journal: item.journal.into(),
+        }
+    }
+}
+
+/// Returns an error message for each server whose journal could not be read.
+fn error_messages(listing: &JournalListing) -> Vec<String> {
+    let message = |(node, error): (&String, &ListingError)| match error {
+        ListingError::Refused { text, .. } => format!("{node}: {text}"),
+        ListingError::NoAnswer => format!("{node} does not answer"),
+    };
+    listing.errors.iter().map(message).collect()
+}
+
+/// Prints the entries of all journals, or those of one operation.
+async fn list(
+    endpoints: &[String],
+    of: Option<TransactionId>,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let listing = object_admin(endpoints).await?.journals().await?;
+    let items = listing
+        .items()
+        .filter(|item| of.is_none_or(|of| of == item.id));
+    let lines: Vec<_> = items.map(OperationLine::from).collect();
+    let errors = error_messages(&listing);
+    if let Some(id) = of.filter(|_| lines.is_empty() && errors.is_empty()) {
+        let error = format_args!("no journal names operation {id}: it has finished, or keeps none");
+        return Err(Failure::new(Exit::NOT_DONE, error));
+    }
+    let mut rows = vec![
+        ["ENTITY", "OPERATION", "PHASE", "OF", "SINCE", "IDENTITY"]
+            .map(String::from)
+            .to_vec(),
+    ];
+    for line in lines {
+        if output.is_json() {
+            output::line(&output::json(&line))?;
+            continue;
+        }
+        let age = span(Duration::from_millis(line.age_ms));
+        rows.push(vec![
+            line.entity,
+            line.name,
+            line.phase,
+            line.node,
+            age,
+            line.id,
+        ]);
+    }
+    for text in &errors {
+        output.notice("rmctl", &tame(text));
+    }
+    if !output.is_json() && rows.len() > 1 {
+        output::line(&table(&rows))?;
+    } else if !output.is_json() && errors.is_empty() {
+        output.notice("rmctl", "no operation keeps a journal");
+    }
+    Ok(if errors.is_empty() {
+        Exit::OK
+    } else {
+        Exit::UNAVAILABLE
+    })
+}
+
+/// Records the phase of the operation that this process runs under.
+async fn phase(endpoints: &[String], name: &str) -> Result<Exit, Failure> {
+    let missing = || {
+        Failure::new(
+            Exit::USAGE,
+            "there is no operation with a journal: RM_OP and RM_JOURNAL are not set",
+        )
+        .hint("run it from the command of 'rmctl op run --journal NODE'")
+    };
+    let variable = |name| std::env::var(name).map_err(|_| missing());
+    let id = variable("RM_OP")?.parse().map_err(|_| missing())?;
+    let node = variable("RM_JOURNAL")?;
+    let entries = OperationEntries::new(&node, id, locks_of_environment()?);
+    let entries = entries.map_err(|error| Failure::new(Exit::USAGE, error))?;
+    InheritedFences::refuse_if_lost(endpoints).await?;
+    let admin = object_admin(endpoints).await?;
+    admin.set_phase(&entries, name).await?;
+    Ok(Exit::OK)
+}
+
+/// Removes the entries of an operation from all journals.
+async fn end(
+    endpoints: &[String],
+    id: TransactionId,
+    reason: &str,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let admin = object_admin(endpoints).await?;
+    let listing = admin.journals().await?;
+    let removed = admin.remove_operation(&listing, id, reason).await?;
+    if removed == 0 {
+        let error = format_args!("no journal names operation {id}");
+        let failure = Failure::new(Exit::NOT_DONE, error);
+        return Err(match listing.errors.is_empty() {
+            true => failure.hint("'rmctl op ls' lists all entries"),
+            false => failure.hint(format!(
+                "but {}",
+                tame(&error_messages(&listing).join(", "))
+            )),
+        });
+    }
+    output.notice(
+        "rmctl",
+        &format!("removed: {removed} entities are free of it"),
+    );
+    Ok(Exit::OK)
+}

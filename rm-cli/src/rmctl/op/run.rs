@@ -1,0 +1,180 @@
+//! `rmctl op run`: a command that runs as an operation.
+//!
+//! The command's fate decides what happens to the journal entries. They are removed if it succeeds,
+//! kept if it fails, and retracted if it never starts.
+
+use rm_node::Client;
+use rm_node::internal::host_name;
+use rm_node::internal::objects::LockedOperation;
+use rm_node::objects::CommitError;
+use rm_node::objects::operation::{
+    BeginError, Operation, OperationError, OperationId, OperationRequest,
+};
+use rustix::process::Signal;
+
+use crate::args::RunArgs;
+use crate::host::lease_watch::LeaseWatch;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, tame};
+use crate::io::signals::{ENDING, Signals};
+use crate::remote::connect::connect_as;
+use crate::remote::servers::past_agent;
+use crate::rmctl::lock::acquire::{Taken, Working};
+use crate::rmctl::lock::{PASSED_ON, child, until_ending};
+
+impl From<BeginError> for Failure {
+    fn from(error: BeginError) -> Self {
+        let text = tame(&error.to_string());
+        let wait = "try again later, or wait for it with --wait";
+        match error {
+            BeginError::Busy { .. } => Self::new(Exit::NOT_DONE, text).hint(wait),
+            BeginError::Unavailable { .. } => Self::new(Exit::UNAVAILABLE, text).hint(wait),
+            BeginError::LeftBehind { id, .. } => Self::new(Exit::NOT_DONE, text).hint(format!(
+                "then say --after {id}, or remove its journal with 'rmctl op end {id} --force --reason TEXT'"
+            )),
+            BeginError::Lock { entity, why } => Self::acquire(&tame(&entity), &why, Exit::NOT_DONE),
+            BeginError::Journal(error) => error.into(),
+            BeginError::Invalid { .. } => Self::new(Exit::USAGE, text),
+        }
+    }
+}
+
+pub(super) async fn run(
+    endpoints: &[String],
+    args: &RunArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let wanted = [&ENDING[..], &PASSED_ON, &[Signal::CONT]].concat();
+    let mut signals = Signals::listen(&wanted)
+        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let name = format!("rmctl@{}/{}", host_name(), std::process::id());
+    // An agent does not serve objects, so a journal needs the servers behind it.
+    let servers = match &args.journal {
+        Some(_) => Some(past_agent(endpoints).await?),
+        None => None,
+    };
+    let endpoints = servers.as_deref().unwrap_or(endpoints);
+    let client = tokio::select! {
+        client = connect_as(endpoints, name) => client?,
+        signal = until_ending(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
+    };
+    let mut run = OperationRun {
+        endpoints,
+        client: &client,
+        args,
+        signals,
+        output,
+    };
+    let done = run.begin_and_execute().await;
+    client.close().await;
+    done
+}
+
+/// One invocation of `rmctl op run`.
+struct OperationRun<'a> {
+    /// The addresses of the lock service.
+    endpoints: &'a [String],
+    client: &'a Client,
+    args: &'a RunArgs,
+    signals: Signals,
+    output: Output,
+}
+
+impl OperationRun<'_> {
+    /// Builds the request. It has no time limit, because `--limit` applies to the command, which
+    /// needs the locks until it has ended.
+    fn request(&self) -> OperationRequest {
+        let mut request = self.client.operation(&self.args.name);
+        for entity in &self.args.alone {
+            request = request.alone(entity.as_bytes());
+        }
+        for entity in &self.args.beside {
+            request = request.beside(entity.as_bytes());
+        }
+        if let Some(wait) = self.args.wait {
+            request = request.wait(wait);
+        }
+        if let Some(journal) = &self.args.journal {
+            request = request.journal(journal);
+        }
+        for after in &self.args.after {
+            request = request.after(*after);
+        }
+        request
+    }
+
+    async fn begin_and_execute(&mut self) -> Result<Exit, Failure> {
+        let prepared = tokio::select! {
+            prepared = LockedOperation::acquire(self.request()) => prepared?,
+            signal = until_ending(&mut self.signals) => return Ok(Exit::signalled(signal.as_raw())),
+        };
+        let id = prepared.id();
+        let mut recording = std::pin::pin!(prepared.record());
+        let (recorded, signal) = tokio::select! {
+            biased;
+            signal = until_ending(&mut self.signals) => (recording.await, Some(signal)),
+            recorded = &mut recording => (recorded, None),
+        };
+        if let Err(BeginError::Journal(CommitError::Unknown { .. })) = recorded {
+            self.report_stale_entry(id);
+        }
+        let Some(signal) = signal else {
+            return self.execute(recorded?).await;
+        };
+        if let Ok(operation) = recorded {
+            self.retract(operation).await;
+        }
+        Ok(Exit::signalled(signal.as_raw()))
+    }
+
+    async fn execute(&mut self, operation: Operation) -> Result<Exit, Failure> {
+        let tokens = operation.tokens();
+        if tokens.is_empty() {
+            self.retract(operation).await;
+            return Err(Failure::new(Exit::LOST, OperationError::Over));
+        }
+        let taken = Taken::from(Working {
+            operation,
+            tokens,
+            journal: self.args.journal.clone(),
+        })
+        .issued_by(self.endpoints, self.client);
+        // If the connection has just broken, only the rest of the lease is known.
+        let lease = self.client.lease().or(taken.valid_for());
+        let watch = LeaseWatch::for_operation(lease.unwrap_or_default(), self.args.limit);
+        let (command, signals) = (&self.args.command, &mut self.signals);
+        let mut has_started = false;
+        let done = child::supervise(
+            &taken,
+            watch,
+            command,
+            signals,
+            self.output,
+            &mut has_started,
+        );
+        let done = done.await;
+        let operation = taken.into_operation().expect("it was made of an operation");
+        if !has_started {
+            self.retract(operation).await;
+        } else if done == Ok(Exit::OK) {
+            let finished = operation.finish().await;
+            finished.map_err(|error| Failure::new(Exit::LOST, tame(&error.to_string())))?;
+        }
+        done
+    }
+
+    async fn retract(&self, operation: Operation) {
+        let id = operation.id();
+        if operation.retract().await.is_err() {
+            self.report_stale_entry(id);
+        }
+    }
+
+    fn report_stale_entry(&self, id: OperationId) {
+        let text = format!(
+            "the command did not run, but the journal could not be restored and may list operation {id}; \
+             if it does, begin the next operation with --after {id}"
+        );
+        self.output.notice("rmctl", &text);
+    }
+}

@@ -1,0 +1,134 @@
+//! The holds that fence a transaction of `rmctl`, with the clients that confirm them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rm_node::Client;
+use rm_node::internal::host_name;
+use rm_node::internal::objects::{confirm_holds, hold_of_unknown_origin};
+use rm_node::objects::{CommitError, Hold};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::io::exit::{Exit, Failure};
+use crate::remote::connect::connect_as;
+use crate::rmctl::lock::environment::{CallHolds, NamedTokens, innermost_locks, innermost_type};
+
+/// Minimum time for which a lock service is awaited.
+const CHECK_WAIT: Duration = Duration::from_secs(1);
+
+/// The holds in the environment of this process.
+#[derive(Default)]
+pub(crate) struct InheritedFences {
+    pub(crate) holds: Vec<Hold>,
+    /// One client for each lock service, by its endpoints.
+    issuers: BTreeMap<Vec<String>, Client>,
+}
+
+impl InheritedFences {
+    /// Reads the holds and connects to their lock services.
+    ///
+    /// All holds of `RM_HOLDS` count. So do locks that a script has put into `RM_LOCK` and
+    /// `RM_FENCE` itself, for which the service at `endpoints` is asked.
+    pub(crate) async fn connect(endpoints: &[String]) -> Result<Self, Failure> {
+        let calls = CallHolds::inherited()?;
+        let held: BTreeSet<_> = calls.iter().flat_map(|call| &call.locks).collect();
+        let mut manual = innermost_locks()?;
+        let manual_type = innermost_type(&calls);
+        manual.retain(|lock| manual_type.is_some() && !held.contains(lock));
+        if held.is_empty() && manual.is_empty() {
+            let error = "no fencing token: neither RM_HOLDS nor RM_LOCK and RM_FENCE are set";
+            return Err(Failure::new(Exit::USAGE, error).hint(
+                "run the command under a lock, as in 'rmctl lock NAME -- rmctl txn put --fenced ..'; \
+                 a lock with --file or --mode nl has no token",
+            ));
+        }
+        let mut fences = Self::default();
+        for call in &calls {
+            let service = if call.endpoints.is_empty() {
+                endpoints
+            } else {
+                &call.endpoints
+            };
+            let issuer = fences.issuer(service).await?;
+            let hold = |(name, token): &(_, _)| Hold::new(call.type_id, name, *token);
+            let holds = call.locks.iter().map(|lock| hold(lock).issued_by(&issuer));
+            fences.holds.extend(holds);
+        }
+        for ((name, token), type_id) in manual.into_iter().zip(manual_type.into_iter().cycle()) {
+            let hold = hold_of_unknown_origin(type_id, &name, token);
+            let issuer = fences.issuer(endpoints).await?;
+            fences.holds.push(hold.issued_by(&issuer));
+        }
+        Ok(fences)
+    }
+
+    /// Like [`connect`](Self::connect), but gives up after `wait`, or one second if that is longer.
+    pub(crate) async fn connect_within(
+        endpoints: &[String],
+        wait: Duration,
+    ) -> Result<Self, Failure> {
+        let connected = timeout(wait.max(CHECK_WAIT), Self::connect(endpoints)).await;
+        connected.unwrap_or_else(|_| {
+            let text = "nothing was done: the lock service did not answer in time".into();
+            Err(CommitError::Unavailable { text }.into())
+        })
+    }
+
+    /// Fails if a lock service reports that an inherited lock is lost. Silence is not a failure.
+    pub(crate) async fn refuse_if_lost(endpoints: &[String]) -> Result<(), Failure> {
+        let until = Instant::now() + CHECK_WAIT;
+        let Ok(Ok(fences)) = timeout_at(until, Self::connect(endpoints)).await else {
+            return Ok(());
+        };
+        let checked = confirm_holds(fences.holds.clone(), until).await;
+        fences.close().await;
+        match checked {
+            Err(error @ CommitError::Fenced { .. }) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn issuer(&mut self, endpoints: &[String]) -> Result<Client, Failure> {
+        if let Some(client) = self.issuers.get(endpoints) {
+            return Ok(client.clone());
+        }
+        let client = lock_client(endpoints).await.map_err(|failure| Failure {
+            error: format!("cannot confirm that the locks are held: {}", failure.error),
+            ..failure
+        })?;
+        self.issuers.insert(endpoints.to_vec(), client.clone());
+        Ok(client)
+    }
+
+    /// Ends the sessions, which would otherwise remain at the servers until their leases expire.
+    pub(crate) async fn close(self) {
+        for client in self.issuers.into_values() {
+            client.close().await;
+        }
+    }
+}
+
+/// Opens a lock session for this process.
+pub(super) async fn lock_client(endpoints: &[String]) -> Result<Client, Failure> {
+    let name = format!("rmctl@{}/{}", host_name(), std::process::id());
+    connect_as(endpoints, name).await
+}
+
+/// Returns the entities of the operation `RM_OP`, even from inside a nested `rmctl lock`.
+pub(crate) fn locks_of_environment() -> Result<NamedTokens, Failure> {
+    let id = std::env::var("RM_OP").ok();
+    let mut calls = CallHolds::inherited()?.into_iter();
+    let locks = match calls.find(|call| id.is_some() && call.operation == id) {
+        Some(call) => call.locks,
+        None => innermost_locks()?,
+    };
+    Some(locks)
+        .filter(|locks| !locks.is_empty())
+        .ok_or_else(|| {
+            Failure::new(
+                Exit::USAGE,
+                "the environment has no entities of an operation",
+            )
+            .hint("run the command under 'rmctl op run'")
+        })
+}

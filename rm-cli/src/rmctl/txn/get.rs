@@ -1,0 +1,145 @@
+//! `rmctl txn get`: a consistent snapshot of objects.
+//!
+//! Exit code 1 means that an object does not exist, and nothing else.
+
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use rm_node::internal::objects::ObjectAdmin;
+use rm_node::objects::{CommitError, Object, Seen};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::names::{ArgumentSyntax, display};
+use super::object_admin;
+use crate::args::GetArgs;
+use crate::io::escape::escape;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{self, Output, hex, readable, span, table, tame};
+
+/// The line that `--raw --escaped` prints for an absent object. No value is encoded like this.
+const ABSENT: &str = r"\N";
+/// The pause before a read that has timed out is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// An object.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct ObjectLine {
+    /// The object's name, with backslash escapes as `--escaped` reads them.
+    name: String,
+    /// The server that stores the object.
+    node: String,
+    /// The key in hexadecimal.
+    key_hex: String,
+    /// The version, or 0 if the object does not exist.
+    version: u64,
+    /// The value with backslash escapes, or null if the object does not exist.
+    value: Option<String>,
+    /// The value in hexadecimal.
+    value_hex: Option<String>,
+}
+
+impl From<&Seen> for ObjectLine {
+    fn from(seen: &Seen) -> Self {
+        Self {
+            name: display(&seen.object),
+            node: seen.object.node().into(),
+            key_hex: hex(seen.object.key()),
+            version: seen.version,
+            value: seen.value.as_deref().map(readable),
+            value_hex: seen.value.as_deref().map(hex),
+        }
+    }
+}
+
+pub(super) async fn run(
+    endpoints: &[String],
+    args: &GetArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let syntax = ArgumentSyntax {
+        is_escaped: args.escaped,
+    };
+    let objects = args.objects.iter().map(|name| syntax.object(name));
+    let objects = objects.collect::<Result<Vec<_>, _>>()?;
+    let admin = object_admin(endpoints).await?;
+    let seen = read(admin, objects, args.wait).await.map_err(not_read)?;
+    let lines = seen.iter().map(ObjectLine::from);
+    if args.raw {
+        let bytes = raw_values(&seen, args.escaped)?;
+        let mut out = io::stdout().lock();
+        let written = out.write_all(&bytes).and_then(|()| out.flush());
+        written.map_err(|error| Failure::system("cannot write to standard output", &error))?;
+    } else if output.is_json() {
+        for line in lines {
+            output::line(&output::json(&line))?;
+        }
+    } else {
+        let mut rows = vec![["OBJECT", "VERSION", "VALUE"].map(String::from).to_vec()];
+        rows.extend(lines.map(|line| {
+            let value = line.value.unwrap_or_else(|| "(there is none)".into());
+            vec![line.name, line.version.to_string(), value]
+        }));
+        output::line(&table(&rows))?;
+    }
+    let all_exist = seen.iter().all(|seen| seen.version > 0);
+    Ok(if all_exist { Exit::OK } else { Exit::NOT_DONE })
+}
+
+/// Reads the objects. With `wait`, that timeout replaces the default one.
+async fn read(
+    admin: ObjectAdmin,
+    objects: Vec<Object>,
+    wait: Option<Duration>,
+) -> Result<Vec<Seen>, CommitError> {
+    let snapshot = || admin.snapshot(objects.clone());
+    let Some(wait) = wait else {
+        return snapshot().await;
+    };
+    let repeated = async {
+        loop {
+            match snapshot().await {
+                Err(CommitError::Timeout { .. }) => tokio::time::sleep(RETRY_PAUSE).await,
+                result => return result,
+            }
+        }
+    };
+    let result = tokio::time::timeout(wait, repeated).await;
+    result.unwrap_or_else(|_| {
+        let text = format!("no answer within {}", span(wait));
+        Err(CommitError::Timeout { by: None, text })
+    })
+}
+
+/// Converts the error of a read, so that it looks neither like an absent object nor like a write.
+fn not_read(error: CommitError) -> Failure {
+    let failure = Failure::from(error);
+    if ![Exit::NOT_DONE, Exit::UNKNOWN].contains(&failure.exit) {
+        return failure;
+    }
+    let error = format_args!("cannot read the objects now: {}", failure.error);
+    Failure::new(Exit::UNAVAILABLE, error)
+        .hint("try again later; 'rmctl txn ls' shows the transactions that may block them")
+}
+
+/// Returns the output of `--raw`: the exact bytes of a single value, or else a line per object.
+fn raw_values(objects: &[Seen], is_escaped: bool) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    for seen in objects {
+        let value = seen.value.as_deref();
+        if is_escaped {
+            let line = value.map_or_else(|| ABSENT.into(), |value| escape(value, &[]));
+            bytes.extend_from_slice(line.as_bytes());
+        } else if objects.len() == 1 {
+            return Ok(value.unwrap_or_default().to_vec());
+        } else if value.is_some_and(|value| value.contains(&b'\n')) {
+            let name = tame(&display(&seen.object));
+            let error = format_args!("the value of {name} has a newline, which separates values");
+            return Err(Failure::new(Exit::USAGE, error).hint("add --escaped, or use --json"));
+        } else {
+            bytes.extend_from_slice(value.unwrap_or_default());
+        }
+        bytes.push(b'\n');
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,154 @@
+//! `rmctl txn ls`: the transactions that are in flight at each object server.
+
+use rm_node::internal::objects::{ListingError, PendingByServer, PendingState, PendingTransaction};
+use rm_txn::TransactionId;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{self, Output, readable, span, table, tame};
+
+/// A transaction as one server knows it.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct TransactionLine {
+    /// Its identity.
+    id: String,
+    /// The server that tells.
+    node: String,
+    /// `collecting` locks, `committed` and not done everywhere, `waiting` for locks here, `prepared` and not decided as far as this
+    /// server knows, or `applying` changes.
+    state: &'static str,
+    /// The server that decides.
+    coordinator: String,
+    /// Its objects at this server, readable.
+    keys: Vec<String>,
+    /// The servers that owe an answer.
+    waits_for: Vec<String>,
+    /// The transaction that was in its way last, if one was.
+    behind: Option<String>,
+    /// What it is for, as its client says.
+    label: String,
+    /// For how long it has been there, in milliseconds, by the clocks of client and server.
+    age_ms: u64,
+}
+
+/// Prints the transactions in flight: all entries, or those of one transaction.
+pub(super) fn print(
+    answers: &PendingByServer,
+    of: Option<TransactionId>,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let mut rows = vec![
+        [
+            "TRANSACTION",
+            "SERVER",
+            "STATE",
+            "AGE",
+            "WAITS FOR",
+            "LABEL",
+        ]
+        .map(String::from)
+        .to_vec(),
+    ];
+    // Of what is missing, a refusal counts most: to try again does not help there.
+    let mut exit = Exit::OK;
+    for (node, answer) in answers {
+        let list = match answer {
+            Ok(list) => list,
+            Err(ListingError::Refused { error, text }) => {
+                exit = Failure::from(error.clone()).exit;
+                output.notice("rmctl", &format!("{}: {}", tame(node), tame(text)));
+                continue;
+            }
+            Err(ListingError::NoAnswer) => {
+                if exit == Exit::OK {
+                    exit = Exit::UNAVAILABLE;
+                }
+                output.notice("rmctl", &format!("{} does not answer", tame(node)));
+                continue;
+            }
+        };
+        for entry in &list.entries {
+            let line = line_of(node, entry);
+            if of.is_some_and(|of| line.id != of.to_string()) {
+                continue;
+            }
+            if output.is_json() {
+                output::line(&output::json(&line))?;
+                continue;
+            }
+            rows.push(row_of(line));
+        }
+        if list.omitted > 0 {
+            output.notice(
+                "rmctl",
+                &format!("{}: and {} more", tame(node), list.omitted),
+            );
+        }
+    }
+    if !output.is_json() && rows.len() > 1 {
+        output::line(&table(&rows))?;
+    } else if !output.is_json() && of.is_none() && exit == Exit::OK {
+        output.notice("rmctl", "no transaction is under way");
+    }
+    Ok(exit)
+}
+
+fn line_of(node: &str, entry: &PendingTransaction) -> TransactionLine {
+    TransactionLine {
+        id: entry.id.map(|id| id.to_string()).unwrap_or_default(),
+        node: tame(node),
+        state: match entry.state {
+            PendingState::Collecting => "collecting",
+            PendingState::Committed => "committed",
+            PendingState::Waiting => "waiting",
+            PendingState::Prepared => "prepared",
+            PendingState::Applying => "applying",
+        },
+        coordinator: tame(&entry.coordinator),
+        keys: entry.keys.iter().map(|key| readable(key)).collect(),
+        waits_for: entry.waits_for.iter().map(|home| tame(home)).collect(),
+        behind: entry.behind.map(|id| id.to_string()),
+        label: tame(&entry.label),
+        age_ms: entry.age.as_millis() as u64,
+    }
+}
+
+/// Returns the entries of transaction `id`, each with the name of its server.
+pub(super) fn entries_of(
+    answers: &PendingByServer,
+    id: TransactionId,
+) -> Vec<(String, PendingTransaction)> {
+    let lists = answers
+        .iter()
+        .filter_map(|(node, list)| Some((node, list.as_ref().ok()?)));
+    let entries =
+        lists.flat_map(|(node, list)| list.entries.iter().map(move |entry| (node, entry)));
+    let entries = entries.filter(|(_, entry)| entry.id == Some(id));
+    entries
+        .map(|(node, entry)| (node.clone(), entry.clone()))
+        .collect()
+}
+
+/// Returns the row of a transaction in the table.
+fn row_of(line: TransactionLine) -> Vec<String> {
+    let behind = line.behind.map(|behind| format!("transaction {behind}"));
+    // A prepared participant waits for the coordinator.
+    let decides = (line.state == "prepared").then_some(line.coordinator);
+    let waits_for = line
+        .waits_for
+        .into_iter()
+        .chain(decides)
+        .chain(behind)
+        .collect::<Vec<_>>()
+        .join(", ");
+    let age = span(std::time::Duration::from_millis(line.age_ms));
+    vec![
+        line.id,
+        line.node,
+        line.state.into(),
+        age,
+        waits_for,
+        line.label,
+    ]
+}

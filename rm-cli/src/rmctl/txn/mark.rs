@@ -1,0 +1,158 @@
+//! `rmctl txn mark`: lists, resets and raises the fencing marks of object servers.
+//!
+//! Each server is handled separately, so that one unavailable server does not block the others.
+
+use std::collections::BTreeSet;
+
+use rm_core::id::TypeId;
+use rm_node::Client;
+use rm_node::internal::objects::ObjectAdmin;
+use rm_node::objects::{CommitError, Mark};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::fences::{InheritedFences, lock_client};
+use crate::args::{MarkArgs, MarkCommand, type_in_words};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{self, Output, hex, readable, table, tame};
+use crate::remote::servers::past_agent;
+
+/// The highest fencing token that an object server has seen for a lock.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct MarkLine {
+    /// The object server.
+    node: String,
+    /// The lock's resource type, as `--type` reads it.
+    #[serde(rename = "type")]
+    type_name: String,
+    /// The lock's name, with backslash escapes for unprintable bytes.
+    name: String,
+    /// The lock's name in hexadecimal.
+    name_hex: String,
+    /// The token. The server refuses transactions with a lower one.
+    fence: u64,
+    /// The same token as a string, for readers whose numbers have only 53 bits.
+    fence_text: String,
+}
+
+/// One run of a subcommand over several servers.
+struct MarkRun {
+    client: Client,
+    output: Output,
+    /// The exit code of the first failure.
+    exit: Exit,
+}
+
+pub(super) async fn run(
+    endpoints: &[String],
+    args: &MarkArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let fences = match args.command {
+        MarkCommand::Raise => InheritedFences::connect(endpoints).await?,
+        MarkCommand::Ls | MarkCommand::Reset { .. } => InheritedFences::default(),
+    };
+    let mut run = MarkRun {
+        client: lock_client(&past_agent(endpoints).await?).await?,
+        output,
+        exit: Exit::OK,
+    };
+    let result = run.execute(args, &fences).await;
+    fences.close().await;
+    run.client.close().await;
+    result.map(|()| run.exit)
+}
+
+impl MarkRun {
+    async fn execute(&mut self, args: &MarkArgs, fences: &InheritedFences) -> Result<(), Failure> {
+        let mut nodes: BTreeSet<_> = args.at.iter().cloned().collect();
+        if nodes.is_empty() {
+            nodes.extend(ObjectAdmin::of(&self.client).known_servers().await?);
+        }
+        match &args.command {
+            MarkCommand::Ls => return self.list(&nodes).await,
+            MarkCommand::Reset {
+                type_id,
+                name,
+                reason,
+                ..
+            } => {
+                for node in &nodes {
+                    self.reset(node, *type_id, name.as_bytes(), reason).await;
+                }
+            }
+            MarkCommand::Raise => {
+                for node in &nodes {
+                    let raised = self.client.raise_marks(fences.holds.clone(), [node]).await;
+                    self.check(node, raised);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports a failure at `node` and remembers its exit code.
+    fn check<T>(&mut self, node: &str, result: Result<T, CommitError>) -> Option<T> {
+        let failure = match result {
+            Ok(value) => return Some(value),
+            Err(error) => Failure::from(error),
+        };
+        // A lost lock matters most: the caller must stop, not retry.
+        if self.exit == Exit::OK || failure.exit == Exit::LOST {
+            self.exit = failure.exit;
+        }
+        let error = format!("{}: {}", tame(node), failure.error);
+        self.output.fail("rmctl", &Failure { error, ..failure });
+        None
+    }
+
+    async fn list(&mut self, nodes: &BTreeSet<String>) -> Result<(), Failure> {
+        let mut rows = vec![
+            ["SERVER", "TYPE", "TOKEN", "LOCK"]
+                .map(String::from)
+                .to_vec(),
+        ];
+        for node in nodes {
+            let marks = self.client.marks(node).await;
+            for mark in self.check(node, marks).unwrap_or_default() {
+                let line = MarkLine {
+                    node: tame(node),
+                    type_name: type_in_words(mark.type_id),
+                    name: readable(&mark.name),
+                    name_hex: hex(&mark.name),
+                    fence: mark.token,
+                    fence_text: mark.token.to_string(),
+                };
+                if self.output.is_json() {
+                    output::line(&output::json(&line))?;
+                } else {
+                    rows.push(vec![line.node, line.type_name, line.fence_text, line.name]);
+                }
+            }
+        }
+        if rows.len() > 1 {
+            output::line(&table(&rows))?;
+        } else if !self.output.is_json() && self.exit == Exit::OK {
+            self.output.notice("rmctl", "there are no fencing marks");
+        }
+        Ok(())
+    }
+
+    async fn reset(&mut self, node: &str, type_id: TypeId, name: &[u8], reason: &str) {
+        // The listing only improves the message, and the caller may lack the right to it.
+        let before = self.client.marks(node).await;
+        let reset = self.client.reset_mark(node, type_id, name, reason).await;
+        if self.check(node, reset).is_none() {
+            return;
+        }
+        let is_it = |mark: &&Mark| mark.type_id == type_id && mark.name == name;
+        let lock = format!("{} '{}'", type_in_words(type_id), readable(name));
+        let text = match before.as_ref().map(|marks| marks.iter().find(is_it)) {
+            Ok(Some(mark)) => format!("reset the mark of {lock}, which was {}", mark.token),
+            Ok(None) => format!("found no mark of {lock}"),
+            Err(_) => format!("reset the mark of {lock}"),
+        };
+        self.output
+            .notice("rmctl", &format!("{}: {text}", tame(node)));
+    }
+}

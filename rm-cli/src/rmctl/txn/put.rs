@@ -1,0 +1,279 @@
+//! `rmctl txn put`: one object transaction.
+//!
+//! Once the transaction may have been sent, every way to end says what is known of its outcome.
+//! An exit code other than 0 and 114 always means that nothing was changed.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
+
+use rm_node::internal::objects::{ObjectAdmin, VALUE_BYTES_MAX};
+use rm_node::objects::{CommitError, Object, Transaction};
+use rm_txn::TransactionId;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::fences::InheritedFences;
+use super::names::{ArgumentSyntax, display};
+use super::object_admin;
+use crate::args::PutArgs;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, tame};
+use crate::io::signals::{ENDING, Signals};
+
+/// How long an interrupted command waits for the coordinator to report the outcome.
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval at which a withdrawal is repeated, because it may overtake its transaction.
+const WITHDRAWAL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A committed transaction.
+#[derive(JsonSchema, Serialize)]
+pub(crate) struct CommittedLine {
+    /// The transaction's ID.
+    id: String,
+    /// The new version of every object that the transaction changed.
+    version: u64,
+    /// The results of `--add`, in the order of the arguments.
+    sums: Vec<SumEntry>,
+}
+
+/// The result of one `--add`.
+#[derive(JsonSchema, Serialize)]
+struct SumEntry {
+    /// The object's name, with backslash escapes as `--escaped` reads them.
+    name: String,
+    /// The object's new value.
+    value: i64,
+    /// The same value as a string, for readers whose numbers have only 53 bits.
+    value_text: String,
+}
+
+impl CommittedLine {
+    /// Returns the sums, one per line, or the version if there are none.
+    fn text(&self) -> String {
+        if self.sums.is_empty() {
+            return format!("done: version {}", self.version);
+        }
+        let sums = self.sums.iter().map(|sum| sum.value.to_string());
+        sums.collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// The changes and conditions on the command line.
+struct PutSteps {
+    values: Vec<(Object, Vec<u8>)>,
+    deletions: Vec<Object>,
+    additions: Vec<(Object, i64)>,
+    expected: Vec<(Object, u64)>,
+}
+
+impl PutSteps {
+    /// Parses the arguments and reads the files that they name.
+    fn of(args: &PutArgs) -> Result<Self, Failure> {
+        let syntax = ArgumentSyntax {
+            is_escaped: args.escaped,
+        };
+        let mut steps = Self {
+            values: parse_all(&args.changes, |it| syntax.value(it))?,
+            deletions: parse_all(&args.delete, |it| syntax.object(it))?,
+            additions: parse_all(&args.add, |it| syntax.amount(it))?,
+            expected: parse_all(&args.expected, |it| syntax.version(it))?,
+        };
+        let files: Vec<(Object, PathBuf)> = parse_all(&args.file, |it| syntax.file(it))?;
+        if files
+            .iter()
+            .filter(|(_, path)| path == Path::new("-"))
+            .count()
+            > 1
+        {
+            let error = "standard input goes into one object: it can be read once";
+            return Err(Failure::new(Exit::USAGE, error).hint("save the input in a file first"));
+        }
+        let mut seen = BTreeSet::new();
+        let mut changed = steps
+            .changed()
+            .chain(files.iter().map(|(object, _)| object));
+        if let Some(twice) = changed.find(|object| !seen.insert(*object)) {
+            let name = tame(&display(twice));
+            let error = format_args!("{name} is to be changed twice: name each object once");
+            return Err(Failure::new(Exit::USAGE, error));
+        }
+        drop(changed);
+        for (object, path) in files {
+            steps.values.push((object, read_value(&path)?));
+        }
+        Ok(steps)
+    }
+
+    /// Returns the objects to change. The server of the first one coordinates the transaction.
+    fn changed(&self) -> impl Iterator<Item = &Object> {
+        let written = self.values.iter().map(|(object, _)| object);
+        let added = self.additions.iter().map(|(object, _)| object);
+        written.chain(&self.deletions).chain(added)
+    }
+
+    fn add_to(&self, mut transaction: Transaction) -> Transaction {
+        for (object, value) in &self.values {
+            transaction = transaction.put(object, value);
+        }
+        for object in &self.deletions {
+            transaction = transaction.delete(object);
+        }
+        for (object, amount) in &self.additions {
+            transaction = transaction.add(object, *amount);
+        }
+        for (object, version) in &self.expected {
+            transaction = transaction.expect(object, *version);
+        }
+        transaction
+    }
+}
+
+fn parse_all<T>(
+    arguments: &[OsString],
+    parse: impl Fn(&OsStr) -> Result<T, Failure>,
+) -> Result<Vec<T>, Failure> {
+    arguments.iter().map(|argument| parse(argument)).collect()
+}
+
+pub(super) async fn run(
+    endpoints: &[String],
+    args: &PutArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let steps = PutSteps::of(args)?;
+    let fences = match args.fenced {
+        true => InheritedFences::connect_within(endpoints, args.wait).await?,
+        false => InheritedFences::default(),
+    };
+    let result = commit(endpoints, args, &steps, &fences).await;
+    if let Ok(line) = &result
+        && let Err(failure) = output.print(line, || line.text())
+    {
+        // An error code would make a script repeat the transaction.
+        let (id, text) = (&line.id, line.text().replace('\n', ", "));
+        let notice = format!(
+            "{}, but transaction {id} is committed ({text})",
+            failure.error
+        );
+        output.notice("rmctl", &notice);
+    }
+    fences.close().await;
+    result.map(|_| Exit::OK)
+}
+
+async fn commit(
+    endpoints: &[String],
+    args: &PutArgs,
+    steps: &PutSteps,
+    fences: &InheritedFences,
+) -> Result<CommittedLine, Failure> {
+    let first = steps
+        .changed()
+        .next()
+        .expect("a change is a required argument");
+    let admin = object_admin(endpoints).await?;
+    let mut transaction = steps
+        .add_to(admin.transaction())
+        .coordinator(first)
+        .label(&args.label)
+        .timeout(args.wait);
+    for hold in &fences.holds {
+        transaction = transaction.under_hold(hold.clone());
+    }
+    if args.nonblock {
+        transaction = transaction.no_wait();
+    }
+    let id = transaction.id();
+    let commit = transaction.commit_with_sums();
+    let (committed, sums) = interruptible(commit, &admin, first.node(), id).await?;
+    let sums = steps.additions.iter().filter_map(|(object, _)| {
+        let (name, value) = (display(object), *sums.get(object)?);
+        Some(SumEntry {
+            name,
+            value,
+            value_text: value.to_string(),
+        })
+    });
+    Ok(CommittedLine {
+        id: id.to_string(),
+        version: committed.version,
+        sums: sums.collect(),
+    })
+}
+
+/// Waits for `commit`. After a signal, withdraws the transaction and waits briefly for its outcome.
+async fn interruptible<T>(
+    commit: impl Future<Output = Result<T, CommitError>>,
+    admin: &ObjectAdmin,
+    coordinator: &str,
+    id: TransactionId,
+) -> Result<T, Failure> {
+    let mut signals = Signals::listen(&ENDING)
+        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut commit = pin!(commit);
+    let signal = tokio::select! {
+        biased;
+        result = &mut commit => return Ok(result?),
+        signal = signals.next() => signal,
+    };
+    let aborted = || {
+        let error = format!("interrupted: transaction {id} was aborted, and nothing was done");
+        Failure::new(Exit::signalled(signal.as_raw()), error)
+    };
+    if !admin.has_connected(coordinator) {
+        // The runtime has one thread, so the transaction cannot be sent before it is dropped here.
+        return Err(aborted());
+    }
+    let unknown = || CommitError::Unknown {
+        id,
+        node: coordinator.into(),
+    };
+    let result = tokio::select! {
+        biased;
+        result = commit => result,
+        never = withdraw(admin, coordinator, id) => match never {},
+        () = tokio::time::sleep(OUTCOME_TIMEOUT) => Err(unknown()),
+        _ = signals.next() => Err(unknown()),
+    };
+    result.map_err(|error| match error {
+        CommitError::Unknown { .. } => {
+            let failure = Failure::from(error);
+            Failure::new(failure.exit, format_args!("interrupted: {}", failure.error))
+        }
+        _ => aborted(),
+    })
+}
+
+/// Asks the coordinator to abort the transaction unless it is decided, until dropped.
+async fn withdraw(admin: &ObjectAdmin, coordinator: &str, id: TransactionId) -> Infallible {
+    loop {
+        // The outcome arrives as the answer to the transaction itself.
+        admin.withdraw(coordinator, id).await;
+        tokio::time::sleep(WITHDRAWAL_INTERVAL).await;
+    }
+}
+
+/// Reads a value from a file, or from standard input if `path` is `-`.
+fn read_value(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let limit = VALUE_BYTES_MAX as u64 + 1;
+    let read = if path == Path::new("-") {
+        io::stdin().lock().take(limit).read_to_end(&mut bytes)
+    } else {
+        File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
+    };
+    let name = tame(&path.display().to_string());
+    read.map_err(|error| Failure::new(Exit::USAGE, format_args!("cannot read {name}: {error}")))?;
+    if bytes.len() > VALUE_BYTES_MAX {
+        let error =
+            format_args!("{name} is too large: a value has {VALUE_BYTES_MAX} bytes at most");
+        return Err(Failure::new(Exit::USAGE, error));
+    }
+    Ok(bytes)
+}

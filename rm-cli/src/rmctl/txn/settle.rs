@@ -1,0 +1,124 @@
+//! `rmctl txn settle`: ends a transaction whose coordinator or participant is lost permanently.
+
+use rm_node::internal::objects::{
+    ListingError, ObjectAdmin, PendingByServer, PendingState, PendingTransaction, SettleAction,
+};
+use rm_node::objects::Fate;
+
+use super::list::entries_of;
+use crate::args::SettleArgs;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, readable, tame};
+
+/// Maximum number of blocked objects that an error message names.
+const NAMES_MAX: usize = 8;
+
+pub(super) async fn run(
+    admin: &ObjectAdmin,
+    args: &SettleArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let pending = admin.pending().await?;
+    let entries = entries_of(&pending, args.id);
+    if entries.is_empty() {
+        return nothing_to_settle(pending, output);
+    }
+    let action = if let Some(gone) = &args.gone {
+        if !args.force {
+            return Err(Failure::new(
+                Exit::USAGE,
+                "--gone needs --force: what that server has not done is never done there",
+            ));
+        }
+        SettleAction::StopWaiting(awaited_database(&entries, gone)?)
+    } else {
+        match admin.outcome(args.id, &entries).await? {
+            Fate::Committed(version) => SettleAction::Commit(Some(version)),
+            Fate::Running => {
+                let error = "its coordinator answers, and is at work on it";
+                return Err(Failure::new(Exit::NOT_DONE, error).hint("wait for its end"));
+            }
+            Fate::NotDone => SettleAction::Abort,
+            Fate::Unknown { .. } if args.commit => SettleAction::Commit(None),
+            Fate::Unknown { .. } if args.abort => SettleAction::Abort,
+            Fate::Unknown { silent } => return Err(undecided(&silent, &entries)),
+        }
+    };
+    let (state, what) = match action {
+        SettleAction::StopWaiting(_) => (PendingState::Committed, "waited for it no longer"),
+        SettleAction::Commit(_) => (PendingState::Prepared, "carried it out"),
+        SettleAction::Abort => (PendingState::Prepared, "let its objects go"),
+    };
+    let mut settled = Vec::new();
+    for (node, _) in entries.iter().filter(|(_, entry)| entry.state == state) {
+        if admin.settle(node, args.id, &action, &args.reason).await? {
+            settled.push(tame(node));
+        }
+    }
+    if settled.is_empty() {
+        return nothing_to_settle(pending, output);
+    }
+    output.notice("rmctl", &format!("{} {what}", settled.join(", ")));
+    Ok(Exit::OK)
+}
+
+/// Explains how to decide a transaction whose outcome only the servers in `silent` may know.
+fn undecided(silent: &[String], entries: &[(String, PendingTransaction)]) -> Failure {
+    let names = entries.iter().flat_map(|(node, entry)| {
+        let keys = entry.keys.iter();
+        keys.map(move |key| format!("{node}:{}", readable(key)))
+    });
+    let names = names.take(NAMES_MAX).collect::<Vec<_>>().join(", ");
+    let mut labels = entries.iter().map(|(_, entry)| &entry.label);
+    let label = labels.find(|label| !label.is_empty());
+    let label = label.map_or_else(String::new, |label| format!(" (label '{label}')"));
+    let error = format!(
+        "no server that answers knows the outcome; {} may. The transaction{label} blocks {names}",
+        silent.join(", ")
+    );
+    Failure::new(Exit::NOT_DONE, tame(&error)).hint(
+        "start that server. If its disk is lost, find out what the transaction's client was told: \
+         use --force --commit if it saw a commit, and otherwise --force --abort",
+    )
+}
+
+/// Succeeds only if every server has answered with a complete list.
+fn nothing_to_settle(pending: PendingByServer, output: Output) -> Result<Exit, Failure> {
+    for (node, answer) in pending {
+        match answer {
+            Ok(list) if list.omitted == 0 => {}
+            Ok(list) => {
+                let (node, count) = (tame(&node), list.omitted);
+                let error = format_args!("'{node}' has {count} more transactions than it can list");
+                return Err(Failure::new(Exit::UNAVAILABLE, error)
+                    .hint("settle those that 'rmctl txn ls' shows, then try again"));
+            }
+            Err(ListingError::Refused { error, .. }) => return Err(error.into()),
+            Err(ListingError::NoAnswer) => {
+                let error = "no server that answers waits to hear how it ended";
+                let hint = format!("try again when '{}' answers", tame(&node));
+                return Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint));
+            }
+        }
+    }
+    let text = "no server waits to hear how it ended: there is nothing to settle";
+    output.notice("rmctl", text);
+    Ok(Exit::OK)
+}
+
+/// Returns the database identity of the server `gone`, for which one of `entries` waits.
+fn awaited_database(
+    entries: &[(String, PendingTransaction)],
+    gone: &str,
+) -> Result<bytes::Bytes, Failure> {
+    let mut entries = entries.iter();
+    let database = entries.find_map(|(_, entry)| entry.awaited_database(gone));
+    database.ok_or_else(|| {
+        let error = format_args!(
+            "no server waits for '{}' to end that transaction",
+            tame(gone)
+        );
+        Failure::new(Exit::NOT_DONE, error)
+            .hint("'rmctl txn show' with its identity tells who waits for whom")
+    })
+}

@@ -1,0 +1,98 @@
+//! `rmd --check-config`: prints each setting with its source, and checks that the server could
+//! start. Warnings go to standard error and do not change the exit code.
+//!
+//! JSON shape, stable: a [`SettingLine`] for each setting.
+
+use rm_node::internal::TypeList;
+use serde::Serialize;
+
+use super::plan::ServePlan;
+use super::preflight;
+use super::settings::{DaemonSettings, Setting, SettingSource};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{self, Output, tame};
+
+/// A line about one setting.
+#[derive(Serialize)]
+struct SettingLine<'a> {
+    /// As the flag is called.
+    key: &'a str,
+    /// What it comes to, as text; several with commas between them. Null: nothing was said, and nothing is built in.
+    value: Option<String>,
+    /// `default`, `file`, `environment` or `flag`.
+    source: &'static str,
+    /// The file, or the variable.
+    from: Option<String>,
+    /// Where in the file.
+    line: Option<usize>,
+    /// Whether it takes effect without a restart.
+    live: bool,
+}
+
+/// Prints all settings, and fails if they make no sense together.
+pub(super) fn run(
+    settings: &DaemonSettings,
+    types: &TypeList,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let plan = super::checked_plan(settings, types);
+    let lines = settings.told().iter().map(|told| SettingLine {
+        value: told
+            .value
+            .clone()
+            .or_else(|| implied(&told.key, plan.as_ref().ok())),
+        ..SettingLine::of(told)
+    });
+    if output.is_json() {
+        for line in lines {
+            output::line(&output::json(&line))?;
+        }
+    } else {
+        let header = ["SETTING", "VALUE", "FROM"].map(String::from).to_vec();
+        let rows = lines.zip(settings.told()).map(|(line, told)| {
+            let value = line.value.map_or_else(|| "-".into(), |value| tame(&value));
+            vec![line.key.to_owned(), value, told.source.to_string()]
+        });
+        let rows: Vec<_> = std::iter::once(header).chain(rows).collect();
+        output::line(&output::table(&rows))?;
+    }
+    let plan = plan?;
+    let warn = |text: &String| output.notice("rmd", &format!("warning: {text}"));
+    plan.setting_warnings.iter().for_each(warn);
+    plan.rule_warnings.iter().for_each(warn);
+    preflight::check(settings, &plan)?.iter().for_each(warn);
+    Ok(Exit::OK)
+}
+
+/// The value that a setting comes to of which nothing was said.
+fn implied(key: &str, plan: Option<&ServePlan>) -> Option<String> {
+    match key {
+        "name" => Some(rm_node::internal::host_name()),
+        "data-dir" => {
+            let dir = plan?.data_dir.as_ref()?;
+            Some(dir.display().to_string())
+        }
+        _ => None,
+    }
+}
+
+impl<'a> SettingLine<'a> {
+    fn of(told: &'a Setting) -> Self {
+        let (source, from, line) = match &told.source {
+            SettingSource::Default => ("default", None, None),
+            SettingSource::File { path, line } => {
+                ("file", Some(path.display().to_string()), Some(*line))
+            }
+            SettingSource::Environment(name) => ("environment", Some(name.clone()), None),
+            SettingSource::Flag => ("flag", None, None),
+        };
+        Self {
+            key: &told.key,
+            value: told.value.clone(),
+            source,
+            from,
+            line,
+            live: told.is_live(),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The exit of an agent whose locks may still be in use.
+//!
+//! A normal exit runs destructors, which release every lock and disconnect from the servers, so
+//! other hosts get the locks immediately. This exit runs none. The locks stay with this host until
+//! its lease expires, as they do after a crash, and the on-lost command or the service manager has
+//! that long to reset the host.
+
+use std::time::{Duration, Instant};
+use std::{panic, process, thread};
+
+use super::lost;
+use crate::args::LossPolicy;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::Output;
+
+/// How long the agent waits for the on-lost command before it exits.
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time between two checks whether the command has finished.
+const COMMAND_POLL: Duration = Duration::from_millis(10);
+
+tokio::task_local! {
+    /// Set in tasks whose destructors release locks of programs.
+    static OWNS_LOCKS: ();
+}
+
+/// Runs the on-lost command and exits without releasing any lock.
+///
+/// This blocks the thread that serves programs. Other threads keep renewing the lease.
+pub(crate) fn exit(on_lost: &LossPolicy, output: Output) -> ! {
+    let command = lost::start_command(on_lost);
+    let failure = Failure::new(
+        Exit::LOST,
+        "stopping while libdlm locks may still be in use; other hosts get them when the lease expires",
+    );
+    let hint = "reset this host now if it has active shared volumes; \
+                before the next stop, deactivate them and stop their lockspaces";
+    output.fail("rmd", &failure.hint(hint));
+    // systemd kills the command as soon as the agent has exited.
+    if let Some(mut command) = command {
+        let started = Instant::now();
+        while matches!(command.try_wait(), Ok(None)) && started.elapsed() < COMMAND_TIMEOUT {
+            thread::sleep(COMMAND_POLL);
+        }
+    }
+    process::exit(Exit::LOST.0.into())
+}
+
+/// Spawns a task that must not unwind, because that would release locks that are in use.
+pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> tokio::task::AbortHandle {
+    tokio::spawn(without_unwinding(task)).abort_handle()
+}
+
+/// Marks a future so that a panic in it calls the handler of [`on_panic`].
+pub(crate) fn without_unwinding<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    OWNS_LOCKS.scope((), future)
+}
+
+/// Makes a panic in a marked future [`exit`] before it unwinds.
+pub(crate) fn on_panic(on_lost: LossPolicy, output: Output) {
+    let report = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        if OWNS_LOCKS.try_with(|()| ()).is_ok() {
+            exit(&on_lost, output);
+        }
+    }));
+}

@@ -1,0 +1,139 @@
+//! The actions that the agent takes against programs and the host when locks are lost.
+//!
+//! `libdlm` has no way to report a lost lock, so a program must not keep running without its locks.
+//! It gets `SIGTERM` an eighth of a lease before one of them expires, and `SIGKILL` when one
+//! expires or is revoked. Only the operator's command can stop what outlives a program, such as an
+//! active volume. The command runs at the first of these times, even if the program has exited and
+//! left orphaned locks.
+//!
+//! All of this depends only on this host's clock, and needs no message from a server.
+
+use std::convert::Infallible;
+use std::process::{Child, Command};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use rm_core::runtime::Domain;
+use rm_dlm::manager::{Lockspace, Session};
+use rustix::process::Signal;
+
+use super::processes::Processes;
+use super::server::{DlmContext, Ending, LOOK_AT_END};
+use crate::args::{LossPolicy, OnLost};
+use crate::host::lease_watch::LeaseWatch;
+
+const LOG_TARGET: &str = "rm_net::cli::dlm::lost";
+
+/// The longest and the shortest time between two checks of the lease.
+const CHECK_INTERVALS: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1)];
+
+/// The length of this host's lease, which the servers decide.
+#[derive(Debug)]
+pub(crate) struct LeaseLength {
+    domain: Domain,
+    longest: Mutex<Duration>,
+}
+
+impl LeaseLength {
+    pub(crate) fn new(domain: Domain) -> Self {
+        let longest = Mutex::default();
+        Self { domain, longest }
+    }
+
+    /// Returns the longest remaining validity that any call has observed.
+    fn get(&self) -> Duration {
+        let left = self.domain.trusted_for().unwrap_or_default();
+        let mut longest = self.longest.lock().unwrap_or_else(PoisonError::into_inner);
+        *longest = left.max(*longest);
+        *longest
+    }
+}
+
+/// Supervises a program, and returns when its connection should be closed.
+///
+/// Closing the connection releases the program's locks. So if a killed program still has valid
+/// locks, this waits, and the kernel closes the connection when the last process has exited.
+pub(crate) async fn watch_program(
+    shared: &DlmContext,
+    space: &Lockspace,
+    session: &Session,
+    processes: &Processes,
+) {
+    let may_signal = shared.on_lost != LossPolicy::Close;
+    let send = |signal| {
+        if may_signal && (session.holds_any() || session.has_lost_a_lock()) {
+            processes.signal(signal);
+        }
+    };
+    let mut ending = shared.ending.subscribe();
+    let lease = shared.lease.get();
+    let lease = lease.max(space.valid_for().unwrap_or_default());
+    // Unlike `Kill`, `Notify` warns again in the next outage if the lease is renewed in time.
+    let mut watch = LeaseWatch::new(OnLost::Notify, lease);
+    loop {
+        let left = session.valid_for(lease / 8);
+        match watch.look(left) {
+            Some(_) if watch.is_over() => send(Signal::KILL),
+            Some(_) => send(Signal::TERM),
+            None => {}
+        }
+        let now = *ending.borrow_and_update();
+        let pause = match now {
+            _ if watch.is_over() && !may_signal => return,
+            _ if watch.is_over() => break,
+            Ending::Serves => watch.pause(left),
+            // The program keeps running, and can open the lockspace at the next agent.
+            Ending::WindsUp if space.locks() == 0 => return,
+            Ending::WindsUp => watch.pause(left).min(LOOK_AT_END),
+            Ending::Ends => break send(Signal::KILL),
+        };
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            () = session.lock_lost() => {}
+            _ = ending.changed() => {}
+        }
+    }
+    while session.holds_any() {
+        tokio::time::sleep(LOOK_AT_END).await;
+    }
+}
+
+/// Runs the operator's command, if there is one, when this host loses a lock or is about to.
+pub(crate) async fn watch_host(shared: &DlmContext) -> Infallible {
+    let manager = &shared.manager;
+    let [longest, shortest] = CHECK_INTERVALS;
+    let (mut losses, mut was_due) = (0, false);
+    loop {
+        // This also keeps the lease length current for `watch_program`.
+        let margin = shared.lease.get() / 8;
+        let left = manager.valid_for(margin).unwrap_or(Duration::MAX);
+        let until_due = left.saturating_sub(margin);
+        let losses_before = std::mem::replace(&mut losses, manager.losses());
+        // A revocation, or a suspend of the machine, ends locks without warning.
+        let is_due = until_due.is_zero() || losses > losses_before;
+        if is_due
+            && !was_due
+            && let Some(mut command) = start_command(&shared.on_lost)
+        {
+            // Reaps the command. A blocking task would delay the agent's exit.
+            drop(std::thread::Builder::new().spawn(move || command.wait()));
+        }
+        was_due = is_due;
+        let pause = if is_due { longest } else { until_due };
+        tokio::select! {
+            () = tokio::time::sleep(pause.clamp(shortest, longest)) => {}
+            () = manager.losses_exceed(losses) => {}
+        }
+    }
+}
+
+/// Starts the operator's command, if there is one.
+pub(crate) fn start_command(on_lost: &LossPolicy) -> Option<Child> {
+    let LossPolicy::Command(command) = on_lost else {
+        return None;
+    };
+    tracing::error!(target: LOG_TARGET, command, "this host is about to lose locks");
+    let started = Command::new("/bin/sh").args(["-c", command]).spawn();
+    let report = |error: &_| tracing::error!(target: LOG_TARGET, command, %error, "cannot run the on-lost command");
+    started.inspect_err(report).ok()
+}

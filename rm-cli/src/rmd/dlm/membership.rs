@@ -1,0 +1,148 @@
+//! Keeps the [`Files`] in step with the lockspaces of this host and the other hosts in them.
+//!
+//! `lvmlockd` allows `vgremove`, `vgrename` and `vgexport` only if the files list no other host.
+//!
+//! **Invariant.** The files say that this host is alone only while a [`Census`] keeps other hosts
+//! from joining. They may list another host that has already left.
+//!
+//! [`Census`]: rm_dlm::manager::Census
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rm_dlm::manager::Lockspace;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use crate::host::dlm_files::Files;
+
+const LOG_TARGET: &str = "rm_net::cli::dlm::membership";
+
+/// The delay before a census that follows a change, which may not have been complete.
+const RECHECK_SOON: Duration = Duration::from_secs(1);
+/// The delay between censuses otherwise. Each census sends a message to every other host.
+const RECHECK: Duration = Duration::from_secs(10);
+/// The shortest delay between two censuses, or two attempts to write the files.
+const PAUSE: Duration = Duration::from_millis(20);
+/// How long a join waits for an agent of an earlier version, which checks once per second.
+const OLD_AGENT_DELAY: Duration = Duration::from_millis(1500);
+
+/// The lockspaces that appear in the files.
+#[derive(Debug)]
+pub(crate) struct LockspaceMembership {
+    files: Arc<Files>,
+    spaces: Mutex<BTreeMap<String, ShownSpace>>,
+}
+
+#[derive(Debug)]
+struct ShownSpace {
+    space: Lockspace,
+    task: JoinHandle<()>,
+    /// Becomes `true` when every host's files show the join.
+    is_visible: watch::Receiver<bool>,
+}
+
+impl LockspaceMembership {
+    pub(crate) fn new(files: Files) -> Self {
+        Self {
+            files: Arc::new(files),
+            spaces: Mutex::default(),
+        }
+    }
+
+    fn spaces(&self) -> MutexGuard<'_, BTreeMap<String, ShownSpace>> {
+        self.spaces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a lockspace to the files, and waits until the files of all hosts show the join.
+    pub(crate) async fn show(&self, space: &Lockspace) -> io::Result<()> {
+        let Some(name) = file_name(space.name()) else {
+            return Ok(());
+        };
+        let mut is_visible = self.start(name, space)?;
+        // An error means that the lockspace was left or lost, which later calls report.
+        drop(is_visible.wait_for(|is_visible| *is_visible).await);
+        Ok(())
+    }
+
+    fn start(&self, name: &str, space: &Lockspace) -> io::Result<watch::Receiver<bool>> {
+        let mut spaces = self.spaces();
+        if let Some(shown) = spaces.get(name).filter(|shown| is_valid(&shown.space)) {
+            return Ok(shown.is_visible.clone());
+        }
+        self.files.show(name, false)?;
+        let (visible, is_visible) = watch::channel(false);
+        let files = Arc::clone(&self.files);
+        let shown = ShownSpace {
+            space: space.clone(),
+            task: tokio::spawn(follow(files, name.to_owned(), space.clone(), visible)),
+            is_visible: is_visible.clone(),
+        };
+        if let Some(lost) = spaces.insert(name.to_owned(), shown) {
+            lost.task.abort();
+        }
+        Ok(is_visible)
+    }
+
+    /// Removes a lockspace from the files, and waits until this module no longer keeps it alive.
+    pub(crate) async fn hide(&self, name: &[u8]) {
+        let Some(name) = file_name(name) else { return };
+        let Some(shown) = self.spaces().remove(name) else {
+            return;
+        };
+        if let Err(error) = self.files.hide(name) {
+            tracing::warn!(target: LOG_TARGET, %error, lockspace = name, "cannot remove the files of a lockspace");
+        }
+        shown.task.abort();
+        drop(shown.task.await);
+    }
+}
+
+/// Returns the directory name of a lockspace, unless its name is unsuitable for one.
+fn file_name(name: &[u8]) -> Option<&str> {
+    let name = str::from_utf8(name).ok()?;
+    (!name.starts_with('.') && !name.contains('\0')).then_some(name)
+}
+
+fn is_valid(space: &Lockspace) -> bool {
+    space.valid_for() != Some(Duration::ZERO)
+}
+
+/// Updates the files of one lockspace until it is lost.
+async fn follow(files: Arc<Files>, name: String, space: Lockspace, visible: watch::Sender<bool>) {
+    let mut recheck = RECHECK;
+    while is_valid(&space) {
+        let census = space.census().await;
+        let is_alone = census.is_alone();
+        if is_alone {
+            write(&files, &name, true).await;
+        }
+        if !*visible.borrow() && !census.others_have_noticed() {
+            sleep(OLD_AGENT_DELAY).await;
+        }
+        visible.send_replace(true);
+        let has_changed = if is_alone {
+            census.outdated().await;
+            write(&files, &name, false).await;
+            true
+        } else {
+            timeout(recheck, census.outdated()).await.is_ok()
+        };
+        drop(census);
+        recheck = if has_changed { RECHECK_SOON } else { RECHECK };
+        sleep(PAUSE).await;
+    }
+}
+
+/// Writes the files of a lockspace, and retries until that succeeds.
+async fn write(files: &Files, name: &str, is_alone: bool) {
+    let mut pause = PAUSE;
+    while let Err(error) = files.show(name, is_alone) {
+        tracing::warn!(target: LOG_TARGET, %error, lockspace = name, "cannot update the files of a lockspace; retrying");
+        sleep(pause).await;
+        pause = (pause * 2).min(RECHECK);
+    }
+}

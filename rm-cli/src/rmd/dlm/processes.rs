@@ -1,0 +1,119 @@
+//! The processes that use one connection, and the means to kill them.
+//!
+//! A forked child shares its parent's connection. The agent learns of the child from the
+//! credentials of its registration, or of its first call if its library is of an earlier version.
+
+use std::os::fd::OwnedFd;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rm_dlm::packet::Code;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::net::{SendFlags, send};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal, test_kill_process};
+
+const LOG_TARGET: &str = "rm_net::cli::dlm::processes";
+
+/// Maximum number of running processes that can make calls on one connection.
+const PROCESSES_MAX: usize = 1024;
+
+/// The processes that have made calls on a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Processes(Mutex<ProcessList>);
+
+#[derive(Debug, Default)]
+struct ProcessList {
+    all: Vec<CallingProcess>,
+    /// The processes were killed, so nothing supervises new locks of this connection.
+    is_killed: bool,
+}
+
+#[derive(Debug)]
+struct CallingProcess {
+    id: Pid,
+    /// Unlike the ID, this never refers to another process.
+    pidfd: Result<OwnedFd, Errno>,
+    /// A socket on which a datagram makes the kernel kill the process. The agent uses it if it
+    /// may not send signals to the process.
+    kill_switch: Option<OwnedFd>,
+}
+
+impl Processes {
+    fn list(&self) -> MutexGuard<'_, ProcessList> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the sender of a call, and the kill switch that it sent, if any.
+    pub(crate) fn add(&self, id: Pid, kill_switch: Option<OwnedFd>) -> Result<(), Code> {
+        let all = &mut self.list().all;
+        if let Some(known) = all.iter_mut().find(|it| it.id == id && !it.has_exited()) {
+            known.kill_switch = kill_switch.or(known.kill_switch.take());
+            return Ok(());
+        }
+        all.retain(|process| !process.has_exited());
+        if all.len() >= PROCESSES_MAX {
+            return Err(Code::TooMany);
+        }
+        all.push(CallingProcess {
+            id,
+            pidfd: pidfd_open(id, PidfdFlags::empty()),
+            kill_switch,
+        });
+        Ok(())
+    }
+
+    /// Returns `true` if the agent can kill that process, or the process has already exited.
+    pub(crate) fn can_kill(&self, id: Pid) -> bool {
+        let list = self.list();
+        let process = list.all.iter().find(|process| process.id == id);
+        process.is_some_and(|process| {
+            process.kill_switch.is_some()
+                || (process.pidfd.is_ok() && test_kill_process(id).is_ok())
+                || process.has_exited()
+        })
+    }
+
+    /// Returns `true` after [`signal`](Self::signal) was called with `SIGKILL`.
+    pub(crate) fn is_killed(&self) -> bool {
+        self.list().is_killed
+    }
+
+    /// Sends a signal to all of the processes.
+    pub(crate) fn signal(&self, signal: Signal) {
+        let mut list = self.list();
+        list.is_killed |= signal == Signal::KILL;
+        for process in list.all.iter().filter(|process| !process.has_exited()) {
+            let id = process.id;
+            tracing::error!(target: LOG_TARGET, process = %id, ?signal, "signaling a program that is losing its locks");
+            match process.signal(signal) {
+                Ok(()) | Err(Errno::SRCH) => {}
+                Err(error) => {
+                    tracing::error!(target: LOG_TARGET, process = %id, %error, "cannot signal the program")
+                }
+            }
+        }
+    }
+}
+
+impl CallingProcess {
+    fn has_exited(&self) -> bool {
+        match &self.pidfd {
+            Ok(pidfd) => {
+                let mut exit = [PollFd::new(pidfd, PollFlags::IN)];
+                poll(&mut exit, Some(&Timespec::default())) == Ok(1)
+            }
+            Err(_) => test_kill_process(self.id) == Err(Errno::SRCH),
+        }
+    }
+
+    fn signal(&self, signal: Signal) -> Result<(), Errno> {
+        let pidfd = self.pidfd.as_ref().map_err(|error| *error);
+        let sent = pidfd.and_then(|pidfd| pidfd_send_signal(pidfd, signal));
+        match &self.kill_switch {
+            Some(switch) if sent.is_err() && signal == Signal::KILL => {
+                send(switch, &[0], SendFlags::DONTWAIT | SendFlags::NOSIGNAL).map(drop)
+            }
+            _ => sent,
+        }
+    }
+}

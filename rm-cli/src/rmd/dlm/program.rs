@@ -1,0 +1,366 @@
+//! A program that has opened a lockspace: its calls, and the notices for it.
+//!
+//! Its two sockets are served by one task. When the first is closed, also by the end of the program, the task ends, and with it
+//! go the program's locks. Notices wait here for a program that is slow to read them: there are no more than its calls, which are
+//! refused beyond a limit.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rm_core::runtime::AcquireError;
+use rm_dlm::Mode;
+use rm_dlm::manager::{
+    Call, CallError, Completion, Flags, Follows, Join, JoinError, LeaveError, LockId, Lockspace,
+    Notice, Session, Status, Unlock,
+};
+use rm_dlm::packet::{self, Answer, Code, Name, PACKET_MAX, Request, Value};
+use rustix::net::SendFlags;
+use rustix::process::Pid;
+use tokio::sync::oneshot;
+
+use super::lost;
+use super::processes::Processes;
+use super::server::{DlmContext, Ending};
+use crate::args::LossPolicy;
+use crate::host::dlm_files::HOST_NUMBER;
+use crate::host::dlm_socket::{PacketOrigin, PacketSocket};
+
+const LOG_TARGET: &str = "rm_net::cli::dlm::program";
+
+/// How long a join waits for the agent to connect to a server, as it must right after its start.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Serves a connection until its program closes it, or says what is no call.
+pub(crate) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::Result<()> {
+    let process = socket.process()?;
+    // One more byte than any packet has shows a longer one.
+    let mut room = [0; PACKET_MAX + 1];
+    loop {
+        let request = match socket.receive(&mut room).await? {
+            [] => return Ok(()),
+            packet => Request::decode(packet),
+        };
+        let answer = match request {
+            Some(Request::Open(open)) if open.version == packet::VERSION => {
+                match enter(&shared, &open).await {
+                    Ok(space) => return Program::new(shared, space, process).run(socket).await,
+                    Err(code) => answer(Err(code)),
+                }
+            }
+            Some(Request::Attach(number)) => {
+                let Some(program) = shared.take_waiting(number, process) else {
+                    socket.send(&answer(Err(Code::NotFound)).encode()).await?;
+                    return Ok(());
+                };
+                let attached = answer(Ok(packet::ACCEPTS_REGISTER));
+                socket.send(&attached.encode()).await?;
+                // A program that is gone has no use for it.
+                drop(program.send(socket));
+                return Ok(());
+            }
+            Some(Request::Leave(leave)) => answer(self::leave(&shared, &leave).await),
+            Some(Request::List(list)) if list.version == packet::VERSION => {
+                shared.next_space(&list)
+            }
+            _ => {
+                socket.send(&answer(Err(Code::Invalid)).encode()).await?;
+                return Ok(());
+            }
+        };
+        socket.send(&answer.encode()).await?;
+    }
+}
+
+fn answer(result: Result<u64, Code>) -> Answer {
+    Answer {
+        code: result.as_ref().err().copied().unwrap_or(Code::Done) as u32,
+        result: result.unwrap_or_default(),
+        name: Name::default(),
+    }
+}
+
+/// Opens a lockspace, which this host joins if that is wanted.
+async fn enter(shared: &DlmContext, open: &packet::Open) -> Result<Lockspace, Code> {
+    let name = open.name.as_slice();
+    let space = match open.how {
+        0 => shared.manager.find(name).ok_or(Code::NotFound)?,
+        1 => join(shared, name, Join::Any).await?,
+        2 => join(shared, name, Join::New).await?,
+        _ => return Err(Code::Invalid),
+    };
+    if let Err(error) = shared.membership.show(&space).await {
+        // Without the files, lvmlockd would conclude that no other host is in the lockspace.
+        tracing::error!(target: LOG_TARGET, %error, "cannot create the files of a lockspace; refusing the join");
+        if open.how != 0 {
+            let _ = shared.leave(name, false).await;
+        }
+        return Err(Code::NotConnected);
+    }
+    Ok(space)
+}
+
+async fn join(shared: &DlmContext, name: &[u8], how: Join) -> Result<Lockspace, Code> {
+    let started = Instant::now();
+    let joined = loop {
+        match shared.manager.join(name, how).await {
+            // Each attempt waits briefly for a connection.
+            Err(JoinError::Failed(AcquireError::Unavailable))
+                if started.elapsed() < CONNECT_TIMEOUT => {}
+            joined => break joined,
+        }
+    };
+    joined.map_err(|error| match error {
+        JoinError::BadName => Code::Invalid,
+        JoinError::Exists => Code::Exists,
+        JoinError::Failed(error) => code(Status::from(&error)),
+        _ => Code::NotConnected,
+    })
+}
+
+async fn leave(shared: &DlmContext, leave: &packet::Leave) -> Result<u64, Code> {
+    let name = leave.name.as_slice();
+    let left = shared.leave(name, leave.is_forced != 0).await;
+    left.map(|()| 0).map_err(|error| match error {
+        LeaveError::Busy => Code::Busy,
+        _ => Code::NotFound,
+    })
+}
+
+/// A program that has opened a lockspace.
+struct Program {
+    shared: Arc<DlmContext>,
+    space: Lockspace,
+    session: Session,
+    /// The process that opened the lockspace.
+    process: Pid,
+    processes: Processes,
+}
+
+impl Program {
+    fn new(shared: Arc<DlmContext>, space: Lockspace, process: Pid) -> Self {
+        let number = process.as_raw_nonzero().get().cast_unsigned();
+        Self {
+            session: space.session(number),
+            shared,
+            space,
+            process,
+            processes: Processes::default(),
+        }
+    }
+
+    async fn run(self, calls: PacketSocket) -> io::Result<()> {
+        let (send, attached) = oneshot::channel();
+        let waiting = self.shared.wait_for_notices(self.process, send);
+        calls.send(&answer(Ok(waiting.number())).encode()).await?;
+        // The list is empty, so it is below its limit.
+        let _ = self.processes.add(self.process, None);
+        let lost = lost::watch_program(&self.shared, &self.space, &self.session, &self.processes);
+        let leaves = tokio::select! {
+            leaves = self.answer(&calls) => leaves?,
+            ended = self.tell(attached) => return ended,
+            () = lost => None,
+        };
+        let Some(leaves) = leaves else {
+            return Ok(());
+        };
+        // Its own locks go before it leaves: they are in nobody's way.
+        let shared = Arc::clone(&self.shared);
+        drop(self);
+        let left = leave(&shared, &leaves).await;
+        calls.send(&answer(left).encode()).await
+    }
+
+    /// Answers its calls until it has closed the socket, or wants to leave the lockspace.
+    async fn answer(&self, calls: &PacketSocket) -> io::Result<Option<packet::Leave>> {
+        let mut room = [0; PACKET_MAX + 1];
+        loop {
+            let (request, origin) = match calls.receive_from(&mut room).await? {
+                ([], _) => return Ok(None),
+                (packet::REGISTER, origin) => {
+                    self.register(origin);
+                    continue;
+                }
+                (packet, origin) => (Request::decode(packet), origin),
+            };
+            let caller = origin.process.unwrap_or(self.process);
+            let added = self.processes.add(caller, None);
+            let result = match request {
+                Some(Request::Lock(call)) => added
+                    .and_then(|()| self.admit(caller))
+                    .and_then(|()| self.lock(&call)),
+                Some(Request::Unlock(call)) => self.unlock(&call),
+                Some(Request::Purge(call)) => self.purge(call),
+                Some(Request::Deadlock(lock)) => self.end_deadlock(lock),
+                Some(Request::Leave(call)) => return Ok(Some(call)),
+                Some(Request::Open(_) | Request::Attach(_) | Request::List(_)) | None => {
+                    calls.send(&answer(Err(Code::Invalid)).encode()).await?;
+                    return Ok(None);
+                }
+            };
+            calls.send(&answer(result).encode()).await?;
+        }
+    }
+
+    /// Records a process that starts to use the connection. See [`packet::REGISTER`].
+    fn register(&self, origin: PacketOrigin) {
+        let caller = origin.process.unwrap_or(self.process);
+        let mut descriptors = origin.descriptors.into_iter();
+        let Some(reply) = descriptors.next() else {
+            return;
+        };
+        let added = self.processes.add(caller, descriptors.next());
+        let result = added.and_then(|()| self.admit(caller)).map(|()| 0);
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        // If this fails, the process sees the socket close and treats that as a refusal.
+        let _ = rustix::net::send(&reply, &answer(result).encode(), flags);
+    }
+
+    /// Checks that the agent could stop `caller` from using a lock that it loses.
+    fn admit(&self, caller: Pid) -> Result<(), Code> {
+        if self.processes.is_killed() || *self.shared.ending.borrow() == Ending::Ends {
+            return Err(Code::NotConnected);
+        }
+        if self.shared.on_lost == LossPolicy::Kill && !self.processes.can_kill(caller) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                process = %caller,
+                "refusing a program that this agent may not signal and that has provided no kill \
+                 switch; give the agent CAP_KILL"
+            );
+            return Err(Code::NotAllowed);
+        }
+        Ok(())
+    }
+
+    fn lock(&self, call: &packet::Lock) -> Result<u64, Code> {
+        let flags = Flags::from_bits(call.flags).ok_or(Code::Invalid)?;
+        let mode = usize::try_from(call.mode).ok();
+        let mode = mode.and_then(|mode| Mode::ALL.get(mode).copied());
+        let mode = mode.ok_or(Code::Invalid)?;
+        let made = if flags.contains(Flags::CONVERT) {
+            Call::convert(lock_id(call.lock)?, mode)
+        } else {
+            Call::lock(call.name.as_slice(), mode)
+        };
+        let made = made.flags(flags).callback(call.callback);
+        let made = made.timeout(Duration::from_millis(call.timeout.saturating_mul(10)));
+        let made = made.transaction(call.transaction);
+        let made = match value(call.has_value, &call.value) {
+            Some(value) => made.value(value),
+            None => made,
+        };
+        let lock = self.session.lock(made).map_err(refused)?;
+        Ok(lock.0.get().into())
+    }
+
+    fn unlock(&self, call: &packet::Unlock) -> Result<u64, Code> {
+        let flags = Flags::from_bits(call.flags).ok_or(Code::Invalid)?;
+        let unlock = Unlock::release().flags(flags);
+        let unlock = unlock.callback(call.status, call.argument);
+        let unlock = match value(call.has_value, &call.value) {
+            Some(value) => unlock.value(value),
+            None => unlock,
+        };
+        self.end(call.lock, unlock)
+    }
+
+    fn end_deadlock(&self, lock: u32) -> Result<u64, Code> {
+        self.end(lock, Unlock::end_deadlock())
+    }
+
+    fn end(&self, lock: u32, unlock: Unlock) -> Result<u64, Code> {
+        let follows = self.session.unlock(lock_id(lock)?, unlock);
+        Ok(match follows.map_err(refused)? {
+            Follows::Outcome => 1,
+            Follows::Nothing => 0,
+        })
+    }
+
+    /// Releases what processes of this host left behind. Another host does that for its own.
+    fn purge(&self, call: packet::Purge) -> Result<u64, Code> {
+        let process = u32::try_from(call.process).map_err(|_| Code::Invalid)?;
+        if call.node != 0 && call.node != HOST_NUMBER {
+            return Err(Code::Invalid);
+        }
+        self.session.purge(process);
+        Ok(0)
+    }
+
+    /// Sends notices, once it has said where.
+    async fn tell(&self, attached: oneshot::Receiver<PacketSocket>) -> io::Result<()> {
+        let Ok(socket) = attached.await else {
+            return std::future::pending().await;
+        };
+        loop {
+            if let Some(notice) = in_packet(self.session.next().await) {
+                socket.send(&notice.encode()).await?;
+            }
+        }
+    }
+}
+
+fn value(has_value: u8, value: &Value) -> Option<&[u8]> {
+    (has_value != 0).then(|| value.as_slice())
+}
+
+fn lock_id(number: u32) -> Result<LockId, Code> {
+    let number = std::num::NonZero::new(number);
+    number.map(LockId).ok_or(Code::Invalid)
+}
+
+/// The notice as programs of the C library know it; `None`: they know none such.
+fn in_packet(notice: Notice) -> Option<packet::Notice> {
+    match notice {
+        Notice::Completed(done) => Some(outcome(&done)),
+        Notice::Blocking { lock, callback, .. } => Some(packet::Notice {
+            lock: lock.0.get(),
+            callback,
+            ..packet::Notice::default()
+        }),
+        // The flag of the grant says that it went down to NL; and what is lost the program is told by other means.
+        _ => None,
+    }
+}
+
+fn outcome(done: &Completion) -> packet::Notice {
+    // A value of which no byte is known leaves the program what it had.
+    let value = done.value.as_ref();
+    let value = value.filter(|value| !value.is_doubtful() || !value.bytes.is_empty());
+    let bytes = value.map(|value| {
+        let len = value.bytes.len().min(packet::VALUE_BYTES);
+        Value::new(&value.bytes[..len]).unwrap_or_default()
+    });
+    packet::Notice {
+        lock: done.lock.0.get(),
+        code: code(done.status) as u32,
+        flags: done.flags.bits(),
+        has_value: u8::from(bytes.is_some()),
+        value: bytes.unwrap_or_default(),
+        callback: done.callback,
+    }
+}
+
+fn code(status: Status) -> Code {
+    match status {
+        Status::Granted => Code::Done,
+        Status::Unlocked => Code::Unlocked,
+        Status::Cancelled => Code::Cancelled,
+        Status::Busy => Code::WouldBlock,
+        Status::TimedOut => Code::TimedOut,
+        Status::Deadlock => Code::Deadlock,
+        Status::NotAllowed => Code::NotAllowed,
+        Status::Refused => Code::TooMany,
+        _ => Code::NotConnected,
+    }
+}
+
+fn refused(error: CallError) -> Code {
+    match error {
+        CallError::Busy => Code::Busy,
+        CallError::NoSuchLock => Code::NotFound,
+        CallError::OtherMode => Code::WouldBlock,
+        CallError::TooMany => Code::TooMany,
+        _ => Code::Invalid,
+    }
+}

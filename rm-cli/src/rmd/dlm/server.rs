@@ -1,0 +1,254 @@
+//! The daemon's side of `libdlm`: its socket, and what the programs of this host share.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rm_core::runtime::Domain;
+use rm_dlm::manager::{LeaveError, Manager};
+use rm_dlm::packet::{Answer, Code, List, Name};
+use rustix::process::Pid;
+use tokio::sync::oneshot;
+use tokio::sync::watch::Sender;
+use tokio::task::{AbortHandle, JoinSet};
+
+use super::lost::{self, LeaseLength};
+use super::membership::LockspaceMembership;
+use super::{abandon, program};
+use crate::args::{LossPolicy, ServingArgs};
+use crate::host::dlm_files::Files;
+use crate::host::dlm_socket::{DlmListener, PacketSocket};
+use crate::io::output::Output;
+
+const LOG_TARGET: &str = "rm_net::cli::dlm::server";
+
+/// The pause after a connection could not be accepted, such as for want of files.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long a stopping agent waits for the programs that it has killed to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time between two looks for lockspaces that are in use no longer, while the daemon stops.
+pub(crate) const LOOK_AT_END: Duration = Duration::from_millis(50);
+
+/// The daemon's side of `libdlm`. Programs are served until it is dropped.
+///
+/// Dropping it while a lock is held [exits the process](abandon), so drop it before the node stops.
+#[derive(Debug)]
+pub(crate) struct DlmServer {
+    task: AbortHandle,
+    shared: Arc<DlmContext>,
+    output: Output,
+}
+
+impl DlmServer {
+    /// The longest time that [`end`](Self::end) and the drop take together.
+    pub(crate) const END_MAX: Duration = EXIT_TIMEOUT.saturating_add(abandon::COMMAND_TIMEOUT);
+
+    /// Listens, and serves programs with locks of `domain`.
+    pub(crate) async fn start(
+        domain: &Domain,
+        args: &ServingArgs,
+        output: Output,
+    ) -> io::Result<Self> {
+        let listener = DlmListener::bind(&args.dlm_socket, args.dlm_socket_mode).await?;
+        let files = Files::create(&args.dlm_socket, &args.dlm_cluster)?;
+        abandon::on_panic(args.dlm_on_lost.clone(), output);
+        let shared = Arc::new(DlmContext {
+            manager: Manager::new(domain.clone(), |task| drop(abandon::spawn(task))),
+            membership: LockspaceMembership::new(files),
+            lease: LeaseLength::new(domain.clone()),
+            on_lost: args.dlm_on_lost.clone(),
+            ending: Sender::new(Ending::Serves),
+            waiting: Mutex::default(),
+        });
+        let serving = Arc::clone(&shared);
+        let task = abandon::spawn(async move {
+            tokio::select! {
+                never = accept(listener, &serving) => match never {},
+                never = lost::watch_host(&serving) => match never {},
+                never = leave_unused(&serving) => match never {},
+            }
+        });
+        Ok(Self {
+            task,
+            shared,
+            output,
+        })
+    }
+
+    /// Leaves each lockspace from now on once there are no locks in it: they are in the way of a daemon that stops.
+    pub(crate) fn wind_up(&self) {
+        self.shared.ending.send_replace(Ending::WindsUp);
+    }
+
+    /// Kills the programs that still hold locks, and waits for them to exit.
+    ///
+    /// Persistent locks stay held, and so do the locks of programs that do not exit.
+    pub(crate) async fn end(&self) {
+        let shared = &self.shared;
+        shared.ending.send_replace(Ending::Ends);
+        if shared.on_lost != LossPolicy::Close {
+            let exited = tokio::time::timeout(EXIT_TIMEOUT, shared.ending.closed()).await;
+            if exited.is_err() {
+                tracing::error!(target: LOG_TARGET, "programs that hold locks are still running");
+            }
+        }
+        if shared.manager.holds_any() {
+            // A lock that was converting is released only when its task runs.
+            tokio::time::sleep(LOOK_AT_END).await;
+        }
+    }
+}
+
+impl Drop for DlmServer {
+    fn drop(&mut self) {
+        if self.shared.manager.holds_any() {
+            abandon::exit(&self.shared.on_lost, self.output);
+        }
+        self.task.abort();
+    }
+}
+
+async fn accept(listener: DlmListener, shared: &Arc<DlmContext>) -> Infallible {
+    let mut programs = JoinSet::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok(socket) => {
+                    let program = program::serve(Arc::clone(shared), socket);
+                    programs.spawn(abandon::without_unwinding(program));
+                }
+                Err(error) => {
+                    tracing::warn!(target: LOG_TARGET, %error, "a program cannot connect for locks");
+                    tokio::time::sleep(PAUSE).await;
+                }
+            },
+            // Programs may end at any time, and nobody else has to know.
+            Some(_) = programs.join_next() => {}
+        }
+    }
+}
+
+/// Leaves lockspaces without locks, when the daemon is about to stop.
+async fn leave_unused(shared: &DlmContext) -> Infallible {
+    let mut ending = shared.ending.subscribe();
+    // It lasts as long as what has the sender.
+    let _ = ending.wait_for(|ending| *ending != Ending::Serves).await;
+    drop(ending);
+    loop {
+        for space in shared.manager.all() {
+            // Once for each time that it was joined.
+            while space.locks() == 0 && shared.leave(space.name(), false).await.is_ok() {}
+        }
+        tokio::time::sleep(LOOK_AT_END).await;
+    }
+}
+
+/// The way of a daemon to its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Serves,
+    /// It waits for those who hold locks.
+    WindsUp,
+    /// It waits no longer.
+    Ends,
+}
+
+/// The state that all connections share.
+#[derive(Debug)]
+pub(crate) struct DlmContext {
+    pub(crate) manager: Manager,
+    pub(crate) membership: LockspaceMembership,
+    pub(crate) lease: LeaseLength,
+    pub(crate) on_lost: LossPolicy,
+    /// Each program listens for the end of the daemon.
+    pub(crate) ending: Sender<Ending>,
+    waiting: Mutex<UnpairedPrograms>,
+}
+
+/// The programs that have not said where they want their notices.
+#[derive(Debug, Default)]
+struct UnpairedPrograms {
+    last: u64,
+    programs: BTreeMap<u64, (Pid, oneshot::Sender<PacketSocket>)>,
+}
+
+impl DlmContext {
+    fn waiting(&self) -> MutexGuard<'_, UnpairedPrograms> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Leaves a lockspace once. The last leave removes its files and notifies the other hosts.
+    pub(crate) async fn leave(&self, name: &[u8], is_forced: bool) -> Result<(), LeaveError> {
+        self.manager.leave(name, is_forced)?;
+        if !self.manager.all().iter().any(|space| space.name() == name) {
+            self.membership.hide(name).await;
+            self.manager.announce_leave(name).await;
+        }
+        Ok(())
+    }
+
+    /// Gives a program a number, by which it says where it wants its notices.
+    pub(crate) fn wait_for_notices(
+        self: &Arc<Self>,
+        process: Pid,
+        program: oneshot::Sender<PacketSocket>,
+    ) -> Expected {
+        let mut waiting = self.waiting();
+        waiting.last += 1;
+        let number = waiting.last;
+        waiting.programs.insert(number, (process, program));
+        let shared = Arc::clone(self);
+        Expected { shared, number }
+    }
+
+    /// The program of that process that has that number.
+    pub(crate) fn take_waiting(
+        &self,
+        number: u64,
+        process: Pid,
+    ) -> Option<oneshot::Sender<PacketSocket>> {
+        let mut waiting = self.waiting();
+        let (owner, _) = waiting.programs.get(&number)?;
+        if *owner != process {
+            return None;
+        }
+        waiting.programs.remove(&number).map(|(_, program)| program)
+    }
+
+    /// The lockspace after the one that is known, with its number of locks.
+    pub(crate) fn next_space(&self, list: &List) -> Answer {
+        let mut counts = self.manager.lock_counts().into_iter();
+        match counts.find(|(name, _)| **name > *list.after.as_slice()) {
+            Some((name, locks)) => Answer {
+                code: Code::Done as u32,
+                result: locks as u64,
+                name: Name::new(&name).unwrap_or_default(),
+            },
+            None => Answer {
+                code: Code::NotFound as u32,
+                ..Answer::default()
+            },
+        }
+    }
+}
+
+/// The number of a program, until it is dropped.
+pub(crate) struct Expected {
+    shared: Arc<DlmContext>,
+    number: u64,
+}
+
+impl Expected {
+    pub(crate) const fn number(&self) -> u64 {
+        self.number
+    }
+}
+
+impl Drop for Expected {
+    fn drop(&mut self) {
+        let program = self.shared.waiting().programs.remove(&self.number);
+        drop(program);
+    }
+}

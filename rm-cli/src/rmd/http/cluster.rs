@@ -1,0 +1,227 @@
+//! The page's view of a whole cluster: what there is, who has waited longest, and why somebody waits.
+//!
+//! A member knows what it lends, and asks the others about the rest, over the sessions that it has with them anyway. Those that do
+//! not answer are named as `silent`: what they lend is missing. Other members see the question as this server's, so where they
+//! have rules, these say what it may know.
+
+use std::sync::Arc;
+
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::inspect::{Answer, MembersView, NodeRole, Query, Summary, TOP_MAX};
+use serde::Serialize;
+
+use super::HttpState;
+use super::handlers::{self, on_a_thread};
+use super::query::{BadField, QueryFields};
+use super::routes::HttpReply;
+use crate::io::exit::Failure;
+use crate::io::output::{hex, readable};
+use crate::remote::servers::Servers;
+use crate::report::why::graph::Graph;
+use crate::report::why::paths::{Path, follow};
+use crate::report::why::{WhyLine, render};
+use crate::rmctl::top::sample::TopWaitLine;
+
+/// The most waiting requests in an answer, if nobody says otherwise.
+const WAITS: u32 = 50;
+
+/// The answer at `/waits`.
+#[derive(Serialize)]
+struct WaitsAnswer {
+    /// The requests that have waited longest, longest first.
+    waits: Vec<WaitRow>,
+    /// How many more wait.
+    omitted: u64,
+    /// Members that did not answer.
+    silent: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct WaitRow {
+    #[serde(flatten)]
+    wait: TopWaitLine,
+    type_id: u32,
+    /// The server that lends it.
+    server: String,
+}
+
+/// The answer at `/why`.
+#[derive(Serialize)]
+struct WhyAnswer {
+    #[serde(flatten)]
+    why: WhyLine,
+    type_id: u32,
+    /// Why the youngest request waits, in a sentence; null: none does.
+    chain_text: Option<String>,
+    /// Each of `paths` in a sentence.
+    path_texts: Vec<String>,
+    /// What to look at next: the names for which holders wait.
+    next: Vec<Next>,
+    /// Members that did not answer.
+    silent: Vec<String>,
+}
+
+#[derive(PartialEq, Eq, Serialize)]
+struct Next {
+    name: String,
+    name_hex: String,
+    type_id: u32,
+}
+
+/// The whole cluster, as far as it answers.
+struct Everybody {
+    servers: Servers,
+    members: MembersView,
+    silent: Vec<String>,
+}
+
+impl Everybody {
+    async fn of(state: &HttpState) -> Option<Self> {
+        let Answer::Members(members) = state.node.inspect(Query::Members).await else {
+            return None;
+        };
+        let (servers, silent) = Servers::of_node(&state.node, &members).await;
+        Some(Self {
+            servers,
+            members: *members,
+            silent,
+        })
+    }
+}
+
+/// Lets `work` ask everybody, on a thread that may be kept busy.
+async fn ask<T: Send + 'static>(
+    state: &Arc<HttpState>,
+    work: impl AsyncFnOnce(Everybody) -> Result<T, Failure> + Send + 'static,
+) -> Result<T, HttpReply> {
+    let runtime = tokio::runtime::Handle::current();
+    let asked = on_a_thread(state, move |state| {
+        runtime.block_on(async {
+            match Everybody::of(state).await {
+                Some(everybody) => work(everybody).await.map(Some),
+                None => Ok(None),
+            }
+        })
+    });
+    match asked.await {
+        Some(Ok(Some(told))) => Ok(told),
+        Some(Ok(None)) | None => Err(handlers::silent()),
+        Some(Err(failure)) => Err(handlers::unavailable(&failure)),
+    }
+}
+
+/// Resources of all members, in order; whether there are more; and the members that did not answer.
+pub(super) type Listed = (Vec<Summary>, bool, Vec<String>);
+
+pub(super) async fn list(
+    state: &Arc<HttpState>,
+    query: Query,
+    limit: u32,
+) -> Result<Listed, HttpReply> {
+    let listed = ask(state, async move |mut all: Everybody| {
+        let (resources, more) = all.servers.list(&query, limit as usize).await?;
+        Ok((resources, more, all.silent))
+    });
+    listed.await
+}
+
+pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
+    let (prefix, limit) = match waits_query(query) {
+        Ok(asked) => asked,
+        Err(error) => return handlers::misunderstood(&error),
+    };
+    let told = ask(state, async move |mut all: Everybody| {
+        let views = all.servers.top(&prefix, limit).await?;
+        let mut omitted = 0_u64;
+        let mut waits = Vec::new();
+        for view in views {
+            omitted = omitted.saturating_add(view.omitted);
+            let server = view.node;
+            waits.extend(view.waits.into_iter().map(|wait| (server.clone(), wait)));
+        }
+        waits.sort_by_key(|(_, wait)| std::cmp::Reverse(wait.age));
+        let beyond = waits.len().saturating_sub(limit as usize);
+        waits.truncate(limit as usize);
+        let waits = waits.into_iter().map(|(server, wait)| WaitRow {
+            type_id: wait.type_id.0,
+            wait: TopWaitLine::from(wait),
+            server,
+        });
+        Ok(WaitsAnswer {
+            waits: waits.collect(),
+            omitted: omitted.saturating_add(beyond as u64),
+            silent: all.silent,
+        })
+    });
+    told.await
+        .map_or_else(|reply| reply, |waits| HttpReply::found(&waits))
+}
+
+fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32), BadField> {
+    let fields = QueryFields::parse(query, &["prefix", "limit"])?;
+    let limit = fields.number("limit")?.unwrap_or(WAITS);
+    Ok((handlers::prefix(&fields)?, limit.clamp(1, TOP_MAX)))
+}
+
+pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
+    let (type_id, key) = match handlers::show_query(query) {
+        Ok(asked) => asked,
+        Err(error) => return handlers::misunderstood(&error),
+    };
+    let told = ask(state, async move |mut all: Everybody| {
+        let graph = graph(&mut all, type_id, &key).await?;
+        let paths = follow(&mut all.servers, &graph).await?;
+        Ok(WhyAnswer::new(&graph, &paths, all.silent))
+    });
+    told.await
+        .map_or_else(|reply| reply, |why| HttpReply::found(&why))
+}
+
+/// One resource with its arrows, and why there may be more than it tells.
+async fn graph(all: &mut Everybody, type_id: TypeId, key: &ResourceKey) -> Result<Graph, Failure> {
+    let mut doubts = all.servers.doubts(&[type_id], key).await?;
+    if all.members.role == NodeRole::Relay {
+        doubts.push(format!(
+            "this server borrows from {}, which knows who else has it",
+            all.members.creditor
+        ));
+    }
+    // Of a root that does not answer nobody can be asked.
+    let view = match all.servers.show(type_id, key).await {
+        Err(_) if !all.silent.is_empty() => None,
+        view => view?,
+    };
+    let mut graph = match view {
+        Some(view) => Graph::new(view),
+        None => Graph::untold(key, Vec::new()),
+    };
+    graph.type_id = type_id;
+    graph.doubts = doubts;
+    Ok(graph)
+}
+
+impl WhyAnswer {
+    fn new(graph: &Graph, paths: &[Path], silent: Vec<String>) -> Self {
+        let youngest = graph.waits.len().checked_sub(1);
+        let mut next = Vec::new();
+        for link in paths.iter().flat_map(|path| &path.links) {
+            let name = Next {
+                name: readable(link.wait.key.as_bytes()),
+                name_hex: hex(link.wait.key.as_bytes()),
+                type_id: link.wait.type_id.0,
+            };
+            let is_itself = (link.wait.type_id, &link.wait.key) == (graph.type_id, &graph.key);
+            if !is_itself && !next.contains(&name) {
+                next.push(name);
+            }
+        }
+        Self {
+            why: WhyLine::new(graph, youngest, paths),
+            type_id: graph.type_id.0,
+            chain_text: youngest.map(|youngest| render::chain_in_words(graph, youngest)),
+            path_texts: paths.iter().map(render::path_in_plain_words).collect(),
+            next,
+            silent,
+        }
+    }
+}

@@ -1,0 +1,415 @@
+//! The answers at each path, as JSON where programs read them.
+//!
+//! Shapes, stable: `/status` is what `rmctl status --json` prints, with what `rmctl members --json` prints as `cluster`;
+//! `/resources` is a [`ResourceList`] and `/resource` a [`Shown`]. Names are there twice: readable, and exactly, in hexadecimal.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use hyper::StatusCode;
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
+use serde::Serialize;
+
+use super::blockers::{self, Front};
+use super::metrics::MetricsInput;
+use super::process::Usage;
+use super::query::{BadField, QueryFields};
+use super::routes::HttpReply;
+use super::{HttpState, cluster, ready};
+use crate::io::exit::Failure;
+use crate::io::output::hex;
+use crate::report::members::MembersLine;
+use crate::report::resource::{ShowLine, SummaryLine};
+use crate::report::status::StatusLine;
+
+/// The most resources on one page, and how many there are if nobody says.
+const PAGE_MAX: u32 = 500;
+const PAGE: u32 = 100;
+
+/// The answer at `/status`.
+#[derive(Serialize)]
+struct Whole {
+    #[serde(flatten)]
+    status: StatusLine,
+    cluster: MembersLine,
+    ready: bool,
+    /// Why it does not lend now.
+    reasons: Vec<String>,
+}
+
+/// The answer at `/resources`: those with any state, by type and name.
+#[derive(Serialize)]
+struct ResourceList {
+    resources: Vec<Row>,
+    /// What to give as `after` for those behind; null: these were the last.
+    next: Option<String>,
+    /// Where all members were asked: those that did not answer.
+    silent: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    #[serde(flatten)]
+    summary: SummaryLine,
+    type_id: u32,
+}
+
+/// The answer at `/resource`.
+#[derive(Serialize)]
+struct Shown {
+    #[serde(flatten)]
+    resource: ShowLine,
+    type_id: u32,
+    /// For each entry that waits, who is in front of it, in the order in which they are served.
+    fronts: Vec<Front>,
+}
+
+/// Works on a thread that may be kept busy: sums and lists go over all resources. Where too much is asked at once, it
+/// waits for its turn; a question that nobody waits for any more keeps its turn until it is answered.
+pub(super) async fn on_a_thread<T: Send + 'static>(
+    state: &Arc<HttpState>,
+    work: impl FnOnce(&HttpState) -> T + Send + 'static,
+) -> Option<T> {
+    let turn = Arc::clone(&state.questions).acquire_owned().await.ok()?;
+    let state = Arc::clone(state);
+    let done = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work(&state)
+    });
+    done.await.ok()
+}
+
+/// Asks the node.
+async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
+    let runtime = tokio::runtime::Handle::current();
+    on_a_thread(state, move |state| {
+        runtime.block_on(state.node.inspect(query))
+    })
+    .await
+}
+
+async fn ask_status(state: &Arc<HttpState>) -> Option<StatusView> {
+    match ask(state, Query::Status).await? {
+        Answer::Status(status) => Some(status),
+        _ => None,
+    }
+}
+
+async fn ask_members(state: &Arc<HttpState>) -> Option<MembersView> {
+    match ask(state, Query::Members).await? {
+        Answer::Members(members) => Some(*members),
+        _ => None,
+    }
+}
+
+pub(super) fn silent() -> HttpReply {
+    let error = "the server does not answer now";
+    HttpReply::refuse(
+        StatusCode::SERVICE_UNAVAILABLE,
+        error,
+        "try again in a second",
+    )
+}
+
+/// The answer where a server that was asked does not tell.
+pub(super) fn unavailable(failure: &Failure) -> HttpReply {
+    let hint = failure.hint.as_deref().unwrap_or("try again in a second");
+    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, &failure.error, hint)
+}
+
+fn readiness_of(
+    state: &HttpState,
+    members: &MembersView,
+    health: Option<&HealthView>,
+) -> ready::Readiness {
+    // Relaxed: it stands for itself.
+    ready::of(members, health, state.is_stopping.load(Ordering::Relaxed))
+}
+
+/// A node that is no member at the moment says nothing of its machine.
+async fn ask_health(state: &Arc<HttpState>) -> Option<HealthView> {
+    match ask(state, Query::Health).await? {
+        Answer::Health(health) => Some(*health),
+        _ => None,
+    }
+}
+
+/// Alive: the runtime turns, and the locks inside can be taken.
+pub(super) async fn health(state: &Arc<HttpState>) -> HttpReply {
+    if state.pulse.beats().await {
+        return HttpReply::text(StatusCode::OK, "alive\n");
+    }
+    let error = "the books cannot be read: a lock inside is stuck";
+    HttpReply::refuse(
+        StatusCode::SERVICE_UNAVAILABLE,
+        error,
+        "restart the server, and report this",
+    )
+}
+
+/// Ready: it lends now.
+pub(super) async fn readiness(state: &Arc<HttpState>) -> HttpReply {
+    let Some(members) = ask_members(state).await else {
+        return silent();
+    };
+    let health = ask_health(state).await;
+    let readiness = readiness_of(state, &members, health.as_ref());
+    let status = match readiness.ready {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    HttpReply::json(status, &readiness)
+}
+
+pub(super) async fn metrics(state: &Arc<HttpState>) -> HttpReply {
+    let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
+        return silent();
+    };
+    let health = ask_health(state).await;
+    let is_ready = readiness_of(state, &members, health.as_ref()).ready;
+    let asked = on_a_thread(state, move |state| {
+        let look = MetricsInput {
+            status,
+            members,
+            health,
+            waits: state.node.waits(),
+            expiries: state.certificates.expiries(),
+            usage: Usage::now(),
+            is_ready,
+            log_dropped: state.logs.dropped(),
+        };
+        state.node.publish_metrics();
+        state.metrics.render(&look)
+    });
+    asked.await.map_or_else(silent, HttpReply::metrics)
+}
+
+pub(super) async fn status(state: &Arc<HttpState>) -> HttpReply {
+    let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
+        return silent();
+    };
+    let address = state.node.local_addr();
+    let address = address.map_or_else(String::new, |address| address.to_string());
+    let health = ask_health(state).await;
+    let readiness = readiness_of(state, &members, health.as_ref());
+    let whole = Whole {
+        status: StatusLine::new(&address, &status),
+        cluster: MembersLine::new(&address, &members),
+        ready: readiness.ready,
+        reasons: readiness.reasons,
+    };
+    HttpReply::json(StatusCode::OK, &whole)
+}
+
+pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
+    let asked = match ListQuery::parse(query) {
+        Ok(asked) => asked,
+        Err(error) => return misunderstood(&error),
+    };
+    let (resources, more, silent) = if asked.of_all {
+        match cluster::list(state, asked.query(), asked.limit).await {
+            Ok(listed) => listed,
+            Err(reply) => return reply,
+        }
+    } else {
+        match ask(state, asked.query()).await {
+            Some(Answer::List { resources, more }) => (resources, more, Vec::new()),
+            _ => return silent(),
+        }
+    };
+    let last = resources.last().filter(|_| more);
+    let next = last.map(|last| format!("{}:{}", last.type_id.0, hex(last.key.as_bytes())));
+    let resources = resources.iter().map(|summary| Row {
+        summary: SummaryLine::from(summary),
+        type_id: summary.type_id.0,
+    });
+    let list = ResourceList {
+        resources: resources.collect(),
+        next,
+        silent,
+    };
+    HttpReply::json(StatusCode::OK, &list)
+}
+
+/// The query of a list.
+#[derive(Debug)]
+struct ListQuery {
+    prefix: Vec<u8>,
+    after: Option<(TypeId, ResourceKey)>,
+    limit: u32,
+    /// What all members lend, and not this server alone.
+    of_all: bool,
+}
+
+impl ListQuery {
+    fn parse(query: Option<&str>) -> Result<Self, BadField> {
+        let fields = QueryFields::parse(query, &["prefix", "after", "limit", "of"])?;
+        let after = match fields.bytes("after") {
+            [] => None,
+            after => Some(cursor(after).ok_or(BadField::Value {
+                name: "after",
+                what: "is not the 'next' of an earlier answer",
+            })?),
+        };
+        let of_all = match fields.bytes("of") {
+            b"" | b"server" => false,
+            b"cluster" => true,
+            _ => {
+                return Err(BadField::Value {
+                    name: "of",
+                    what: "is neither 'server' nor 'cluster'",
+                });
+            }
+        };
+        let limit = fields.number("limit")?.unwrap_or(PAGE);
+        Ok(Self {
+            prefix: prefix(&fields)?,
+            after,
+            limit: limit.clamp(1, PAGE_MAX),
+            of_all,
+        })
+    }
+
+    fn query(&self) -> Query {
+        Query::List {
+            prefix: self.prefix.clone(),
+            after: self.after.clone(),
+            limit: self.limit,
+        }
+    }
+}
+
+/// The prefix of the names.
+pub(super) fn prefix(fields: &QueryFields) -> Result<Vec<u8>, BadField> {
+    let prefix = fields.bytes("prefix");
+    // No name is longer.
+    if prefix.len() > rm_core::id::NAME_BYTES_MAX {
+        return Err(BadField::Value {
+            name: "prefix",
+            what: "is longer than a name",
+        });
+    }
+    Ok(prefix.to_vec())
+}
+
+/// A type and a name, as an earlier answer said them.
+fn cursor(text: &[u8]) -> Option<(TypeId, ResourceKey)> {
+    let text = std::str::from_utf8(text).ok()?;
+    let (type_id, digits) = text.split_once(':')?;
+    if digits.len() % 2 != 0 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    let pairs = (0..digits.len()).step_by(2);
+    let bytes = pairs.map(|at| u8::from_str_radix(&digits[at..at + 2], 16).ok());
+    let bytes: Option<Vec<_>> = bytes.collect();
+    let key = ResourceKey::new(&bytes?).ok()?;
+    Some((TypeId(type_id.parse().ok()?), key))
+}
+
+pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
+    let (type_id, key) = match show_query(query) {
+        Ok(asked) => asked,
+        Err(error) => return misunderstood(&error),
+    };
+    let query = Query::Show { type_id, key };
+    let Some(Answer::Show(view)) = ask(state, query).await else {
+        return silent();
+    };
+    let Some(view) = view else {
+        let error = "nobody holds this, has it cached or waits for it";
+        let hint = "/resources lists what there is; a name is percent-encoded, byte by byte";
+        return HttpReply::refuse(StatusCode::NOT_FOUND, error, hint);
+    };
+    let shown = Shown {
+        resource: ShowLine::from(&view),
+        type_id: view.type_id.0,
+        fronts: blockers::of(&view.entries),
+    };
+    HttpReply::json(StatusCode::OK, &shown)
+}
+
+pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), BadField> {
+    let fields = QueryFields::parse(query, &["type", "name"])?;
+    let type_id = fields.number("type")?.ok_or(BadField::Value {
+        name: "type",
+        what: "is missing: give the number of a type, as 'type_id' in /resources",
+    })?;
+    let key = ResourceKey::new(fields.bytes("name")).map_err(|_| BadField::Value {
+        name: "name",
+        what: "is no name: a name has 1 to 255 bytes",
+    })?;
+    Ok((TypeId(type_id), key))
+}
+
+pub(super) fn misunderstood(error: &BadField) -> HttpReply {
+    let hint = "see 'HTTP' in docs/OPERATIONS.md";
+    HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
+}
+
+/// Changes what is logged, from now on until it is changed again or the server starts anew.
+pub(super) fn change_log(state: &HttpState, body: &[u8]) -> HttpReply {
+    let Ok(filter) = std::str::from_utf8(body) else {
+        let error = "the body is no text";
+        return HttpReply::refuse(
+            StatusCode::BAD_REQUEST,
+            error,
+            "send a log filter such as info",
+        );
+    };
+    let filter = filter.trim();
+    let before = state.logs.filter();
+    match state.logs.change(filter) {
+        Ok(()) => {
+            // It is an order, and as such in the log whatever the filter says.
+            tracing::warn!(target: "rm::audit", before, filter, "log filter changed over HTTP");
+            HttpReply::text(StatusCode::OK, state.logs.filter() + "\n")
+        }
+        Err(failure) => {
+            let hint = failure.hint.as_deref().unwrap_or_default();
+            HttpReply::refuse(StatusCode::BAD_REQUEST, &failure.error, hint)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_names_any_bytes_and_nonsense_none() {
+        let found = cursor(b"7:61ff");
+        assert_eq!(
+            found,
+            Some((TypeId(7), ResourceKey::new(b"a\xff").unwrap()))
+        );
+        for bad in [
+            "",
+            "7",
+            "7:",
+            "7:6",
+            "7:6g",
+            "x:61",
+            "-1:61",
+            "7:+1",
+            "4294967296:61",
+        ] {
+            assert_eq!(cursor(bad.as_bytes()), None, "{bad}");
+        }
+        assert_eq!(cursor(&[0xff, b':', b'6', b'1']), None);
+        assert_eq!(cursor(format!("1:{}", "61".repeat(256)).as_bytes()), None);
+    }
+
+    #[test]
+    fn a_list_is_bounded_whatever_is_asked() {
+        let limit = |query| ListQuery::parse(query).expect("it is understood").limit;
+        assert_eq!(limit(None), PAGE);
+        assert_eq!(limit(Some("limit=4000000000")), PAGE_MAX);
+        assert_eq!(limit(Some("limit=0")), 1);
+        let long = format!("prefix={}", "x".repeat(256));
+        assert!(ListQuery::parse(Some(&long)).is_err());
+        assert!(ListQuery::parse(Some("of=me")).is_err());
+        assert!(show_query(Some("name=x")).is_err());
+        assert!(show_query(Some("type=1&name=")).is_err());
+    }
+}

@@ -1,0 +1,316 @@
+//! `rmd`: a server as a daemon, standalone, a member of a cluster, or in the middle of a tree.
+//!
+//! ```text
+//! settings  flags, environment, file: what was said, and by whom
+//! values    validation of each setting; warnings: settings without effect
+//! plan      whether it makes sense together
+//! check     --check-config: prints both; preflight: whether this host allows a start
+//! logs      the log; log_filter: which events it contains
+//! event     what is printed
+//! notify    what the service manager is told
+//! liveness  whether the server is alive
+//! reload    SIGHUP
+//! stop      the end in good order
+//! ```
+//!
+//! **Order.** First what can be refused without touching anything; then the log and the signals, so that none is lost;
+//! then addresses; and only when all of them listen is anybody told that the server is ready.
+
+use std::env;
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_node::error::StartError;
+use rm_node::internal::{NodeBuilderExt as _, NodeExt as _, TypeList};
+use rm_node::node::{Node, NodeBuilder};
+use rustix::process::Signal;
+
+use self::event::ServeEvent;
+use self::plan::{Coordinator, ServePlan};
+use self::settings::{DaemonSettings, SettingsError};
+#[cfg(target_os = "linux")]
+use crate::args::ServingArgs;
+use crate::args::{self, Rmd, agent};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::Output;
+use crate::io::signals::Signals;
+
+mod check;
+#[cfg(target_os = "linux")]
+mod dlm;
+pub(super) mod event;
+#[cfg(feature = "http")]
+mod http;
+mod liveness;
+mod log_filter;
+mod logs;
+mod notify;
+mod plan;
+mod preflight;
+mod reload;
+mod rules;
+mod settings;
+mod stop;
+mod values;
+mod warnings;
+
+/// Beyond the wait for holders, a stop takes no longer.
+const STOP_BEYOND: Duration = Duration::from_secs(5);
+
+/// Returns what this process was told, and how it prints; or the code to end with after help, a version or a complaint.
+pub(crate) fn settings() -> Result<(Invocation, Output), Exit> {
+    let argv: Vec<_> = env::args_os().collect();
+    match DaemonSettings::load(&argv) {
+        Ok(settings) => {
+            let output = Output::new(settings.args.json);
+            Ok((Invocation { argv, settings }, output))
+        }
+        Err(SettingsError::Usage(error)) => Err(args::refuse(&error)),
+        Err(SettingsError::Config(failure)) => {
+            let output = Output::new(argv.iter().any(|arg| arg == "--json"));
+            output.fail("rmd", &failure);
+            Err(failure.exit)
+        }
+    }
+}
+
+/// The settings, and the arguments that lead to them again.
+#[derive(Debug)]
+pub(crate) struct Invocation {
+    argv: Vec<OsString>,
+    settings: DaemonSettings,
+}
+
+#[expect(
+    clippy::too_many_lines,
+    reason = "the steps of start and stop, in their order"
+)]
+pub(crate) async fn run(
+    told: Invocation,
+    types: TypeList,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let Invocation { argv, mut settings } = told;
+    if settings.args.check_config {
+        return check::run(&settings, &types, output);
+    }
+    // Before the rules are read, so that a change after that is not missed.
+    let deaf = |error| Failure::system("cannot listen for signals", &error);
+    let mut hangups = Signals::listen_even_if_ignored(&[Signal::HUP]).map_err(deaf)?;
+    let plan = checked_plan(&settings, &types)?;
+    let logs = Arc::new(logs::Logs::start(
+        &settings.args.log,
+        settings.args.log_format,
+    )?);
+    plan.remark();
+    // From here on: a signal that comes during the start is not lost.
+    let mut signals = Signals::listen(&[Signal::INT, Signal::TERM]).map_err(deaf)?;
+    #[cfg(feature = "http")]
+    let page = match &settings.args.http {
+        Some(address) => Some(http::HttpListener::bind(address).await?),
+        None => None,
+    };
+    if settings.args.agent {
+        agent::make_dir(&settings.args.listen)?;
+    }
+    if settings.args.no_busy_poll {
+        rm_node::set_busy_poll(false);
+    }
+    let node = builder(&settings.args, &plan, types.clone())
+        .start()
+        .await?;
+    #[cfg(feature = "http")]
+    let page = page.map(|page| page.serve(&node, &logs, plan.certificates()));
+    #[cfg(target_os = "linux")]
+    let programs = serve_programs(&node, &settings.args.serving, output).await?;
+    let status = tell(&node, &settings.args, &plan, output)?;
+    #[cfg(feature = "http")]
+    if let Some(page) = &page {
+        let event = ServeEvent::Page {
+            address: page.address().to_string(),
+        };
+        output.print(&event, || event.in_words())?;
+    }
+    notify::ready(&status);
+    if let Some(every) = notify::watched_every() {
+        tokio::spawn(keep_telling(liveness::Pulse::of(&node), every));
+    }
+    let drain_timeout = settings.args.drain_timeout;
+    let reload = reload::Reload {
+        argv,
+        logs,
+        #[cfg(feature = "tls")]
+        transport: plan.transport.clone(),
+        node: &node,
+        types,
+        status,
+    };
+    let within = tokio::select! {
+        _ = signals.next() => drain_timeout,
+        within = node.drain_ordered() => within,
+        never = reload.at_signals(&mut hangups, &mut settings) => match never {},
+    };
+    node.announce_end(within);
+    notify::stopping(within + STOP_BEYOND);
+    #[cfg(feature = "http")]
+    if let Some(page) = &page {
+        page.note_stopping();
+    }
+    #[cfg(target_os = "linux")]
+    if let Some(programs) = &programs {
+        notify::stopping(within + dlm::DlmServer::END_MAX + STOP_BEYOND);
+        programs.wind_up();
+    }
+    let is_member = !matches!(plan.coordinator, Coordinator::Standalone);
+    let in_the_way = if is_member {
+        stop::hand_over(&node, within, &mut signals).await;
+        Vec::new()
+    } else {
+        stop::drain(&node, within, &mut signals).await
+    };
+    // Standard output may be closed, and the programs must be ended even then.
+    let mut lines = in_the_way.iter();
+    let printed = lines.try_for_each(|still| output.print(still, || still.in_words()));
+    #[cfg(target_os = "linux")]
+    if let Some(programs) = programs {
+        programs.end().await;
+        // If locks are left, this exits without returning them.
+        drop(programs);
+    }
+    printed?;
+    end(&node, output).await
+}
+
+/// Serves programs of `libdlm`, where that is wanted.
+#[cfg(target_os = "linux")]
+async fn serve_programs(
+    node: &Node,
+    args: &ServingArgs,
+    output: Output,
+) -> Result<Option<dlm::DlmServer>, Failure> {
+    if !args.dlm {
+        return Ok(None);
+    }
+    if args.dlm_socket == args::default_dlm_socket() {
+        agent::make_own_dir()?;
+    }
+    let server = dlm::DlmServer::start(node.domain(), args, output).await;
+    server.map(Some).map_err(|error| {
+        let what = format!("cannot listen at {}", args.dlm_socket.display());
+        Failure::system(&what, &error).hint("name another place with --dlm-socket or RM_DLM_SOCKET")
+    })
+}
+
+/// Returns the plan for the settings, if a node accepts it too.
+fn checked_plan(settings: &DaemonSettings, types: &TypeList) -> Result<ServePlan, Failure> {
+    let plan = ServePlan::of(settings, types)?;
+    let Err(error) = builder(&settings.args, &plan, types.clone()).check() else {
+        return Ok(plan);
+    };
+    let key = match error {
+        StartError::BadName(_) => "name",
+        StartError::BadLease { .. } => "lease",
+        StartError::TooManyListeners { .. } => "listen",
+        _ => return Err(error.into()),
+    };
+    settings.locate(key, Err(error.into()))
+}
+
+/// A node as the settings want it.
+fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
+    let mut builder = Node::builder()
+        .types(types)
+        .rules(plan.rules.clone())
+        .transport(plan.transport.clone())
+        .socket_mode(args.socket_mode)
+        .lease(args.lease);
+    for address in &args.listen {
+        builder = builder.listen(address);
+    }
+    if let Some(data_dir) = &plan.data_dir {
+        builder = builder.data_dir(data_dir);
+    }
+    for address in &args.creditor {
+        builder = builder.creditor(address);
+    }
+    #[cfg(target_os = "linux")]
+    if args.serving.dlm {
+        // LKF_HEADQUE and LKF_NOORDER pass waiting requests of any age.
+        builder = builder.priority_max(Duration::MAX);
+    }
+    if let Some(name) = &args.name {
+        builder = builder.name(name);
+    }
+    #[cfg(feature = "objects")]
+    if args.objects {
+        let homes = args.homes.iter();
+        builder = homes.fold(builder.objects(), |builder, (name, address)| {
+            builder.other_home(name, address)
+        });
+    }
+    #[cfg(feature = "etcd")]
+    if let Some(address) = args.advertised() {
+        builder = builder.advertise(address);
+    }
+    match &plan.coordinator {
+        Coordinator::Standalone => builder,
+        #[cfg(feature = "etcd")]
+        Coordinator::Etcd(config) => {
+            let member = builder.etcd((**config).clone());
+            member.weight(args.cluster.weight).only_lends()
+        }
+    }
+}
+
+/// Says that it listens. Returns it in a few words, for the service manager.
+fn tell(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<String, Failure> {
+    let status = node.status();
+    let addresses = node.addresses().iter().map(ToString::to_string);
+    let address = addresses.collect::<Vec<_>>().join(",");
+    let in_short = format!("listening on {address}");
+    let listening = match (&plan.coordinator, &plan.data_dir) {
+        #[cfg(feature = "etcd")]
+        (Coordinator::Etcd(_), _) => ServeEvent::Joining {
+            address,
+            name: args.server_name(),
+            coordinator: args.cluster.coordinator.clone(),
+            cluster: args.cluster.cluster.clone(),
+        },
+        (Coordinator::Standalone, Some(data_dir)) => ServeEvent::Listening {
+            address,
+            name: status.name,
+            epoch: status.epoch,
+            data_dir: data_dir.display().to_string(),
+        },
+        (Coordinator::Standalone, None) => ServeEvent::Relaying {
+            address,
+            name: status.name,
+            creditor: args.creditor.join(","),
+        },
+    };
+    output.print(&listening, || listening.in_words())?;
+    Ok(in_short)
+}
+
+/// Tells the service manager that the server is alive, for as long as it is.
+async fn keep_telling(pulse: liveness::Pulse, every: Duration) {
+    let mut turns = tokio::time::interval(every);
+    loop {
+        turns.tick().await;
+        if pulse.beats().await {
+            notify::alive();
+        }
+    }
+}
+
+/// Stops the node and prints the result.
+async fn end(node: &Node, output: Output) -> Result<Exit, Failure> {
+    let report = node.stop().await;
+    let stopped = ServeEvent::Stopped {
+        clean: report.is_clean,
+        loans: report.loans,
+    };
+    output.print(&stopped, || stopped.in_words())?;
+    Ok(Exit::OK)
+}

@@ -1,0 +1,337 @@
+//! The file with the rules of a server: who may do what. TOML, in sections `[[allow]]` and `[[deny]]`.
+//!
+//! ```toml
+//! [[allow]]
+//! who = ["spiffe://prod/web-*"]   # an identity, or its start or end with one *
+//! what = ["write", "inspect"]     # read, write (with read), inspect, operate, member
+//! names = ["volumes/"]            # how the names of resources start; left out: all, and the server itself
+//! types = ["rw-lock"]             # left out: all
+//! ```
+//!
+//! Errors name the file, the line and the fix. An unknown word is an error, because it may be a
+//! misspelled rule. Entries that are valid but can match nothing cause warnings: see [`lint`].
+
+use std::fmt::Display;
+use std::path::Path;
+
+use rm_core::access::{Action, BadRule, BadRules, Rule, Rules};
+use rm_core::id::TypeId;
+use rm_core::resource::ResourceType as _;
+use rm_types::{IdRangeType, SemaphoreType, SequenceType};
+use serde::Deserialize;
+use toml::Spanned;
+
+pub(crate) use self::lint::RuleContext;
+use crate::io::exit::{Exit, Failure};
+use crate::io::text_file;
+use rm_node::internal::OBJECT_TYPE_NAME;
+use rm_node::internal::TypeList;
+
+mod lint;
+
+/// Maximum number of warnings that are reported for one file.
+const WARNINGS_MAX: usize = 100;
+/// Built-in types of which every use counts as writing.
+const WRITE_ONLY_TYPES: [&str; 3] = [SemaphoreType::NAME, IdRangeType::NAME, SequenceType::NAME];
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    #[serde(default)]
+    allow: Vec<Spanned<Section>>,
+    #[serde(default)]
+    deny: Vec<Spanned<Section>>,
+}
+
+impl Document {
+    /// Returns the warnings of all rules in the order of the file, up to [`WARNINGS_MAX`].
+    fn warnings(&self, path: &Path, text: &str, context: &RuleContext) -> Vec<String> {
+        let allow = self.allow.iter().map(|rule| (rule, true));
+        let rules = allow.chain(self.deny.iter().map(|rule| (rule, false)));
+        let found = rules.flat_map(|(rule, is_allow)| rule.get_ref().warnings(is_allow, context));
+        let mut found: Vec<_> = found.collect();
+        found.sort_unstable();
+        let path = path.display();
+        let omitted = found.len().saturating_sub(WARNINGS_MAX);
+        let shown = found.iter().take(WARNINGS_MAX);
+        let shown = shown.map(|(at, warning)| format!("{path}:{}: {warning}", line_of(text, *at)));
+        let rest = (omitted > 0).then(|| format!("{path}: {omitted} more warnings are omitted"));
+        shown.chain(rest).collect()
+    }
+}
+
+/// One rule as it stands in the file.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Section {
+    who: Vec<Spanned<String>>,
+    what: Vec<Spanned<ActionName>>,
+    names: Option<Vec<Spanned<String>>>,
+    types: Option<Vec<String>>,
+}
+
+impl Section {
+    /// Returns a warning for each entry that can match nothing, with its offset in the file.
+    fn warnings(&self, is_allow: bool, context: &RuleContext) -> Vec<(usize, String)> {
+        let list = if is_allow { "[[allow]]" } else { "[[deny]]" };
+        let has_only = |names: &[&str]| {
+            let types = self.types.as_ref();
+            types.is_some_and(|types| types.iter().all(|it| names.contains(&&**it)))
+        };
+        let mut found = Vec::new();
+        let mut add = |at: usize, entry: &str, key: &str, why: &str| {
+            let text = format!(
+                "{entry:?} in `{key}` of this {list} rule does not match as intended: {why}"
+            );
+            found.push((at, text));
+        };
+        for who in &self.who {
+            if let Some(why) = lint::identity(who.get_ref(), context) {
+                add(who.span().start, who.get_ref(), "who", &why);
+            }
+        }
+        for name in self.names.iter().flatten() {
+            if let Some(why) = lint::name(name.get_ref(), has_only(&[OBJECT_TYPE_NAME]), context) {
+                add(name.span().start, name.get_ref(), "names", &why);
+            }
+        }
+        let can_write = self
+            .what
+            .iter()
+            .any(|it| *it.get_ref() == ActionName::Write);
+        for what in &self.what {
+            let why = match what.get_ref() {
+                ActionName::Member if self.names.is_some() || self.types.is_some() => {
+                    "membership concerns the whole server: use a rule without `names` and `types`"
+                }
+                ActionName::Read if is_allow && !can_write && has_only(&WRITE_ONLY_TYPES) => {
+                    "every use of these types needs \"write\""
+                }
+                _ => continue,
+            };
+            add(
+                what.span().start,
+                Action::from(*what.get_ref()).name(),
+                "what",
+                why,
+            );
+        }
+        found
+    }
+}
+
+/// An action.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+enum ActionName {
+    Read,
+    Write,
+    Inspect,
+    Operate,
+    Member,
+}
+
+impl From<ActionName> for Action {
+    fn from(word: ActionName) -> Self {
+        match word {
+            ActionName::Read => Self::Read,
+            ActionName::Write => Self::Write,
+            ActionName::Inspect => Self::Inspect,
+            ActionName::Operate => Self::Operate,
+            ActionName::Member => Self::Member,
+        }
+    }
+}
+
+/// The reason why a section is no rule.
+enum BadSection {
+    Rule(BadRule),
+    Type { name: String },
+}
+
+impl From<BadRule> for BadSection {
+    fn from(bad: BadRule) -> Self {
+        Self::Rule(bad)
+    }
+}
+
+/// Reads the text of a rules file.
+pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+    text_file::read(path, "rules", "name another file with --rules or RM_RULES")
+}
+
+/// Parses the text of a rules file. Returns the rules, and warnings with file and line.
+///
+/// # Errors
+/// Fails if a rule is invalid, or if there is none: such a file would allow nothing.
+pub(crate) fn parse(
+    path: &Path,
+    text: &str,
+    types: &TypeList,
+    context: &RuleContext,
+) -> Result<(Rules, Vec<String>), Failure> {
+    let complain = |at: usize, error: &dyn Display| {
+        let line = line_of(text, at);
+        let error = format_args!("{}:{line}: {error}", path.display());
+        Failure::new(Exit::CONFIG, error)
+    };
+    let document: Document = toml::from_str(text).map_err(|error| {
+        let at = error.span().map_or(0, |span| span.start);
+        complain(at, &error.message())
+            .hint("a rule is [[allow]] or [[deny]] with who, what, and perhaps names and types")
+    })?;
+    let warnings = document.warnings(path, text, context);
+    let allow_at: Vec<_> = document
+        .allow
+        .iter()
+        .map(|rule| rule.span().start)
+        .collect();
+    let rules_of = |sections: Vec<Spanned<Section>>| {
+        let rule = |section: Spanned<Section>| {
+            let at = section.span().start;
+            rule(section.into_inner(), types).map_err(|wrong| match wrong {
+                BadSection::Rule(bad) => complain(at, &bad).hint("see docs/SECURITY.md"),
+                BadSection::Type { name } => {
+                    let names = types.names().chain([OBJECT_TYPE_NAME]);
+                    let names = names.collect::<Vec<_>>().join(", ");
+                    complain(
+                        at,
+                        &format_args!("there is no type '{}'", name.escape_debug()),
+                    )
+                    .hint(format!("the types are: {names}"))
+                }
+            })
+        };
+        sections
+            .into_iter()
+            .map(rule)
+            .collect::<Result<Vec<_>, _>>()
+    };
+    let (allow, deny) = (rules_of(document.allow)?, rules_of(document.deny)?);
+    if allow.is_empty() && deny.is_empty() {
+        return Err(complain(
+            0,
+            &"there are no rules, and a file of rules allows nothing else",
+        )
+        .hint("add an [[allow]] section, or leave --rules out to allow everything"));
+    }
+    let rules = Rules::new(allow, deny).map_err(|bad| {
+        let number = match bad {
+            BadRules::Twice { number, .. } | BadRules::Unreachable { number, .. } => number,
+            _ => 1,
+        };
+        let at = allow_at.get(number - 1).copied().unwrap_or(0);
+        complain(at, &bad).hint("see docs/SECURITY.md")
+    })?;
+    Ok((rules, warnings))
+}
+
+fn rule(section: Section, types: &TypeList) -> Result<Rule, BadSection> {
+    let what = section.what.iter().map(|it| Action::from(*it.get_ref()));
+    let mut rule = Rule::new(section.who.iter().map(Spanned::get_ref), what)?;
+    if let Some(names) = section.names {
+        rule = rule.names(names.iter().map(Spanned::get_ref))?;
+    }
+    if let Some(names) = section.types {
+        let id = |name: String| types.id_of(&name).ok_or(BadSection::Type { name });
+        let ids = names
+            .into_iter()
+            .map(id)
+            .collect::<Result<Vec<TypeId>, _>>()?;
+        rule = rule.types(ids)?;
+    }
+    Ok(rule)
+}
+
+/// The line of a byte, counted from 1.
+fn line_of(text: &str, at: usize) -> usize {
+    let before = text.as_bytes().iter().take(at);
+    1 + before.filter(|byte| **byte == b'\n').count()
+}
+
+#[cfg(test)]
+mod tests {
+    use rm_core::access::{Identity, Target};
+    use rm_core::id::ResourceKey;
+
+    use super::*;
+
+    fn rules(text: &str) -> Result<Rules, String> {
+        let context = RuleContext {
+            has_unix_socket: true,
+            has_client_ca: true,
+            object_servers: None,
+        };
+        let parsed = parse(
+            Path::new("rules.toml"),
+            text,
+            &TypeList::default(),
+            &context,
+        );
+        parsed.map(|(rules, _)| rules).map_err(|failure| {
+            assert_eq!(failure.exit, Exit::CONFIG);
+            assert!(failure.hint.is_some(), "{}", failure.error);
+            failure.error
+        })
+    }
+
+    #[test]
+    fn a_file_says_what_rules_can_say() {
+        let text = "\
+[[allow]]
+who = [\"unix:uid=1000\"]
+what = [\"write\", \"inspect\"]
+names = [\"volumes/\"]
+types = [\"rw-lock\"]
+
+[[deny]]
+who = [\"*\"]
+what = [\"read\"]
+names = [\"volumes/secret\"]
+";
+        let rules = rules(text).unwrap();
+        let may = |name: &str| {
+            let key = ResourceKey::new(name.as_bytes()).unwrap();
+            let volume = Target::Resource(TypeId(1), &key);
+            rules
+                .check(&Identity::unix(1000), Action::Write, volume)
+                .is_ok()
+        };
+        assert!(may("volumes/1") && !may("volumes/secret/1") && !may("other"));
+    }
+
+    #[test]
+    fn what_is_wrong_is_told_with_its_line() {
+        let error = |text: &str| rules(text).unwrap_err();
+        let one = |keys: &str| error(&format!("\n[[allow]]\n{keys}\n"));
+        assert!(error("").starts_with("rules.toml:1: there are no rules"));
+        assert!(
+            error("[[alow]]\nwho = [\"a\"]\n").starts_with("rules.toml:1: unknown field `alow`")
+        );
+        let key = one("who = [\"a\"]\nwhat = [\"read\"]\nname = [\"x\"]");
+        assert!(
+            key.starts_with("rules.toml:5: unknown field `name`"),
+            "{key}"
+        );
+        let word = one("who = [\"a\"]\nwhat = [\"reed\"]");
+        assert!(
+            word.starts_with("rules.toml:4: unknown variant `reed`"),
+            "{word}"
+        );
+        let kind = one("who = [\"a\"]\nwhat = [\"read\"]\ntypes = [\"mutex\"]");
+        assert_eq!(kind, "rules.toml:2: there is no type 'mutex'");
+        let star = one("who = [\"a*b\"]\nwhat = [\"read\"]");
+        assert!(star.starts_with("rules.toml:2: `a*b` in `who`"), "{star}");
+    }
+
+    #[test]
+    fn a_rule_that_allows_nothing_is_told_with_its_line() {
+        let all = "who = [\"*\"]\nwhat = [\"write\", \"read\"]\n";
+        let text = format!("[[deny]]\n{all}\n[[allow]]\n{all}");
+        let error = rules(&text).unwrap_err();
+        assert!(
+            error.starts_with("rules.toml:5: [[allow]] rule 1 allows nothing"),
+            "{error}"
+        );
+    }
+}

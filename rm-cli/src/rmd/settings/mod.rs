@@ -1,0 +1,400 @@
+//! The settings of `rmd`, and where each comes from: flags win over the environment, the environment over the file,
+//! the file over what is built in.
+//!
+//! The flags are the one list of what can be set. Each but those that tell how to run this once ([`ONCE`]) is a key of
+//! the file under the same name, is checked by the same parser, and has the same defaults. So a setting is added in one
+//! place: as a flag in `args/rmd.rs`. What a change of the file at run time does to it is said by [`LIVE`].
+
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
+use std::fmt::{self, Display, Formatter};
+use std::path::{Path, PathBuf};
+
+use clap::builder::ArgAction;
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
+
+use self::file::{File, FileEntry, FileValue};
+use crate::args::{Rmd, in_one_line, variable_name, without_empty};
+use crate::io::exit::{Exit, Failure};
+
+mod file;
+
+/// Flags that are no settings: they say how to run this once.
+const ONCE: [&str; 5] = ["config", "check-config", "json", "help", "version"];
+/// Settings that take effect while the server runs, when it is told to read its file again.
+const LIVE: [&str; 2] = ["log", "rules"];
+
+/// The settings that the daemon was given.
+#[derive(Debug)]
+pub(crate) struct DaemonSettings {
+    pub(crate) args: Rmd,
+    told: Vec<Setting>,
+}
+
+/// One setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Setting {
+    /// As the flag is called, without its dashes.
+    pub(crate) key: String,
+    /// As text; several with commas between them. `None`: nothing was said, and nothing is built in.
+    pub(crate) value: Option<String>,
+    pub(crate) source: SettingSource,
+    /// The value was set, and differs from the default.
+    is_customized: bool,
+}
+
+/// The source of a setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum SettingSource {
+    /// Nobody: it is built in.
+    Default,
+    File {
+        path: PathBuf,
+        line: usize,
+    },
+    Environment(String),
+    Flag,
+}
+
+/// The reason why there are no settings.
+#[derive(Debug)]
+pub(crate) enum SettingsError {
+    /// The arguments make no sense by themselves, or only help was wanted.
+    Usage(clap::Error),
+    /// The file does not, or what all say together.
+    Config(Failure),
+}
+
+impl From<Failure> for SettingsError {
+    fn from(failure: Failure) -> Self {
+        Self::Config(failure)
+    }
+}
+
+impl DaemonSettings {
+    /// Reads arguments, environment, and the file that they name.
+    ///
+    /// # Errors
+    /// See [`SettingsError`].
+    pub(crate) fn load(argv: &[OsString]) -> Result<Self, SettingsError> {
+        let given = match command().try_get_matches_from(argv) {
+            Ok(given) => given,
+            // The file may bring what is missing.
+            Err(error) if is_about_several(&error) => command()
+                .ignore_errors(true)
+                .try_get_matches_from(argv)
+                .map_err(SettingsError::Usage)?,
+            Err(error) => return Err(SettingsError::Usage(error)),
+        };
+        let path = given.get_one::<PathBuf>("config");
+        let file = path.map(|path| File::read(path)).transpose()?;
+        let from_file = file.as_ref().map(|file| file_flags(&given, file));
+        let from_file = from_file.transpose()?.unwrap_or_default();
+        let matches = parse_all(argv, from_file.iter()).map_err(|error| match &file {
+            Some(file) => SettingsError::Config(not_together(&error, argv, &from_file, file)),
+            None => SettingsError::Usage(error),
+        })?;
+        let lines = from_file.iter().map(|(entry, _)| (&*entry.key, entry.line));
+        let lines = lines.collect();
+        let told = keys(&command())
+            .map(|arg| told(arg, &matches, path.map(PathBuf::as_path), &lines))
+            .collect();
+        let args = Rmd::from_arg_matches(&matches).map_err(SettingsError::Usage)?;
+        Ok(Self { args, told })
+    }
+
+    /// Each setting, in the order of the help.
+    pub(crate) fn told(&self) -> &[Setting] {
+        &self.told
+    }
+
+    fn get(&self, key: &str) -> Option<&Setting> {
+        self.told.iter().find(|setting| setting.key == key)
+    }
+
+    /// Returns `true` if `key` is set to something other than its default.
+    pub(crate) fn is_customized(&self, key: &str) -> bool {
+        self.get(key).is_some_and(|setting| setting.is_customized)
+    }
+
+    /// Returns `true` if the value of `key` comes from an environment variable.
+    pub(crate) fn is_from_environment(&self, key: &str) -> bool {
+        let source = self.get(key).map(|setting| &setting.source);
+        matches!(source, Some(SettingSource::Environment(_)))
+    }
+
+    /// Prefixes `text` with the file and line, the variable or the flag that sets `key`.
+    pub(crate) fn with_place(&self, key: &str, text: &str) -> String {
+        match self.get(key).map(|setting| &setting.source) {
+            None | Some(SettingSource::Default) => text.into(),
+            Some(SettingSource::Flag) => format!("--{key}: {text}"),
+            Some(source) => format!("{source}: {text}"),
+        }
+    }
+
+    /// Attributes a failure to the place that sets `key`.
+    pub(crate) fn locate<T>(&self, key: &str, result: Result<T, Failure>) -> Result<T, Failure> {
+        result.map_err(|failure| Failure {
+            error: self.with_place(key, &failure.error),
+            ..failure
+        })
+    }
+
+    /// Attributes a failure to the one of `keys` whose value it quotes first, or else to the first
+    /// that is set.
+    #[cfg(feature = "tls")]
+    pub(crate) fn locate_among<T>(
+        &self,
+        keys: &[&str],
+        result: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let Err(failure) = &result else {
+            return result;
+        };
+        let set = keys.iter().filter_map(|key| {
+            let value = self.get(key)?.value.as_deref()?;
+            let position = failure.error.find(value).unwrap_or(usize::MAX);
+            Some((*key, (position, usize::MAX - value.len())))
+        });
+        let key = set.min_by_key(|(_, rank)| *rank).map(|(key, _)| key);
+        self.locate(key.unwrap_or_default(), result)
+    }
+
+    /// Returns the conventional variable names that are not read, each with its setting.
+    pub(crate) fn unread_variables() -> Vec<(String, String)> {
+        let unread = |arg: &Arg| {
+            let key = arg.get_long()?;
+            let name = variable_name(key);
+            (arg.get_env() != Some(name.as_ref())).then(|| (name, key.to_owned()))
+        };
+        keys(&Rmd::command()).filter_map(unread).collect()
+    }
+
+    /// The settings that `newer` has otherwise.
+    pub(crate) fn changed<'a>(&self, newer: &'a Self) -> impl Iterator<Item = &'a Setting> {
+        let is_new = |told: &&Setting| {
+            let old = self.told.iter().find(|old| old.key == told.key);
+            old.is_none_or(|old| old.value != told.value)
+        };
+        newer
+            .told
+            .iter()
+            .filter(is_new)
+            .collect::<Vec<_>>()
+            .into_iter()
+    }
+}
+
+impl Setting {
+    /// Returns whether it takes effect without a restart.
+    pub(crate) fn is_live(&self) -> bool {
+        LIVE.contains(&&*self.key)
+    }
+}
+
+impl Display for SettingSource {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Default => f.write_str("built in"),
+            Self::File { path, line } => write!(f, "{}:{line}", path.display()),
+            Self::Environment(name) => f.write_str(name),
+            Self::Flag => f.write_str("flag"),
+        }
+    }
+}
+
+/// The flags of `rmd`, and which go together: that depends on the file too, so it is known here.
+fn command() -> Command {
+    let command = without_empty(Rmd::command());
+    #[cfg(feature = "tls")]
+    let command = command
+        .mut_arg("tls_cert", |cert| cert.requires("tls_key"))
+        .mut_arg("tls_key", |key| key.requires("tls_cert"));
+    command
+}
+
+/// All that can be set.
+fn keys(command: &Command) -> impl Iterator<Item = &Arg> {
+    let args = command.get_arguments();
+    args.filter(|arg| arg.get_long().is_some_and(|long| !ONCE.contains(&long)))
+}
+
+/// Returns whether an error is about how arguments go together: each by itself may be right.
+fn is_about_several(error: &clap::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::ArgumentConflict | ErrorKind::MissingRequiredArgument
+    )
+}
+
+/// An entry of the file, and the flags that it stands for.
+type FileFlags<'a> = (&'a FileEntry, Vec<OsString>);
+
+/// Checks all entries of the file, and returns those that no flag or variable overrides.
+fn file_flags<'a>(given: &ArgMatches, file: &'a File) -> Result<Vec<FileFlags<'a>>, Failure> {
+    let command = command();
+    let mut in_effect = Vec::new();
+    for entry in file.entries() {
+        let arg = keys(&command).find(|arg| arg.get_long() == Some(&*entry.key));
+        let Some(arg) = arg else {
+            return Err(unknown(&command, file, entry));
+        };
+        let flags = flags(arg, entry, file)?;
+        check(&command, &flags, entry, file)?;
+        let source = given.value_source(arg.get_id().as_str());
+        if matches!(source, None | Some(ValueSource::DefaultValue)) {
+            in_effect.push((entry, flags));
+        }
+    }
+    Ok(in_effect)
+}
+
+/// Parses the command line together with entries of the file.
+fn parse_all<'a>(
+    argv: &'a [OsString],
+    from_file: impl Iterator<Item = &'a FileFlags<'a>>,
+) -> Result<ArgMatches, clap::Error> {
+    let (program, arguments) = argv.split_at(argv.len().min(1));
+    let from_file = from_file.flat_map(|(_, flags)| flags);
+    command().try_get_matches_from(program.iter().chain(from_file).chain(arguments))
+}
+
+fn unknown(command: &Command, file: &File, entry: &FileEntry) -> Failure {
+    let in_section = |key: &str| {
+        let section = file::SECTIONS.iter().find_map(|section| {
+            let rest = key.strip_prefix(section)?.strip_prefix('-')?;
+            Some(format!("{rest} in [{section}]"))
+        });
+        section.unwrap_or_else(|| key.to_owned())
+    };
+    let known: Vec<_> = keys(command)
+        .filter_map(Arg::get_long)
+        .map(in_section)
+        .collect();
+    let error = format_args!("there is no setting {}", in_section(&entry.key));
+    let is_key = |key: &str| keys(command).any(|arg| arg.get_long() == Some(key));
+    let respelled = entry.key.to_ascii_lowercase().replace('_', "-");
+    let hint = match entry.key.split_once('-') {
+        _ if is_key(&respelled) => format!("write {}", in_section(&respelled)),
+        Some((section, key)) if file::SECTIONS.contains(&section) && is_key(key) => {
+            format!("move {key} above the first section: all keys below [{section}] belong to it")
+        }
+        _ => format!("the settings are: {}", known.join(", ")),
+    };
+    file.complain(entry.line, error).hint(hint)
+}
+
+/// Turns an entry of the file into flags.
+fn flags(arg: &Arg, entry: &FileEntry, file: &File) -> Result<Vec<OsString>, Failure> {
+    let key = &entry.key;
+    let is_switch = matches!(arg.get_action(), ArgAction::SetTrue);
+    let takes_several = matches!(arg.get_action(), ArgAction::Append);
+    let flag = |word: &String| OsString::from(format!("--{key}={word}"));
+    match (&entry.value, is_switch) {
+        (FileValue::Switch(true), true) => Ok(vec![format!("--{key}").into()]),
+        (FileValue::Switch(false), true) => Ok(Vec::new()),
+        (FileValue::Words(words), false)
+            if words.len() == 1 || (takes_several && words.len() > 1) =>
+        {
+            Ok(words.iter().map(flag).collect())
+        }
+        _ => {
+            let wanted = match (is_switch, takes_several) {
+                (true, _) => "true or false",
+                (false, true) => "a text, or a list of texts with something in it",
+                (false, false) => "one text or number",
+            };
+            let error = format_args!("{key} needs {wanted}");
+            Err(file
+                .complain(entry.line, error)
+                .hint("'rmd --help' tells what each setting takes"))
+        }
+    }
+}
+
+/// Returns whether each value is acceptable by itself, so that the complaint can name the line.
+fn check(
+    command: &Command,
+    flags: &[OsString],
+    entry: &FileEntry,
+    file: &File,
+) -> Result<(), Failure> {
+    // What the environment says was found acceptable before.
+    let argv = std::iter::once(OsString::from("rmd")).chain(flags.iter().cloned());
+    match command.clone().try_get_matches_from(argv) {
+        Err(error) if !is_about_several(&error) => {
+            let text = in_one_line(&error);
+            // The parser says which flag it was. Here it is a key.
+            let why = text.split_once(">': ").map_or(&*text, |(_, why)| why);
+            let error = format_args!("{} cannot be so: {why}", entry.key);
+            Err(file
+                .complain(entry.line, error)
+                .hint("'rmd --help' tells what each setting takes"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reports conflicting or missing settings at the entry that causes the error, if an entry does.
+fn not_together(
+    error: &clap::Error,
+    argv: &[OsString],
+    from_file: &[FileFlags<'_>],
+    file: &File,
+) -> Failure {
+    let text = in_one_line(error);
+    // The cause is an entry whose removal resolves the error, or at least changes it.
+    let suspects = from_file.iter().filter_map(|(entry, _)| {
+        let others = from_file.iter().filter(|(it, _)| it.key != entry.key);
+        match parse_all(argv, others) {
+            Ok(_) => Some((0, entry.line, &entry.key)),
+            Err(other) => (in_one_line(&other) != text).then_some((1, entry.line, &entry.key)),
+        }
+    });
+    let failure = match suspects.min() {
+        Some((_, line, key)) => file.complain(line, format_args!("{key}: {text}")),
+        None => Failure::new(Exit::CONFIG, text),
+    };
+    failure.hint("each flag is also a key of the settings file: see 'rmd --help'")
+}
+
+fn told(
+    arg: &Arg,
+    matches: &ArgMatches,
+    path: Option<&Path>,
+    lines: &HashMap<&str, usize>,
+) -> Setting {
+    let key = arg.get_long().unwrap_or_default().to_owned();
+    let id = arg.get_id().as_str();
+    let source = match (matches.value_source(id), lines.get(&*key), path) {
+        (Some(ValueSource::CommandLine), Some(&line), Some(path)) => SettingSource::File {
+            path: path.to_owned(),
+            line,
+        },
+        (Some(ValueSource::CommandLine), _, _) => SettingSource::Flag,
+        (Some(ValueSource::EnvVariable), _, _) => {
+            let name = arg.get_env().map(OsStr::to_string_lossy);
+            SettingSource::Environment(name.unwrap_or_default().into_owned())
+        }
+        _ => SettingSource::Default,
+    };
+    let raw = matches.get_raw(id);
+    let value = raw.map(|words| {
+        let words: Vec<_> = words.map(OsStr::to_string_lossy).collect();
+        words.join(",")
+    });
+    let defaults = arg.get_default_values().iter().map(AsRef::<OsStr>::as_ref);
+    let is_customized = source != SettingSource::Default
+        && matches.get_raw(id).is_some_and(|words| words.ne(defaults));
+    Setting {
+        key,
+        value,
+        source,
+        is_customized,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,203 @@
+//! Warnings about settings that are valid, but have no effect or probably not the intended one.
+//!
+//! These are not errors, because a server with such settings works, and one file may be shared by
+//! servers with different roles.
+
+use std::env;
+use std::path::Path;
+
+use super::log_filter::LogFilter;
+use super::settings::{DaemonSettings, SettingSource};
+use super::values::literal_address;
+use crate::io::output::is_unseen;
+
+/// Settings that only a cluster member uses.
+const CLUSTER_KEYS: [&str; 8] = [
+    "cluster",
+    "weight",
+    "etcd-prefix",
+    "etcd-ca",
+    "etcd-cert",
+    "etcd-key",
+    "etcd-user",
+    "etcd-password-file",
+];
+/// Settings that only an agent with `--dlm` uses.
+#[cfg(target_os = "linux")]
+const DLM_KEYS: [&str; 3] = ["dlm-socket-mode", "dlm-cluster", "dlm-on-lost"];
+/// Settings whose value is a path.
+const PATH_KEYS: [&str; 11] = [
+    "data-dir",
+    "rules",
+    "dlm-socket",
+    "tls-cert",
+    "tls-key",
+    "tls-ca",
+    "tls-client-ca",
+    "etcd-ca",
+    "etcd-cert",
+    "etcd-key",
+    "etcd-password-file",
+];
+
+/// Returns all warnings, each with the place where the setting was made.
+pub(super) fn find(settings: &DaemonSettings) -> Vec<String> {
+    let mut found = SettingWarnings {
+        settings,
+        texts: Vec::new(),
+    };
+    found.unused_settings();
+    found.unused_variables();
+    found.relative_paths();
+    found.log_filter();
+    found.name();
+    found.socket_modes();
+    found.plain_text_peers();
+    found.texts
+}
+
+/// The warnings collected so far.
+struct SettingWarnings<'a> {
+    settings: &'a DaemonSettings,
+    texts: Vec<String>,
+}
+
+impl SettingWarnings<'_> {
+    fn add(&mut self, key: &str, text: &str) {
+        self.texts.push(self.settings.with_place(key, text));
+    }
+
+    /// Reports each of `keys` that is set to something other than its default.
+    fn unused(&mut self, keys: &[&str], why: &str) {
+        for key in keys {
+            if self.settings.is_customized(key) {
+                self.add(key, &format!("{key} has no effect {why}"));
+            }
+        }
+    }
+
+    fn unused_settings(&mut self) {
+        let args = &self.settings.args;
+        if !args.is_member() {
+            let why = "without coordinator etcd=HOST:PORT: this server does not join a cluster";
+            self.unused(&CLUSTER_KEYS, why);
+        }
+        #[cfg(feature = "etcd")]
+        if args.advertised().is_none() {
+            self.unused(&["advertise"], "without a coordinator or objects");
+        }
+        if !args.creditor.is_empty() {
+            self.unused(&["data-dir"], "with a creditor: a relay stores nothing");
+        }
+        if !args.listens_on_unix_socket() {
+            self.unused(&["socket-mode"], "without a unix: address in listen");
+        }
+        #[cfg(target_os = "linux")]
+        if !args.serving.dlm {
+            self.unused(&DLM_KEYS, "without dlm");
+        }
+        #[cfg(feature = "tls")]
+        if args.tls.tls_ca.is_none() {
+            self.unused(&["tls-server-name"], "without tls-ca");
+        }
+    }
+
+    /// Reports variables such as `RM_LOG` that are named like a setting, but are not read.
+    fn unused_variables(&mut self) {
+        for (name, key) in DaemonSettings::unread_variables() {
+            if env::var_os(&name).is_some_and(|value| !value.is_empty()) {
+                self.texts.push(format!(
+                    "{name} has no effect: use --{key}, or the key {key} in the settings file"
+                ));
+            }
+        }
+    }
+
+    /// Reports paths in the settings file that a reader might take to be relative to that file.
+    fn relative_paths(&mut self) {
+        let Ok(working_dir) = env::current_dir() else {
+            return;
+        };
+        for setting in self.settings.told() {
+            if let (SettingSource::File { path, .. }, Some(value)) =
+                (&setting.source, &setting.value)
+                && PATH_KEYS.contains(&&*setting.key)
+                && Path::new(value).is_relative()
+                && let Some(Ok(dir)) = working_dir.join(path).parent().map(Path::canonicalize)
+                && dir != working_dir
+            {
+                let text = format!(
+                    "{value:?} is relative to the working directory {}, not to this file: use an \
+                     absolute path",
+                    working_dir.display()
+                );
+                self.add(&setting.key, &text);
+            }
+        }
+    }
+
+    fn log_filter(&mut self) {
+        let text = &self.settings.args.log;
+        let Ok(filter) = LogFilter::parse(text) else {
+            return;
+        };
+        if let Err(failure) = filter.check_words(text) {
+            let text = format!("{}; warnings and errors are logged", failure.error);
+            self.add("log", &text);
+        }
+        for target in &filter.unknown_targets {
+            let text = format!("{target:?} is not a log target of rmd, such as rm or rm_net");
+            self.add("log", &text);
+        }
+    }
+
+    fn name(&mut self) {
+        if let Some(name) = &self.settings.args.name
+            && (name.trim() != name
+                || name.contains(is_unseen)
+                || name.starts_with(['"', '\'', '$']))
+        {
+            let text = format!("the server's name is exactly {name:?}, with every character shown");
+            self.add("name", &text);
+        }
+    }
+
+    fn socket_modes(&mut self) {
+        let args = &self.settings.args;
+        let modes = [
+            ("socket-mode", args.socket_mode),
+            #[cfg(target_os = "linux")]
+            ("dlm-socket-mode", args.serving.dlm_socket_mode),
+        ];
+        for (key, mode) in modes {
+            if mode & 0o200 == 0 {
+                let text = format!(
+                    "mode {mode:03o} does not let the server's own user connect, which needs \
+                     write permission: modes are octal, such as 600 or 660"
+                );
+                self.add(key, &text);
+            }
+        }
+    }
+
+    /// Reports servers on other hosts that this server will refuse to connect to.
+    fn plain_text_peers(&mut self) {
+        let args = &self.settings.args;
+        #[cfg(feature = "tls")]
+        if args.tls.tls_ca.is_some() {
+            return;
+        }
+        let peers = args.creditor.iter().map(|address| ("creditor", address));
+        #[cfg(feature = "objects")]
+        let peers = peers.chain(args.homes.iter().map(|(_, address)| ("homes", address)));
+        for (key, address) in peers.filter(|_| !args.tls.insecure) {
+            if literal_address(address).is_some_and(|it| !it.ip().to_canonical().is_loopback()) {
+                let text = format!(
+                    "connecting to {address} will fail: another host needs tls-ca, or insecure \
+                     on a trusted network"
+                );
+                self.add(key, &text);
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The resource types that a node or a client knows.
+//!
+//! Nodes need not know the same ones: a want of a type that its creditor does not know is refused, and says so.
+
+use core::fmt;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rm_core::id::TypeId;
+use rm_core::resource::ResourceType;
+use rm_core::runtime::Domain;
+#[cfg(feature = "dlm")]
+use rm_dlm::{CounterType, DlmType};
+use rm_rwlock::RwLockType;
+use rm_types::{ByteRangeType, IdRangeType, SemaphoreType, SequenceType};
+
+/// The type ID that stands for objects in access rules.
+pub(crate) const OBJECT_TYPE: TypeId = TypeId(7);
+/// The type name that stands for objects in access rules.
+pub const OBJECT_TYPE_NAME: &str = "object";
+
+/// The registration of a type of this project. These are registered by their own crates, which have compiled all that is generic
+/// in them.
+type Own = fn(Domain) -> Domain;
+
+type Register = Arc<dyn Fn(Domain) -> Domain + Send + Sync>;
+
+/// A list of resource types, each to be registered with a domain.
+#[derive(Clone)]
+pub struct TypeList {
+    by_id: BTreeMap<TypeId, (&'static str, Register)>,
+}
+
+impl TypeList {
+    /// One more.
+    ///
+    /// # Panics
+    /// If there is one of that number already.
+    pub fn register<T: ResourceType>(&mut self, resource_type: T) {
+        let register: Register = Arc::new(move |domain| domain.with_type(resource_type.clone()));
+        let former = self.by_id.insert(T::ID, (T::NAME, register));
+        if let Some((former, _)) = former {
+            panic!(
+                "the resource types {former} and {} have the same number, {}",
+                T::NAME,
+                T::ID.0
+            );
+        }
+    }
+
+    /// The names of the types.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.by_id.values().map(|(name, _)| *name)
+    }
+
+    /// The number of the one of that name.
+    pub fn id_of(&self, name: &str) -> Option<TypeId> {
+        #[cfg(feature = "txn")]
+        if name == OBJECT_TYPE_NAME {
+            return Some(OBJECT_TYPE);
+        }
+        let mut all = self.by_id.iter();
+        all.find(|(_, (known, _))| *known == name)
+            .map(|(id, _)| *id)
+    }
+
+    /// The domain with all of them.
+    pub(crate) fn equip(&self, domain: Domain) -> Domain {
+        let register = self.by_id.values();
+        register.fold(domain, |domain, (_, register)| register(domain))
+    }
+}
+
+impl Default for TypeList {
+    /// The types that this project brings.
+    fn default() -> Self {
+        let own: &[(TypeId, &str, Own)] = &[
+            (RwLockType::ID, RwLockType::NAME, RwLockType::register),
+            (
+                SemaphoreType::ID,
+                SemaphoreType::NAME,
+                SemaphoreType::register,
+            ),
+            (
+                ByteRangeType::ID,
+                ByteRangeType::NAME,
+                ByteRangeType::register,
+            ),
+            (IdRangeType::ID, IdRangeType::NAME, IdRangeType::register),
+            (SequenceType::ID, SequenceType::NAME, SequenceType::register),
+            #[cfg(feature = "dlm")]
+            (DlmType::ID, DlmType::NAME, DlmType::register),
+            #[cfg(feature = "dlm")]
+            (CounterType::ID, CounterType::NAME, CounterType::register),
+        ];
+        let own = own.iter().copied();
+        let own = own.map(|(id, name, register)| (id, (name, Arc::new(register) as Register)));
+        Self {
+            by_id: own.collect(),
+        }
+    }
+}
+
+impl fmt::Debug for TypeList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = self.by_id.iter().map(|(id, (name, _))| (id.0, name));
+        f.debug_map().entries(names).finish()
+    }
+}

@@ -1,0 +1,416 @@
+//! The data directory of a standalone server: its epoch, whether clients may hold locks, and
+//! [which clients](borrowers).
+//!
+//! The file `lock` stays locked for the life of the process ([`directory`]). `state.json` is
+//! replaced as a whole, and synced before the server acts on it:
+//!
+//! * `epoch` rises at every start, so that fencing tokens exceed those of the previous process.
+//! * `lease_ms` is the longest lease under which a client may still hold a lock.
+//! * `lent` is set while a client may hold a lock. A server that starts with it set waits out that
+//!   lease before it grants credit that it does not know to be free.
+//! * `lock` identifies the lock file. If the directory is a copy, the original may have granted
+//!   locks since, so the server trusts neither `lent` nor the list of borrowers.
+//!
+//! A server that stops cleanly also saves its [`ledgers`].
+//!
+//! A cluster member keeps other files in its directory ([`membership`]).
+
+mod borrowers;
+mod directory;
+mod ledgers;
+mod membership;
+mod monitor;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+
+use rm_core::cluster::SavedLedgers;
+use rm_core::coordination::{EPOCH_MARGIN, Remembered};
+use rm_core::id::Party;
+use rm_core::session::lease::{LEASE_MAX, LEASE_MIN, LeaseTerms};
+use rm_process::FixedPath;
+use serde::{Deserialize, Serialize};
+
+use self::borrowers::BorrowerList;
+use self::directory::LockIdentity;
+pub(crate) use self::directory::{LockedDir, record_name};
+use self::ledgers::SavedBy;
+#[cfg(feature = "etcd")]
+pub(crate) use self::membership::{MemberDir, OriginValue};
+pub(crate) use self::monitor::DataDirMonitor;
+use crate::error::StartError;
+use crate::sys::durable::{found, publish, stage_private};
+
+const LOG_TARGET: &str = "rm_net::store";
+
+const FORMAT: u32 = 1;
+const STATE: &str = "state.json";
+
+/// 2020-01-01, in seconds since 1970.
+const SECONDS_TO_2020: u64 = 1_577_836_800;
+
+/// The directory, locked.
+#[derive(Debug)]
+pub(crate) struct Store {
+    dir: LockedDir,
+    /// What is acted upon.
+    state: StateFile,
+    /// It is what is on disk, synced. If not, the last write failed, and nobody knows how far it got.
+    is_on_disk: bool,
+    /// The directory was that of a server before.
+    has_past: bool,
+    /// The lease of this life.
+    lease: Duration,
+    borrowers: BorrowerList,
+    /// Who may have something of the life before; `None`: anybody.
+    former_borrowers: Option<BTreeSet<Party>>,
+    /// The ledgers that the previous process saved, until the server starts to use them.
+    ledgers: Option<SavedLedgers>,
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        // The start has failed, so the ledgers are still current.
+        if let Some(saved) = self.ledgers.take() {
+            let epoch = Some(self.state.epoch);
+            self.save_ledgers(&SavedLedgers { epoch, ..saved });
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StateFile {
+    format: u32,
+    epoch: u32,
+    lease_ms: u64,
+    lent: bool,
+    /// Older versions do not write this field.
+    lock: Option<LockIdentity>,
+}
+
+/// The constraints that earlier users of a directory place on a starting server.
+#[derive(Default)]
+struct Inheritance {
+    /// The highest epoch that may have been used.
+    epoch: Option<u32>,
+    /// How long clients may still hold locks.
+    trusted: Option<Duration>,
+    /// The clients that may hold locks, or `None` if they are unknown.
+    borrowers: Option<BTreeSet<Party>>,
+}
+
+impl Inheritance {
+    fn read(dir: &LockedDir, cluster: Option<Remembered>) -> Result<Self, StartError> {
+        let mut inherited = Self {
+            borrowers: Some(BTreeSet::new()),
+            ..Self::default()
+        };
+        if let Some(former) = read(&dir.file(STATE))? {
+            let lease = Duration::from_millis(former.lease_ms);
+            let lock = former.lock.as_ref();
+            inherited.epoch = Some(former.epoch);
+            if lock.is_some_and(|lock| dir.identity.is_copy_of(lock)) {
+                tracing::warn!(target: LOG_TARGET, "the data directory is a copy: waiting out the original's leases");
+                let epoch = former.epoch.max(first_epoch());
+                inherited.add_unknown(epoch.saturating_add(EPOCH_MARGIN), lease);
+            } else if former.lent {
+                let boot_id = dir.identity.boot_id.as_deref();
+                inherited.trusted = Some(lease);
+                inherited.borrowers = BorrowerList::read(dir.path(), boot_id, former.epoch);
+            }
+        }
+        if let Some(cluster) = cluster {
+            // Members renew leases until their own membership ends.
+            let lease = cluster.lease();
+            let membership = LeaseTerms::new(lease).map_or(lease, |it| it.member_length());
+            let trusted = (lease + membership).min(LEASE_MAX);
+            inherited.add_unknown(cluster.epoch_bound(first_epoch()), trusted);
+        }
+        Ok(inherited)
+    }
+
+    /// Accounts for a server that used epochs up to `epoch`, and whose clients are unknown.
+    fn add_unknown(&mut self, epoch: u32, trusted: Duration) {
+        self.epoch = self.epoch.max(Some(epoch));
+        self.trusted = self.trusted.max(Some(trusted));
+        self.borrowers = None;
+    }
+}
+
+impl Store {
+    /// Opens the directory for a server with that lease: makes it if need be, locks it, and enters a new epoch.
+    ///
+    /// Returns the longest lease that may still be trusted from the life before.
+    pub(crate) fn open(
+        path: FixedPath,
+        lease: Duration,
+    ) -> Result<(Self, Option<Duration>), StartError> {
+        let given = path.given().to_owned();
+        let dir = LockedDir::take(path)?;
+        let cluster = membership::remembered(&dir, lease)?;
+        let former = Inheritance::read(&dir, cluster)?;
+        let epoch = former
+            .epoch
+            .map_or(Some(first_epoch()), |it| it.checked_add(1));
+        let exhausted = || damaged(&dir.file(STATE), "its epoch is the last there is".into());
+        let epoch = epoch.ok_or_else(exhausted)?;
+        let state = StateFile {
+            format: FORMAT,
+            epoch,
+            lease_ms: millis(former.trusted.unwrap_or_default().max(lease)),
+            lent: former.trusted.is_some(),
+            lock: Some(dir.identity.clone()),
+        };
+        let boot_id = dir.identity.boot_id.clone();
+        let mut store = Self {
+            state: state.clone(),
+            is_on_disk: false,
+            has_past: former.epoch.is_some(),
+            lease,
+            borrowers: BorrowerList::begin(dir.path(), boot_id, epoch, former.borrowers.clone()),
+            former_borrowers: former.borrowers,
+            ledgers: None,
+            dir,
+        };
+        let unusable = |source| StartError::DataDir {
+            path: given.clone(),
+            source,
+        };
+        store.replace(state).map_err(unusable)?;
+        if cluster.is_some() {
+            membership::forget(&store.dir).map_err(unusable)?;
+        }
+        store.ledgers = ledgers::of_standalone(ledgers::take(&store.dir), epoch - 1);
+        Ok((store, former.trusted))
+    }
+
+    /// Takes the ledgers that the previous process saved, if they are current.
+    pub(crate) const fn take_ledgers(&mut self) -> Option<SavedLedgers> {
+        self.ledgers.take()
+    }
+
+    /// Saves the ledgers of a server that has stopped granting. Blocks.
+    pub(crate) fn save_ledgers(&self, saved: &SavedLedgers) {
+        ledgers::save(&self.dir, SavedBy::Standalone, saved);
+    }
+
+    /// Returns whether there was a life before this one.
+    pub(crate) const fn has_past(&self) -> bool {
+        self.has_past
+    }
+
+    /// The runs that may have something of the life before; `None`: anybody.
+    pub(crate) const fn former_borrowers(&self) -> Option<&BTreeSet<Party>> {
+        self.former_borrowers.as_ref()
+    }
+
+    pub(crate) const fn epoch(&self) -> u32 {
+        self.state.epoch
+    }
+
+    /// From now on somebody may trust something. Synced when it returns.
+    pub(crate) fn set_lent(&mut self) -> io::Result<()> {
+        self.replace(StateFile {
+            lent: true,
+            ..self.state.clone()
+        })
+    }
+
+    /// Nobody trusts anything any more, of this life or the one before.
+    pub(crate) fn set_all_back(&mut self) -> io::Result<()> {
+        self.replace(StateFile {
+            lent: false,
+            lease_ms: millis(self.lease),
+            ..self.state.clone()
+        })
+    }
+
+    /// Enters the next epoch. Synced when it returns.
+    pub(crate) fn next_epoch(&mut self) -> io::Result<u32> {
+        let next = self.state.epoch.checked_add(1);
+        let epoch = next.ok_or_else(|| io::Error::other("there is no later epoch"))?;
+        self.replace(StateFile {
+            epoch,
+            ..self.state.clone()
+        })?;
+        self.borrowers.on_epoch(epoch);
+        Ok(epoch)
+    }
+
+    /// Writes `state` and acts on it from now on. After an error, the old state stays in force.
+    fn replace(&mut self, state: StateFile) -> io::Result<()> {
+        self.dir.check_owner()?;
+        if self.is_on_disk && self.state == state {
+            return Ok(());
+        }
+        let path = self.dir.file(STATE);
+        let mut text = serde_json::to_vec(&state)?;
+        text.push(b'\n');
+        if let Err(error) = stage_private(&path, &text) {
+            // A full disk leaves the old file in place, so sessions that need no write still work.
+            self.is_on_disk &= read(&path).is_ok_and(|there| there.as_ref() == Some(&self.state));
+            return Err(error);
+        }
+        // If this fails, reading the file does not tell which state a crash would leave.
+        self.is_on_disk = false;
+        publish(&path)?;
+        self.state = state;
+        self.is_on_disk = true;
+        Ok(())
+    }
+
+    /// Returns the list of borrowers, or an error in a forked child.
+    fn borrowers(&mut self) -> io::Result<&mut BorrowerList> {
+        self.dir.check_owner().map(|()| &mut self.borrowers)
+    }
+}
+
+/// The notes of what is lent.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a node has one")]
+pub(crate) enum LoanNotes {
+    Disk(Store),
+    /// In the middle of a tree.
+    Needless,
+    /// The node has stopped: the directory is free for the next one.
+    Closed,
+}
+
+impl LoanNotes {
+    /// Before anybody may trust anything.
+    pub(crate) fn set_lent(&mut self) -> io::Result<()> {
+        match self {
+            Self::Disk(store) => store.set_lent(),
+            Self::Needless => Ok(()),
+            Self::Closed => stopped(),
+        }
+    }
+
+    /// Notes that nobody trusts anything any more. Returns whether that is so from here on.
+    pub(crate) fn set_all_back(&mut self) -> io::Result<bool> {
+        match self {
+            Self::Disk(store) => store.set_all_back().map(|()| true),
+            Self::Needless => Ok(true),
+            Self::Closed => Ok(false),
+        }
+    }
+
+    /// A session with that run begins. On an error nothing may be lent over it.
+    pub(crate) fn add_borrower(&mut self, party: Party) -> io::Result<()> {
+        match self {
+            Self::Disk(store) => store.borrowers()?.add(party),
+            Self::Needless => Ok(()),
+            Self::Closed => stopped(),
+        }
+    }
+
+    /// Such a session is over, and what was lent over it is back.
+    pub(crate) fn remove_borrower(&mut self, party: Party) {
+        if let Some(borrowers) = self.borrowers() {
+            borrowers.remove(party);
+        }
+    }
+
+    /// Notes that a run has claimed what it had of the life before.
+    pub(crate) fn on_claims_said(&mut self, party: Party) {
+        if let Some(borrowers) = self.borrowers() {
+            borrowers.on_claims_said(party);
+        }
+    }
+
+    /// Nobody has anything of the life before.
+    pub(crate) fn on_grace_over(&mut self) {
+        if let Some(borrowers) = self.borrowers() {
+            borrowers.on_grace_over();
+        }
+    }
+
+    fn borrowers(&mut self) -> Option<&mut BorrowerList> {
+        match self {
+            Self::Disk(store) => store.borrowers().ok(),
+            Self::Needless | Self::Closed => None,
+        }
+    }
+
+    pub(crate) fn next_epoch(&mut self) -> io::Result<u32> {
+        match self {
+            Self::Disk(store) => store.next_epoch(),
+            Self::Needless | Self::Closed => stopped(),
+        }
+    }
+}
+
+fn stopped<T>() -> io::Result<T> {
+    Err(io::Error::other("the server is stopping"))
+}
+
+/// Rounded up: who waits a lease out must not wait too short.
+fn millis(lease: Duration) -> u64 {
+    u64::try_from(lease.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+/// Reads a file of the directory. Returns `None` if it does not exist.
+fn read_file(path: &Path) -> Result<Option<Vec<u8>>, StartError> {
+    found(fs::read(path)).map_err(|source| StartError::DataDir {
+        path: path.into(),
+        source,
+    })
+}
+
+fn read(path: &Path) -> Result<Option<StateFile>, StartError> {
+    let Some(text) = read_file(path)? else {
+        return Ok(None);
+    };
+    let state: StateFile =
+        serde_json::from_slice(&text).map_err(|error| damaged(path, error.to_string()))?;
+    check_format(path, state.format)?;
+    if state.epoch == 0 {
+        return Err(damaged(path, "its epoch is 0".into()));
+    }
+    check_lease(path, state.lease_ms)?;
+    Ok(Some(state))
+}
+
+fn check_format(path: &Path, format: u32) -> Result<(), StartError> {
+    if format == FORMAT {
+        return Ok(());
+    }
+    let what = format!("its format is {format}, and this server knows {FORMAT} only");
+    Err(damaged(path, what))
+}
+
+/// Rejects a stored lease that no server uses, because a start could wait years for it.
+fn check_lease(path: &Path, lease_ms: u64) -> Result<Duration, StartError> {
+    let lease = Duration::from_millis(lease_ms);
+    if (LEASE_MIN..=LEASE_MAX).contains(&lease) {
+        return Ok(lease);
+    }
+    let what = format!("its lease of {lease_ms} ms is out of range");
+    Err(damaged(path, what))
+}
+
+fn damaged(path: &Path, what: String) -> StartError {
+    StartError::DataDamaged {
+        path: path.into(),
+        what,
+    }
+}
+
+/// The first epoch of an empty directory: the minutes since 2020. So a server whose directory was lost starts
+/// above its past, unless it had more than one epoch a minute.
+pub(crate) fn first_epoch() -> u32 {
+    minutes_since_2020(SystemTime::now())
+}
+
+fn minutes_since_2020(time: SystemTime) -> u32 {
+    let since = time
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    let minutes = since.as_secs().saturating_sub(SECONDS_TO_2020) / 60;
+    u32::try_from(minutes).unwrap_or(u32::MAX / 2).max(1)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,263 @@
+//! The files in which a cluster member records its cluster and its registration.
+//!
+//! * `cluster.json` describes the newest view that the member accepted. With it, the next process
+//!   notices a coordinator that has lost its data.
+//! * `member.json` has the member's registration and the identity of the directory's lock. A
+//!   process that holds the same lock knows that the registered process has ended.
+//!
+//! `cluster.json` is written first. A directory that has only `member.json` is therefore from an
+//! older version, which recorded neither epoch nor lease.
+
+#![cfg_attr(
+    not(feature = "etcd"),
+    allow(dead_code, reason = "a standalone server only reads these files")
+)]
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fs, io};
+
+use rm_core::cluster::{MissingValues, SavedLedgers};
+use rm_core::coordination::{Remembered, SeenView};
+use rm_core::session::lease::{LEASE_DEFAULT, LEASE_MAX};
+use rm_core::view::Origin;
+use rm_process::FixedPath;
+use serde::{Deserialize, Serialize};
+
+use super::directory::{LockIdentity, LockedDir};
+use super::ledgers::{self, SavedBy};
+use super::{FORMAT, STATE, check_lease, damaged, millis, minutes_since_2020, read, read_file};
+use crate::error::StartError;
+use crate::sys::durable::{found, publish, stage_private};
+
+const CLUSTER: &str = "cluster.json";
+const MEMBER: &str = "member.json";
+
+#[derive(Serialize, Deserialize)]
+struct ClusterFile {
+    format: u32,
+    epoch: u32,
+    founded: u32,
+    lease_ms: u64,
+    origin: Option<OriginValue>,
+}
+
+/// An [`Origin`] in JSON, both in the data directory and at etcd.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OriginValue {
+    run: u64,
+    epoch: u32,
+    former_lease_ms: u64,
+}
+
+impl From<Origin> for OriginValue {
+    fn from(origin: Origin) -> Self {
+        Self {
+            run: origin.run,
+            epoch: origin.epoch,
+            former_lease_ms: millis(origin.former_lease),
+        }
+    }
+}
+
+impl From<OriginValue> for Origin {
+    fn from(value: OriginValue) -> Self {
+        Self {
+            run: value.run,
+            epoch: value.epoch,
+            former_lease: Duration::from_millis(value.former_lease_ms).min(LEASE_MAX),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct RegistrationFile {
+    format: u32,
+    reg: u64,
+    /// Older versions do not write this field.
+    lock: Option<LockIdentity>,
+}
+
+/// Reads `member.json`. A file that cannot be parsed counts as missing.
+fn read_registration(dir: &LockedDir) -> Result<Option<RegistrationFile>, StartError> {
+    let bytes = read_file(&dir.file(MEMBER))?;
+    let parsed = bytes.and_then(|bytes| serde_json::from_slice::<RegistrationFile>(&bytes).ok());
+    Ok(parsed.filter(|file| file.format == FORMAT))
+}
+
+/// Returns what the directory records about a cluster. `lease` is the configured lease.
+pub(super) fn remembered(
+    dir: &LockedDir,
+    lease: Duration,
+) -> Result<Option<Remembered>, StartError> {
+    let path = dir.file(CLUSTER);
+    if let Some(bytes) = read_file(&path)? {
+        let file: ClusterFile =
+            serde_json::from_slice(&bytes).map_err(|error| damaged(&path, error.to_string()))?;
+        super::check_format(&path, file.format)?;
+        return Ok(Some(Remembered::View(SeenView {
+            epoch: file.epoch,
+            founded: file.founded,
+            origin: file.origin.map(Origin::from),
+            lease: check_lease(&path, file.lease_ms)?,
+        })));
+    }
+    let path = dir.file(MEMBER);
+    let written = found(fs::metadata(&path).and_then(|file| file.modified()));
+    let Some(written) = written.map_err(|source| StartError::DataDir { path, source })? else {
+        return Ok(None);
+    };
+    Ok(Some(Remembered::Registration {
+        reg: read_registration(dir)?.map_or(0, |file| file.reg),
+        minute: minutes_since_2020(written),
+        lease: lease.max(LEASE_DEFAULT),
+    }))
+}
+
+/// Removes both files, after a standalone server has recorded their epoch and lease as its own.
+///
+/// The removal is not synced: if a file returns after a crash, the server only waits again.
+pub(super) fn forget(dir: &LockedDir) -> io::Result<()> {
+    found(fs::remove_file(dir.file(MEMBER)))?;
+    found(fs::remove_file(dir.file(CLUSTER))).map(drop)
+}
+
+/// The locked data directory of a cluster member.
+#[derive(Debug)]
+pub(crate) struct MemberDir {
+    dir: LockedDir,
+    /// The cluster that the directory recorded when it was opened.
+    pub(crate) remembered: Option<Remembered>,
+    /// The last epoch of a standalone server in this directory, or 0.
+    pub(crate) standalone_epoch: u32,
+    /// The registration of an earlier process that held the same lock.
+    predecessor: Option<u64>,
+    /// Saved ledgers that are neither on disk nor in use by a lender.
+    ledgers: Mutex<Option<SavedLedgers>>,
+}
+
+impl Drop for MemberDir {
+    fn drop(&mut self) {
+        // The start may have failed before any lender took the ledgers.
+        self.save_ledgers();
+    }
+}
+
+/// Takes the ledgers with which a member starts. `standalone_epoch` is set if a standalone server
+/// was the last to use the directory.
+fn first_ledgers(dir: &LockedDir, standalone_epoch: Option<u32>) -> Option<SavedLedgers> {
+    let saved = ledgers::take(dir);
+    let Some(epoch) = standalone_epoch else {
+        return saved.and_then(|(by, saved)| (by == SavedBy::Member).then_some(saved));
+    };
+    // A cluster that this member founds continues the server's counters, or doubts them.
+    let lost = SavedLedgers {
+        epoch: None,
+        lease: Duration::ZERO,
+        missing: MissingValues::AllDoubted,
+        books: Vec::new(),
+    };
+    let saved = ledgers::of_standalone(saved, epoch).unwrap_or(lost);
+    Some(SavedLedgers {
+        epoch: None,
+        ..saved
+    })
+}
+
+impl MemberDir {
+    /// Creates the directory if necessary, locks it and reads it. `lease` is the configured lease.
+    pub(crate) fn open(path: FixedPath, lease: Duration) -> Result<Self, StartError> {
+        let given = path.given().to_owned();
+        let dir = LockedDir::take(path)?;
+        let standalone = read(&dir.file(STATE))?;
+        let remembered = remembered(&dir, lease)?;
+        // The original of a copy may have granted locks since the copy was made.
+        let lock = standalone.as_ref().and_then(|state| state.lock.as_ref());
+        let is_copy = remembered.is_none() && lock.is_some_and(|it| dir.identity.is_copy_of(it));
+        if is_copy || standalone.as_ref().is_some_and(|state| state.lent) {
+            return Err(StartError::DataDirStandsAlone { path: given });
+        }
+        let predecessor = read_registration(&dir)?.and_then(|file| {
+            let is_same = dir.identity.is_same_lock(&file.lock?);
+            is_same.then_some(file.reg)
+        });
+        if remembered.is_none() {
+            // The member could join, but would grant nothing until it has recorded the cluster.
+            let unusable = |source| StartError::DataDir {
+                path: given,
+                source,
+            };
+            stage_private(&dir.file(CLUSTER), b"\n").map_err(unusable)?;
+        }
+        let standalone_epoch = standalone.map(|state| state.epoch);
+        let ledgers = first_ledgers(&dir, standalone_epoch.filter(|_| remembered.is_none()));
+        Ok(Self {
+            remembered,
+            standalone_epoch: standalone_epoch.unwrap_or(0),
+            ledgers: Mutex::new(ledgers),
+            predecessor,
+            dir,
+        })
+    }
+
+    /// Returns `true` if the process with the registration `reg` in `view` has certainly ended.
+    pub(crate) fn proves_death_of(&self, reg: u64, view: &SeenView) -> bool {
+        // After a reset, the same number may belong to another process.
+        let is_same_cluster = matches!(
+            self.remembered,
+            Some(Remembered::View(seen)) if seen.matches_origin(view.origin)
+        );
+        self.predecessor == Some(reg) && is_same_cluster
+    }
+
+    /// Returns the slot for saved ledgers, which [`save_ledgers`](Self::save_ledgers) writes.
+    pub(crate) fn ledgers(&self) -> MutexGuard<'_, Option<SavedLedgers>> {
+        self.ledgers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves the ledgers from their slot to the disk. Blocks.
+    pub(crate) fn save_ledgers(&self) {
+        let saved = self.ledgers().take();
+        match saved {
+            Some(saved) if saved.epoch.is_none() => {
+                let epoch = Some(self.standalone_epoch);
+                ledgers::save(
+                    &self.dir,
+                    SavedBy::Standalone,
+                    &SavedLedgers { epoch, ..saved },
+                );
+            }
+            Some(saved) => ledgers::save(&self.dir, SavedBy::Member, &saved),
+            None => {}
+        }
+    }
+
+    /// Records the newest view and syncs it. Blocks.
+    pub(crate) fn record_view(&self, seen: SeenView) -> io::Result<()> {
+        let file = ClusterFile {
+            format: FORMAT,
+            epoch: seen.epoch,
+            founded: seen.founded,
+            lease_ms: millis(seen.lease),
+            origin: seen.origin.map(OriginValue::from),
+        };
+        self.write(CLUSTER, &file)
+    }
+
+    /// Records this process's registration and syncs it. Blocks.
+    pub(crate) fn record_registration(&self, reg: u64) -> io::Result<()> {
+        let file = RegistrationFile {
+            format: FORMAT,
+            reg,
+            lock: Some(self.dir.identity.clone()),
+        };
+        self.write(MEMBER, &file)
+    }
+
+    fn write(&self, name: &str, content: &impl Serialize) -> io::Result<()> {
+        self.dir.check_owner()?;
+        let path = self.dir.file(name);
+        stage_private(&path, &serde_json::to_vec(content)?)?;
+        publish(&path)
+    }
+}

@@ -1,0 +1,93 @@
+//! Checks whether a data directory can be written, for health reports.
+//!
+//! A file system can look healthy while its disk fails, so the check writes and syncs a small
+//! file. At most one such write is in progress, and its result is reused for [`PROBE_INTERVAL`].
+
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use rm_core::inspect::DataDirView;
+use rustix::fs::{StatVfsMountFlags, statvfs};
+
+use crate::sys::durable::{stage_private, staged};
+
+/// Minimum time between two test writes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A test write that takes longer means that the disk hangs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The health check of one data directory.
+#[derive(Debug)]
+pub(crate) struct DataDirMonitor {
+    dir: PathBuf,
+    probe: Mutex<WriteProbe>,
+}
+
+#[derive(Debug, Default)]
+struct WriteProbe {
+    started: Option<Instant>,
+    is_running: bool,
+    /// The error of the last test write that ended.
+    error: Option<String>,
+}
+
+impl DataDirMonitor {
+    pub(crate) fn new(dir: &Path) -> Self {
+        Self {
+            dir: dir.into(),
+            probe: Mutex::default(),
+        }
+    }
+
+    fn probe(&self) -> MutexGuard<'_, WriteProbe> {
+        self.probe.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the free space, and why the directory cannot be written. Blocks.
+    pub(crate) fn check(&self) -> DataDirView {
+        let (free_bytes, error) = match statvfs(&self.dir) {
+            Ok(volume) if volume.f_flag.contains(StatVfsMountFlags::RDONLY) => {
+                (0, Some("the file system is mounted read-only".into()))
+            }
+            Ok(volume) if volume.f_bavail == 0 || volume.f_favail == 0 && volume.f_files > 0 => {
+                (0, Some("the disk is full".into()))
+            }
+            Ok(volume) => {
+                let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
+                (free_bytes, self.write_error())
+            }
+            Err(error) => (0, Some(error.to_string())),
+        };
+        DataDirView {
+            path: self.dir.display().to_string(),
+            free_bytes,
+            error: error.unwrap_or_default(),
+        }
+    }
+
+    fn write_error(&self) -> Option<String> {
+        let mut probe = self.probe();
+        let age = probe.started.map_or(Duration::MAX, |it| it.elapsed());
+        if probe.is_running && age >= PROBE_TIMEOUT {
+            return Some(format!("a write has not ended after {} s", age.as_secs()));
+        }
+        if probe.is_running || age < PROBE_INTERVAL {
+            return probe.error.clone();
+        }
+        (probe.started, probe.is_running) = (Some(Instant::now()), true);
+        drop(probe);
+        let error = self.write().err().map(|error| error.to_string());
+        let mut probe = self.probe();
+        (probe.is_running, probe.error) = (false, error.clone());
+        error
+    }
+
+    fn write(&self) -> io::Result<()> {
+        let path = self.dir.join("probe");
+        let written = stage_private(&path, b"\n");
+        let _ = fs::remove_file(staged(&path));
+        written
+    }
+}

@@ -1,0 +1,233 @@
+//! Tests of the data directory across restarts, failed writes, copies and changes of role.
+
+use rm_core::coordination::SeenView;
+
+use super::membership::MemberDir;
+use super::*;
+use crate::sys::durable::staged;
+
+const LEASE: Duration = Duration::from_secs(15);
+
+fn open(dir: &Path, lease: Duration) -> (Store, Option<Duration>) {
+    Store::open(FixedPath::new(dir), lease).expect("usable")
+}
+
+#[test]
+fn every_start_has_a_later_epoch() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let first = open(dir.path(), LEASE).0.epoch();
+    let second = open(dir.path(), LEASE).0.epoch();
+    assert!(first > 3_000_000 && second == first + 1);
+}
+
+#[test]
+fn a_start_waits_only_if_something_was_lent_and_not_all_came_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut store, trusted) = open(dir.path(), LEASE);
+    assert_eq!(trusted, None);
+    store.set_lent().expect("written");
+    drop(store);
+    let (mut store, trusted) = open(dir.path(), LEASE);
+    assert_eq!(trusted, Some(LEASE));
+    store.set_all_back().expect("written");
+    drop(store);
+    assert_eq!(open(dir.path(), LEASE).1, None);
+}
+
+#[test]
+fn a_shorter_lease_does_not_shorten_the_wait_for_loans_under_the_longer_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    open(dir.path(), LEASE).0.set_lent().expect("written");
+    let short = Duration::from_secs(2);
+    assert_eq!(open(dir.path(), short).1, Some(LEASE));
+    assert_eq!(
+        open(dir.path(), short).1,
+        Some(LEASE),
+        "and again, after a start in between"
+    );
+}
+
+#[test]
+fn a_second_server_is_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let _first = open(dir.path(), LEASE);
+    let second = Store::open(FixedPath::new(dir.path()), LEASE);
+    assert!(matches!(second, Err(StartError::DataDirInUse { .. })));
+}
+
+#[test]
+fn a_lease_is_noted_rounded_up() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let lease = LEASE + Duration::from_nanos(1);
+    let mut store = open(dir.path(), lease).0;
+    store.set_lent().expect("written");
+    drop(store);
+    let trusted = open(dir.path(), LEASE).1;
+    assert!(trusted.is_some_and(|trusted| trusted >= lease));
+}
+
+#[test]
+fn after_a_note_that_failed_nothing_is_taken_to_be_on_disk() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("data");
+    let mut store = open(&data, LEASE).0;
+    store.set_lent().expect("written");
+    fs::remove_dir_all(&data).expect("removed");
+    store.set_all_back().expect_err("there is no directory");
+    store.set_lent().expect_err("there is none yet");
+    fs::create_dir(&data).expect("made");
+    store.set_lent().expect("written");
+    let on_disk = read(&data.join(STATE)).expect("sound").expect("there");
+    assert!(on_disk.lent);
+}
+
+#[test]
+fn a_note_that_finds_no_room_leaves_what_is_on_disk() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = open(dir.path(), LEASE).0;
+    store.set_lent().expect("written");
+    // Makes the next write fail, as a full disk would.
+    fs::create_dir(staged(&dir.path().join(STATE))).expect("made");
+    store.set_all_back().expect_err("there is no room");
+    store.set_lent().expect("that is what is there");
+    drop(store);
+    assert_eq!(
+        read(&dir.path().join(STATE))
+            .expect("sound")
+            .map(|state| state.lent),
+        Some(true)
+    );
+}
+
+#[test]
+fn a_state_that_no_server_writes_is_damaged() {
+    for (epoch, lease_ms) in [(0, 15_000), (7, u64::MAX), (7, 999)] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let text =
+            format!("{{\"format\":1,\"epoch\":{epoch},\"lease_ms\":{lease_ms},\"lent\":true}}");
+        fs::write(dir.path().join(STATE), text).expect("written");
+        let refused = Store::open(FixedPath::new(dir.path()), LEASE);
+        assert!(
+            matches!(refused, Err(StartError::DataDamaged { .. })),
+            "epoch {epoch}, lease {lease_ms} ms"
+        );
+    }
+}
+
+#[test]
+fn a_damaged_state_is_refused_and_left_alone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join(STATE), b"{\"format\": 1, \"ep").expect("written");
+    let refused = Store::open(FixedPath::new(dir.path()), LEASE);
+    assert!(matches!(refused, Err(StartError::DataDamaged { .. })));
+    assert_eq!(
+        fs::read(dir.path().join(STATE)).expect("there"),
+        b"{\"format\": 1, \"ep"
+    );
+}
+
+/// Copies the files of `dir` into a new directory.
+fn copy_of(dir: &Path) -> tempfile::TempDir {
+    let copy = tempfile::tempdir().expect("a directory");
+    for entry in fs::read_dir(dir).expect("readable") {
+        let entry = entry.expect("readable");
+        fs::copy(entry.path(), copy.path().join(entry.file_name())).expect("copied");
+    }
+    copy
+}
+
+fn open_member(dir: &Path) -> MemberDir {
+    MemberDir::open(FixedPath::new(dir), LEASE).expect("usable")
+}
+
+const SEEN: SeenView = SeenView {
+    epoch: 900_000_000,
+    founded: 7,
+    origin: None,
+    lease: Duration::from_secs(60),
+};
+
+#[test]
+fn a_copy_trusts_neither_the_clean_flag_nor_the_list_of_borrowers() {
+    for is_lent in [false, true] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut original = open(dir.path(), LEASE).0;
+        if is_lent {
+            original.set_lent().expect("written");
+        }
+        let copy = copy_of(dir.path());
+        let later = original.next_epoch().expect("written");
+        let (store, trusted) = open(copy.path(), LEASE);
+        assert_eq!((trusted, store.former_borrowers()), (Some(LEASE), None));
+        assert!(store.epoch() > later);
+    }
+}
+
+#[test]
+fn a_state_without_a_lock_identity_opens_as_before() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = r#"{"format":1,"epoch":7,"lease_ms":15000,"lent":false}"#;
+    fs::write(dir.path().join(STATE), text).expect("written");
+    let (store, trusted) = open(dir.path(), LEASE);
+    assert_eq!((store.epoch(), trusted), (8, None));
+}
+
+#[test]
+fn a_standalone_server_waits_out_the_cluster_that_its_directory_belonged_to() {
+    let dir = tempfile::tempdir().expect("a directory");
+    open_member(dir.path()).record_view(SEEN).expect("written");
+    for _restart_during_the_wait in 0..2 {
+        let (store, trusted) = open(dir.path(), LEASE);
+        assert!(trusted > Some(SEEN.lease) && store.epoch() > SEEN.epoch);
+        assert_eq!(store.former_borrowers(), None);
+    }
+    open(dir.path(), LEASE).0.set_all_back().expect("written");
+    assert_eq!(open(dir.path(), LEASE).1, None);
+}
+
+#[test]
+fn a_member_knows_the_last_epoch_of_a_standalone_server_in_its_directory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let epoch = open(dir.path(), LEASE).0.epoch();
+    assert_eq!(open_member(dir.path()).standalone_epoch, epoch);
+}
+
+#[test]
+fn a_member_refuses_a_copy_of_a_standalone_directory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(open(dir.path(), LEASE));
+    let opened = MemberDir::open(FixedPath::new(copy_of(dir.path()).path()), LEASE);
+    assert!(matches!(opened, Err(StartError::DataDirStandsAlone { .. })));
+}
+
+#[test]
+fn a_registration_of_an_older_version_shows_a_cluster_but_proves_no_death() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("member.json"), r#"{"format":1,"reg":5}"#).expect("written");
+    let member = open_member(dir.path());
+    let remembered = member.remembered;
+    assert!(matches!(
+        remembered,
+        Some(Remembered::Registration { reg: 5, .. })
+    ));
+    assert!(!member.proves_death_of(5, &SEEN));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn only_the_original_directory_proves_a_death_and_only_in_the_same_cluster() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let first = open_member(dir.path());
+    first.record_view(SEEN).expect("written");
+    first.record_registration(5).expect("written");
+    assert!(!open_member(copy_of(dir.path()).path()).proves_death_of(5, &SEEN));
+    drop(first);
+    let second = open_member(dir.path());
+    assert!(second.proves_death_of(5, &SEEN));
+    let origin = Some(rm_core::view::Origin {
+        run: 1,
+        epoch: SEEN.epoch + 1,
+        former_lease: SEEN.lease,
+    });
+    assert!(!second.proves_death_of(5, &SeenView { origin, ..SEEN }));
+}

@@ -1,0 +1,210 @@
+//! The settings by which etcd is reached, and what can be wrong with them.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use crate::error::etcd::{CLUSTER_BYTES_MAX, CoordinatorError, ENDPOINTS_MAX};
+
+/// The addresses of etcd, and the user who speaks to it.
+///
+/// ```
+/// use rm_net::etcd::EtcdConfig;
+///
+/// let config = EtcdConfig::new("prod", "10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379")?;
+/// assert_eq!(config.prefix(), "/rm/prod/");
+/// # Ok::<(), rm_net::etcd::CoordinatorError>(())
+/// ```
+#[derive(Clone)]
+pub struct EtcdConfig {
+    pub(super) endpoints: Vec<String>,
+    pub(super) prefix: String,
+    pub(super) tls: Option<EtcdTls>,
+    pub(super) user: Option<(String, String)>,
+}
+
+/// The certificates of connections to etcd. All files are PEM, and are read at each connection, so that renewed certificates are
+/// taken without a restart.
+#[derive(Clone, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+pub struct EtcdTls {
+    /// The authority whose signature a server's certificate needs. There is no default: name it.
+    pub ca: PathBuf,
+    /// This node's certificate and its key, where etcd asks for one.
+    pub identity: Option<(PathBuf, PathBuf)>,
+    /// The name that a server's certificate must have, where it is not the one in its endpoint.
+    pub server_name: Option<String>,
+}
+
+impl EtcdConfig {
+    /// The cluster called `cluster`, at these endpoints: host and port, separated by commas, with or without `http://` or
+    /// `https://`.
+    ///
+    /// # Errors
+    /// Where the name or an endpoint cannot be one.
+    pub fn new(cluster: &str, endpoints: &str) -> Result<Self, CoordinatorError> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        if !(1..=CLUSTER_BYTES_MAX).contains(&cluster.len()) || !cluster.bytes().all(is_plain) {
+            let cluster = cluster.into();
+            return Err(CoordinatorError::BadCluster { cluster });
+        }
+        let endpoints: Vec<String> = endpoints
+            .split(',')
+            .map(str::trim)
+            .filter(|endpoint| !endpoint.is_empty())
+            .map(str::to_owned)
+            .collect();
+        if !(1..=ENDPOINTS_MAX).contains(&endpoints.len()) {
+            let count = endpoints.len();
+            return Err(CoordinatorError::EndpointCount { count });
+        }
+        for endpoint in &endpoints {
+            let bare = endpoint.strip_prefix("http://");
+            let bare = bare.or_else(|| endpoint.strip_prefix("https://"));
+            let bare = bare.unwrap_or(endpoint);
+            let port = bare.rsplit_once(':').filter(|(host, _)| !host.is_empty());
+            let has_port = port.is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+            let is_uri = format!("http://{bare}").parse::<http::Uri>().is_ok();
+            if !has_port || !is_uri || bare.contains(['/', '@']) {
+                let endpoint = endpoint.clone();
+                return Err(CoordinatorError::BadEndpoint { endpoint });
+            }
+        }
+        Ok(Self {
+            endpoints,
+            prefix: format!("/rm/{cluster}/"),
+            tls: None,
+            user: None,
+        })
+    }
+
+    /// Under which keys the cluster is: `/rm/<cluster>/` where nothing else is said.
+    #[must_use]
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// The addresses of etcd, as configured.
+    #[must_use]
+    pub fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    /// Under other keys. A slash is added at the end where there is none.
+    ///
+    /// # Errors
+    /// Where it is empty, or longer than 255 bytes.
+    pub fn with_prefix(mut self, prefix: &str) -> Result<Self, CoordinatorError> {
+        let trimmed = prefix.trim_end_matches('/');
+        if trimmed.is_empty() || prefix.len() > 255 {
+            let prefix = prefix.into();
+            return Err(CoordinatorError::BadPrefix { prefix });
+        }
+        self.prefix = format!("{trimmed}/");
+        Ok(self)
+    }
+
+    /// Over TLS.
+    ///
+    /// # Errors
+    /// Where an endpoint says `http://`.
+    pub fn with_tls(mut self, tls: EtcdTls) -> Result<Self, CoordinatorError> {
+        let mut plain = self.endpoints.iter().filter(|it| it.starts_with("http://"));
+        if let Some(endpoint) = plain.next() {
+            let endpoint = endpoint.clone();
+            return Err(CoordinatorError::PlainEndpoint { endpoint });
+        }
+        self.tls = Some(tls);
+        Ok(self)
+    }
+
+    /// As that user of etcd.
+    #[must_use]
+    pub fn with_user(mut self, name: &str, password: &str) -> Self {
+        self.user = Some((name.into(), password.into()));
+        self
+    }
+
+    /// The address of an endpoint, with its scheme.
+    ///
+    /// # Errors
+    /// Where it asks for TLS, and no certificate authority is configured.
+    pub(super) fn url(&self, endpoint: &str) -> Result<String, CoordinatorError> {
+        match &self.tls {
+            None if endpoint.starts_with("https://") => Err(CoordinatorError::NoAuthority {
+                endpoint: endpoint.into(),
+            }),
+            _ if endpoint.contains("://") => Ok(endpoint.into()),
+            Some(_) => Ok(format!("https://{endpoint}")),
+            None => Ok(format!("http://{endpoint}")),
+        }
+    }
+}
+
+impl fmt::Debug for EtcdConfig {
+    /// Without the password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EtcdConfig")
+            .field("endpoints", &self.endpoints)
+            .field("prefix", &self.prefix)
+            .field("tls", &self.tls)
+            .field("user", &self.user.as_ref().map(|(name, _)| name))
+            .finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_are_host_and_port() {
+        for good in [
+            "a:1",
+            "http://a:1",
+            "https://10.0.0.1:2379, b:2",
+            "[::1]:2379",
+        ] {
+            assert!(EtcdConfig::new("c", good).is_ok(), "{good}");
+        }
+        for bad in [
+            "",
+            ",",
+            "a",
+            "a:x",
+            ":1",
+            "ftp://a:1",
+            "a:1/path",
+            "u:p@a:1",
+        ] {
+            assert!(EtcdConfig::new("c", bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_cannot_leave_its_prefix() {
+        for bad in ["", "a/b", "a b", &"x".repeat(65)] {
+            assert!(EtcdConfig::new(bad, "a:1").is_err(), "{bad}");
+        }
+        let config = EtcdConfig::new("c", "a:1").expect("good");
+        assert!(config.clone().with_prefix("//").is_err());
+        let config = config.with_prefix("/teams/storage").expect("good");
+        assert_eq!(config.prefix(), "/teams/storage/");
+    }
+
+    #[test]
+    fn tls_is_all_or_nothing() {
+        let config = EtcdConfig::new("c", "https://a:1").expect("good");
+        assert!(config.url("https://a:1").is_err(), "without an authority");
+        let config = config.with_tls(EtcdTls::default()).expect("good");
+        assert_eq!(config.url("a:1").expect("good"), "https://a:1");
+        let plain = EtcdConfig::new("c", "http://a:1").expect("good");
+        assert!(plain.with_tls(EtcdTls::default()).is_err());
+    }
+
+    #[test]
+    fn a_password_is_not_shown() {
+        let config = EtcdConfig::new("c", "a:1").expect("good");
+        let shown = format!("{:?}", config.with_user("u", "secret"));
+        assert!(shown.contains('u') && !shown.contains("secret"));
+    }
+}

@@ -1,0 +1,124 @@
+//! The mirror of what stands at etcd, as far as is known here: read once, then kept up by the watch.
+//!
+//! # Invariants
+//!
+//! * The mirror is the state of one revision: an answer of the watch has all events of a revision, or none.
+//! * A record that cannot be read is left out, with a warning: one damaged record must not keep others from their work. A
+//!   view that cannot be read is an error: without it nothing can be decided.
+
+use rm_core::coordination::{Key, Snapshot, Stored};
+
+use super::generated::event::EventType;
+use super::generated::{Event, KeyValue, RangeResponse, WatchResponse};
+use super::keys::KeyLayout;
+use super::{CoordinatorError, value};
+
+const LOG_TARGET: &str = "rm_net::etcd::mirror";
+
+/// The mirror of one cluster's keys.
+#[derive(Debug)]
+pub(super) struct Mirror {
+    keys: KeyLayout,
+    snapshot: Snapshot,
+}
+
+impl Mirror {
+    /// All that was read.
+    pub(super) fn read(keys: KeyLayout, read: &RangeResponse) -> Result<Self, CoordinatorError> {
+        let revision = read.header.as_ref().map_or(0, |header| header.revision);
+        let mut mirror = Self {
+            keys,
+            snapshot: Snapshot {
+                revision: number(revision),
+                ..Snapshot::default()
+            },
+        };
+        for pair in &read.kvs {
+            mirror.put(pair)?;
+        }
+        Ok(mirror)
+    }
+
+    pub(super) const fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// Takes in what the watch says, revision by revision: one answer may have several views.
+    pub(super) fn apply(
+        &mut self,
+        news: &WatchResponse,
+        mut on_revision: impl FnMut(&Snapshot),
+    ) -> Result<(), CoordinatorError> {
+        let pairs = news.events.iter();
+        let pairs = pairs.filter_map(|Event { r#type, kv }| Some((*r#type, kv.as_ref()?)));
+        let pairs: Vec<_> = pairs.collect();
+        for events in pairs.chunk_by(|(_, one), (_, next)| one.mod_revision == next.mod_revision) {
+            for (kind, pair) in events {
+                self.snapshot.revision = self.snapshot.revision.max(number(pair.mod_revision));
+                if *kind == i32::from(EventType::Delete) {
+                    self.delete(&pair.key);
+                } else {
+                    self.put(pair)?;
+                }
+            }
+            on_revision(&self.snapshot);
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, pair: &KeyValue) -> Result<(), CoordinatorError> {
+        let created = number(pair.create_revision);
+        let modified = number(pair.mod_revision);
+        match self.keys.parse(&pair.key) {
+            Some(Key::View) => {
+                let view = value::to_view(&pair.value);
+                let value = view.map_err(|what| CoordinatorError::Damaged {
+                    key: self.keys.text(&Key::View),
+                    what,
+                })?;
+                self.snapshot.view = Some(Stored {
+                    created,
+                    modified,
+                    value,
+                });
+            }
+            Some(Key::Record(key)) => match value::to_record(&pair.value) {
+                Ok(value) => {
+                    let stored = Stored {
+                        created,
+                        modified,
+                        value,
+                    };
+                    self.snapshot.records.insert(key, stored);
+                }
+                Err(what) => {
+                    self.snapshot.records.remove(&key);
+                    let key = self.keys.text(&Key::Record(key));
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        key,
+                        what,
+                        "a record at etcd is damaged: it counts as absent"
+                    );
+                }
+            },
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        match self.keys.parse(key) {
+            Some(Key::View) => self.snapshot.view = None,
+            Some(Key::Record(key)) => {
+                self.snapshot.records.remove(&key);
+            }
+            None => {}
+        }
+    }
+}
+
+/// A revision. etcd's are never negative.
+fn number(revision: i64) -> u64 {
+    u64::try_from(revision).unwrap_or(0)
+}

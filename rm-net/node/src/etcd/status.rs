@@ -1,0 +1,152 @@
+//! The state of etcd for operators: whether it can be reached, what went wrong, and what is known against it.
+//!
+//! Nothing is decided by it. Each endpoint is asked how it is once in [`CHECK_EVERY`], whatever it is used for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::inspect::{CoordinatorView, WARNINGS_MAX};
+use tokio::sync::watch;
+
+use super::config::EtcdConfig;
+use super::driver::EtcdCoordinator;
+use super::health::EndpointHealth;
+use super::state::State;
+use crate::context::operator_state::OperatorState;
+use crate::error::etcd::CoordinatorError;
+
+const LOG_TARGET: &str = "rm_net::etcd::status";
+
+/// How often each endpoint is asked for its version, and how long it takes to answer.
+const CHECK_EVERY: Duration = Duration::from_secs(60);
+
+/// Pause before the next check while an endpoint fails, so that its warning does not outlast it.
+const RECHECK_AFTER: Duration = Duration::from_secs(5);
+
+/// Keeps operators informed until the node no longer follows its coordinator.
+pub(crate) async fn tell(
+    config: EtcdConfig,
+    mut states: watch::Receiver<State>,
+    operators: Arc<OperatorState>,
+) {
+    let mut view = CoordinatorView {
+        kind: "etcd".into(),
+        ..CoordinatorView::default()
+    };
+    let mut next_check = Box::pin(check_after(&config, Duration::ZERO));
+    states.mark_changed();
+    loop {
+        tokio::select! {
+            changed = states.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let state = states.borrow_and_update();
+                if state.connected && !view.is_connected {
+                    next_check.set(check_after(&config, Duration::ZERO));
+                }
+                view.is_connected = state.connected;
+                let namesake = namesake(&state);
+                if let Some(why) = namesake.as_ref().filter(|why| **why != view.last_error) {
+                    tracing::warn!(target: LOG_TARGET, why, "no member yet");
+                }
+                let problem = state.problem.as_ref().map(ToString::to_string);
+                view.last_error = namesake.or(problem).unwrap_or_default();
+            }
+            report = &mut next_check => {
+                let pause = match report.iter().all(|(_, health)| health.is_ok()) {
+                    true => CHECK_EVERY,
+                    false => RECHECK_AFTER,
+                };
+                next_check.set(check_after(&config, pause));
+                summarize(report, &mut view);
+            }
+        }
+        operators.set_coordinator(view.clone());
+    }
+}
+
+/// The complaint that another member has this node's name, if one has: it cannot join beside that.
+fn namesake(state: &State) -> Option<String> {
+    let reg = state.waits_for?;
+    let members = state.view.as_ref()?.members();
+    let member = members.iter().find(|member| member.reg == reg)?;
+    let (name, address) = (String::from_utf8_lossy(&member.name), &member.address);
+    if *address == state.address {
+        return Some(format!(
+            "the previous run of '{name}' is still registered: this server joins when that registration \
+             expires, in a few seconds"
+        ));
+    }
+    Some(format!(
+        "the name '{name}' is taken by the member at {address}: if that is another server, give this one another --name; \
+         if it was this one before a restart, wait until its lease is over"
+    ))
+}
+
+/// The result of checking each endpoint.
+type EndpointReport = Vec<(String, Result<EndpointHealth, CoordinatorError>)>;
+
+async fn check_after(config: &EtcdConfig, pause: Duration) -> EndpointReport {
+    tokio::time::sleep(pause).await;
+    EtcdCoordinator::check(config).await
+}
+
+/// Records the highest latency, and the versions and warnings of all endpoints.
+fn summarize(report: EndpointReport, view: &mut CoordinatorView) {
+    view.warnings.clear();
+    view.latency = Duration::ZERO;
+    let mut versions = Vec::new();
+    for (endpoint, health) in report {
+        match health {
+            Ok(health) => {
+                view.latency = view.latency.max(health.latency);
+                let warnings = health.warnings.iter();
+                view.warnings
+                    .extend(warnings.map(|warning| format!("{endpoint}: {warning}")));
+                versions.push(health.version);
+            }
+            Err(error) => view.warnings.push(format!("{endpoint}: {error}")),
+        }
+    }
+    versions.sort();
+    versions.dedup();
+    view.version = versions.join(", ");
+    view.warnings.truncate(WARNINGS_MAX);
+}
+
+#[cfg(test)]
+mod tests {
+    use rm_core::view::{Member, MemberState, View};
+
+    use super::*;
+
+    #[test]
+    fn a_name_that_another_member_has_is_told_with_its_address() {
+        let member = Member {
+            name: b"a".into(),
+            reg: 7,
+            address: "10.0.0.1:7600".into(),
+            state: MemberState::Full,
+            weight: 1,
+        };
+        let view = View::new(1, Duration::from_secs(3), vec![member]).expect("a view");
+        let state = |waits_for| State {
+            view: Some(Arc::new(view.clone())),
+            waits_for,
+            ..State::default()
+        };
+        let told = namesake(&state(Some(7))).expect("it is taken");
+        assert!(told.contains("'a' is taken by the member at 10.0.0.1:7600"));
+        assert!(told.contains("--name"));
+        assert_eq!(namesake(&state(None)), None);
+
+        let address = "10.0.0.1:7600".into();
+        let restarted = State {
+            address,
+            ..state(Some(7))
+        };
+        let told = namesake(&restarted).expect("it must wait");
+        assert!(told.contains("previous run") && !told.contains("--name"));
+    }
+}

@@ -1,0 +1,187 @@
+//! Extension traits through which `rm-cli` calls crate-private methods of public types.
+//!
+//! Public methods would become part of `rm-net`, which re-exports these types.
+
+use std::time::{Duration, SystemTime};
+
+use rm_core::inspect::{Answer, Query};
+use rm_core::session::LeaseTerms;
+use rm_core::view::RootId;
+use rm_core::waits::Waits;
+
+use crate::context::types::TypeList;
+use crate::{ConnectError, InspectError, Node, NodeBuilder, Operator, StartError, Transport};
+
+/// Internal methods of [`Node`].
+pub trait NodeExt {
+    /// Returns the histogram of the times that debtors waited for grants.
+    fn waits(&self) -> Waits;
+
+    /// Stops answering requests, so that clients wait for the next server as they do after a crash.
+    fn leave_clients_waiting(&self);
+
+    /// Reports from now on that the node stops within the given time.
+    fn announce_end(&self, within: Duration);
+
+    /// Returns `true` if access rules are configured.
+    fn has_rules(&self) -> bool;
+
+    /// Sends a query to another member of the cluster.
+    fn ask_member(
+        &self,
+        member: RootId,
+        query: Query,
+    ) -> impl Future<Output = Result<Answer, InspectError>> + Send;
+
+    /// Runs `check` on a blocking thread that one of the session threads starts. The result is `true`
+    /// if `check` returned, which also shows that the session threads are running.
+    fn run_health_check(
+        &self,
+        check: impl FnOnce() + Send + 'static,
+    ) -> impl Future<Output = bool> + Send;
+}
+
+impl NodeExt for Node {
+    fn waits(&self) -> Waits {
+        Self::waits(self)
+    }
+
+    fn leave_clients_waiting(&self) {
+        Self::leave_clients_waiting(self)
+    }
+
+    fn announce_end(&self, within: Duration) {
+        Self::announce_end(self, within)
+    }
+
+    fn has_rules(&self) -> bool {
+        Self::has_rules(self)
+    }
+
+    fn ask_member(
+        &self,
+        member: RootId,
+        query: Query,
+    ) -> impl Future<Output = Result<Answer, InspectError>> + Send {
+        Self::ask_member(self, member, query)
+    }
+
+    async fn run_health_check(&self, check: impl FnOnce() + Send + 'static) -> bool {
+        let executor = self.executor().clone();
+        let task = async move { executor.spawn_blocking(check).await.is_ok() };
+        self.executor().run(task).await.unwrap_or(false)
+    }
+}
+
+/// Internal methods of [`NodeBuilder`].
+pub trait NodeBuilderExt: Sized {
+    /// Replaces the registered resource types.
+    fn types(self, types: TypeList) -> Self;
+
+    /// Sets the highest priority that a request of this process can have.
+    fn priority_max(self, priority: Duration) -> Self;
+
+    /// Declares that this process takes no locks, so other members need not wait for it after a crash.
+    #[cfg(feature = "etcd")]
+    fn only_lends(self) -> Self;
+
+    /// Validates the settings without binding sockets or opening files.
+    fn check(&self) -> Result<LeaseTerms, StartError>;
+}
+
+impl NodeBuilderExt for NodeBuilder {
+    fn types(self, types: TypeList) -> Self {
+        Self::types(self, types)
+    }
+
+    fn priority_max(self, priority: Duration) -> Self {
+        Self::priority_max(self, priority)
+    }
+
+    #[cfg(feature = "etcd")]
+    fn only_lends(self) -> Self {
+        Self::only_lends(self)
+    }
+
+    fn check(&self) -> Result<LeaseTerms, StartError> {
+        Self::check(self)
+    }
+}
+
+/// Internal methods of [`Operator`].
+pub trait OperatorExt {
+    /// Returns the address of the server.
+    fn address(&self) -> &str;
+
+    /// Returns the name and the expiry time of the server's certificate, if it presented one.
+    fn certificate(&self) -> Option<(String, SystemTime)>;
+}
+
+impl OperatorExt for Operator {
+    fn address(&self) -> &str {
+        Self::address(self)
+    }
+
+    fn certificate(&self) -> Option<(String, SystemTime)> {
+        Self::certificate(self)
+    }
+}
+
+/// Internal methods of [`Transport`].
+pub trait TransportExt {
+    /// Returns `true` if TCP callers must present a certificate.
+    fn knows_callers(&self) -> bool;
+
+    /// Returns `true` if a server may listen on addresses other than loopback.
+    fn is_open_to_strangers(&self) -> bool;
+}
+
+impl TransportExt for Transport {
+    fn knows_callers(&self) -> bool {
+        Self::knows_callers(self)
+    }
+
+    fn is_open_to_strangers(&self) -> bool {
+        Self::is_open_to_strangers(self)
+    }
+}
+
+/// Internal methods of [`TlsConfig`](crate::TlsConfig).
+#[cfg(feature = "tls")]
+pub trait TlsConfigExt {
+    /// Logs the warnings about the loaded files, once for each load.
+    fn remark(&self);
+
+    /// Returns the path of the private key if every user can read it.
+    fn open_key(&self) -> Option<std::path::PathBuf>;
+
+    /// Reloads the files if they have changed.
+    fn look(&self);
+}
+
+#[cfg(feature = "tls")]
+impl TlsConfigExt for crate::TlsConfig {
+    fn remark(&self) {
+        Self::remark(self)
+    }
+
+    fn open_key(&self) -> Option<std::path::PathBuf> {
+        Self::open_key(self)
+    }
+
+    fn look(&self) {
+        Self::look(self)
+    }
+}
+
+/// Internal methods of [`ConnectError`].
+pub trait ConnectErrorExt {
+    /// Returns `true` if the refusal is temporary, so that a retry may succeed.
+    fn may_pass(&self) -> bool;
+}
+
+impl ConnectErrorExt for ConnectError {
+    fn may_pass(&self) -> bool {
+        Self::may_pass(self)
+    }
+}

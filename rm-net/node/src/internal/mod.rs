@@ -1,0 +1,44 @@
+//! The interface for `rm-cli`: everything that `rmd` and `rmctl` need beyond the public API.
+//!
+//! `rm-net` does not re-export this module, and any release may change it. If other programs could
+//! use an item, add it to the public API instead.
+
+use rm_core::runtime::Totals;
+
+use crate::context::operator_state::OperatorState;
+use crate::server::totals_by_name;
+
+mod methods;
+
+#[cfg(feature = "tls")]
+pub use self::methods::TlsConfigExt;
+pub use self::methods::{ConnectErrorExt, NodeBuilderExt, NodeExt, OperatorExt, TransportExt};
+
+// The resource types of a daemon, and their names in access rules.
+pub use crate::context::types::{OBJECT_TYPE_NAME, TypeList};
+
+/// Administration of objects, transactions and operations.
+#[cfg(feature = "txn")]
+pub mod objects {
+    pub use crate::objects::admin::*;
+}
+
+// Names and limits that are needed to interpret a server's status and health reports.
+pub use crate::context::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
+pub use crate::server::clock_skew::WARNING as WRONG_CLOCK;
+pub use crate::server::fd_budget::{for_clients, is_short};
+
+// System services that the programs must use in the same way as the library.
+pub use crate::address::is_loopback;
+pub use crate::sys::durable::sync_dir;
+pub use crate::sys::executor::available;
+pub use crate::sys::process_identity::host_name;
+pub use crate::transport::unix::{SocketFile, check_directory, place};
+
+/// Returns the counters of a new server's status report. Tests check that each has a metric.
+#[must_use]
+pub fn initial_counters() -> Vec<(String, u64)> {
+    let mut counters = totals_by_name(&Totals::default());
+    counters.extend(OperatorState::default().counters());
+    counters
+}

@@ -1,0 +1,340 @@
+//! A member of a cluster: a lender that the view makes the root of its share, and a borrower that uses the resources of
+//! all.
+//!
+//! ```text
+//! coordinator ── state ──> Member ──> Registration: the lender's domain and server
+//!                            │            ↑ accepts sessions, is told of reports
+//!                            └──> ClusterSessions: the borrower's sessions, the own lender's included
+//! ```
+//!
+//! The two parts fail apart. When the lender is evicted its books are gone: its registration ends, and the coordinator
+//! registers the node anew. The borrower keeps what it has, and claims it from the next roots.
+//!
+//! **Invariants.** A lender has one registration, and adopts only views that have it. At and past the end of its membership
+//! it answers no renewal and lends nothing, whatever its tasks do: each use asks the clock.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rm_core::cluster::{Adopted, Lender};
+use rm_core::id::NodeId;
+use rm_core::inspect::{Answer, Query};
+use rm_core::runtime::{Domain, Role};
+use rm_core::session::{CreditorConfig, LeaseTerms, Window};
+use rm_core::time::Time;
+use rm_core::view::{RootId, View};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use self::recorder::{Recording, record};
+use crate::context::domain::{DomainLimits, start};
+use crate::context::types::TypeList;
+use crate::context::{NodeContext, maintenance};
+use crate::data_dir::MemberDir;
+use crate::error::InspectError;
+use crate::etcd::{Departure, EtcdHandle, State};
+use crate::server::{NoServer, Server, ServerLimits, TreePosition, why_no_member};
+use crate::upstream::cluster_sessions::ClusterSessions;
+
+mod last_member;
+mod recorder;
+
+const LOG_TARGET: &str = "rm_net::member";
+
+/// What is not told is looked at this often.
+const LOOK: Duration = Duration::from_millis(500);
+/// Another member answers a question within so long.
+const ANSWER: Duration = Duration::from_secs(2);
+
+/// The settings of a lender, for each of its registrations.
+#[derive(Debug)]
+pub(crate) struct LenderPlan {
+    pub(crate) name: String,
+    pub(crate) terms: LeaseTerms,
+    pub(crate) types: TypeList,
+    pub(crate) window: Window,
+    pub(crate) domain_limits: DomainLimits,
+    pub(crate) try_limit: Duration,
+    pub(crate) limits: ServerLimits,
+    /// What coordinates the cluster, for people.
+    pub(crate) coordinator: String,
+    /// The data directory, if the member has one.
+    pub(crate) dir: Option<Arc<MemberDir>>,
+}
+
+/// One registration of the lender, and the domain and server that end with it.
+#[derive(Clone, Debug)]
+pub(crate) struct RegisteredLender {
+    me: RootId,
+    /// Nobody else keeps it alive.
+    pub(crate) domain: Domain,
+    pub(crate) server: Arc<Server>,
+}
+
+/// A node as a member of a cluster.
+#[derive(Debug)]
+pub(crate) struct ClusterMember {
+    plan: LenderPlan,
+    cluster: Arc<ClusterSessions>,
+    coordinator: EtcdHandle,
+    states: watch::Receiver<State>,
+    registration: Mutex<Option<RegisteredLender>>,
+    recording: watch::Sender<Recording>,
+    /// Whether the member is leaving and no longer starts lenders, because it saves its ledgers.
+    is_retired: AtomicBool,
+}
+
+impl ClusterMember {
+    pub(crate) fn new(
+        plan: LenderPlan,
+        cluster: Arc<ClusterSessions>,
+        coordinator: EtcdHandle,
+        states: watch::Receiver<State>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            plan,
+            cluster,
+            coordinator,
+            states,
+            registration: Mutex::new(None),
+            recording: watch::Sender::new(Recording::Pending),
+            is_retired: AtomicBool::new(false),
+        })
+    }
+
+    /// The lender, while it is registered.
+    pub(crate) fn registration(&self) -> Option<RegisteredLender> {
+        let registration = self.registration.lock();
+        registration.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns who accepts sessions at present, or why nobody does.
+    pub(crate) fn server(&self) -> Result<Arc<Server>, NoServer> {
+        let no_server = || {
+            let context = Arc::clone(self.cluster.context());
+            let why = why_no_member(&context);
+            NoServer { context, why }
+        };
+        self.registration()
+            .map(|registration| registration.server)
+            .ok_or_else(no_server)
+    }
+
+    /// Asks another member something, over the session in which this one borrows from it. Cancel safe.
+    pub(crate) async fn ask(&self, member: RootId, query: Query) -> Result<Answer, InspectError> {
+        let context = self.cluster.context();
+        let peer = self
+            .cluster
+            .peer(member)
+            .and_then(|id| context.peers.get(id));
+        let peer = peer.ok_or(InspectError::Unavailable)?;
+        context
+            .inquiries
+            .ask(&context.executor, &peer, query, ANSWER)
+            .await
+    }
+
+    /// Follows the coordinator until the borrower is told to stop.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let recorded = async {
+            if let Some(dir) = self.plan.dir.clone() {
+                let stopping = &self.cluster.context().stopping;
+                record(dir, self.states.clone(), &self.recording, stopping).await;
+            }
+            self.recording.send_replace(Recording::Ended);
+        };
+        tokio::join!(recorded, self.follow_coordinator());
+    }
+
+    /// Waits until a stopping member no longer writes to its data directory. Cancel safe.
+    pub(crate) async fn recording_ended(&self) {
+        let mut recording = self.recording.subscribe();
+        let _ = recording.wait_for(|it| *it == Recording::Ended).await;
+    }
+
+    async fn follow_coordinator(&self) {
+        let mut recording = self.recording.subscribe();
+        let mut states = self.states.clone();
+        let stopping = self.cluster.context().stopping.clone();
+        states.mark_changed();
+        let mut heard = self.cluster.newest();
+        let mut looked = Instant::now();
+        loop {
+            tokio::select! {
+                changed = states.changed() => if changed.is_err() { break },
+                // Another member may know of a view before the coordinator tells this one.
+                changed = heard.changed() => if changed.is_err() { break },
+                _ = recording.changed() => {}
+                () = tokio::time::sleep(LOOK) => {}
+                () = stopping.cancelled() => break,
+            }
+            let mut state = states.borrow_and_update().clone();
+            let newest = heard.borrow_and_update().clone();
+            state.view = newer(state.view, newest);
+            if *recording.borrow_and_update() == Recording::Pending {
+                state.good_until = None;
+            }
+            self.follow(&state);
+            if looked.elapsed() >= LOOK {
+                looked = Instant::now();
+                self.maintain(&state).await;
+            }
+        }
+        self.end_registration();
+    }
+
+    /// Does what a state of the coordinator says.
+    fn follow(&self, state: &State) {
+        let present = self.registration();
+        if present.as_ref().map(|registration| registration.me.reg) != state.reg {
+            self.end_registration();
+            if let Some(reg) = state
+                .reg
+                .filter(|_| !self.is_retired.load(Ordering::Acquire))
+            {
+                self.register(reg);
+            }
+        }
+        let Some(registration) = self.registration() else {
+            state
+                .view
+                .iter()
+                .for_each(|view| self.cluster.on_view(Arc::clone(view)));
+            return;
+        };
+        registration
+            .server
+            .on_good_until(state.good_until.unwrap_or(Time::ZERO));
+        // The next may have come before anybody looked.
+        for view in state.founding.iter().chain(&state.view) {
+            let was_member = registration.server.view().is_some();
+            if !was_member && !view.has(registration.me) {
+                registration.server.observe(view);
+            } else if registration.server.adopt(view) == Adopted::Evicted {
+                tracing::warn!(target: LOG_TARGET, %view, "evicted: this node's books are gone, and it registers anew");
+                self.end_registration();
+            }
+            // After the lender: whoever is told of a view by its root finds that it has adopted it.
+            self.cluster.on_view(Arc::clone(view));
+        }
+    }
+
+    /// Does what nobody tells: renews numbers that run out, and reports a former process of which this one knows that it is dead.
+    async fn maintain(&self, state: &State) {
+        let needs_epoch = |registration: RegisteredLender| {
+            registration.domain.needs_epoch() || registration.server.needs_epoch()
+        };
+        if self.registration().is_some_and(needs_epoch) {
+            self.coordinator.new_epoch().await;
+        }
+        if let (Some(dir), Some(former), Some(seen)) = (&self.plan.dir, state.waits_for, state.seen)
+            && dir.proves_death_of(former, &seen)
+        {
+            self.coordinator.proof_of_death(former).await;
+        }
+    }
+
+    fn register(&self, reg: u64) {
+        let plan = &self.plan;
+        let me = RootId {
+            node: NodeId::of_name(plan.name.as_bytes()),
+            reg,
+        };
+        let context = NodeContext::beside(self.cluster.context());
+        let mut settings = plan.domain_limits.settings(&context);
+        settings.owner = settings.owner.with_try_limit(plan.try_limit);
+        let role = Role::Root {
+            epoch: 0,
+            grace: false,
+        };
+        let domain = start(&context, settings, role, &plan.types);
+        let config = CreditorConfig {
+            name: plan.name.clone().into_bytes(),
+            boot: context.party.boot,
+            reg,
+            terms: plan.terms,
+            claimed: plan.terms.length(),
+            window: plan.window,
+        };
+        let mut lender = Box::new(Lender::new(me, &domain));
+        if let Some(ledgers) = plan.dir.as_ref().and_then(|dir| dir.ledgers().take()) {
+            lender.succeed(ledgers);
+        }
+        let place = TreePosition::Member {
+            lender,
+            coordinator: plan.coordinator.clone(),
+        };
+        let server = Server::new(Arc::clone(&context), config, place, plan.limits);
+        // Not before the coordinator says so.
+        server.on_good_until(Time::ZERO);
+        context.executor.spawn(Arc::clone(&server).run_lender());
+        let maintained = Arc::clone(&server);
+        maintenance::run(&context, move || maintained.periodic_maintenance());
+        self.cluster.set_lender(Some(Arc::clone(&server)));
+        let registration = RegisteredLender { me, domain, server };
+        *self
+            .registration
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(registration);
+        tracing::info!(target: LOG_TARGET, reg, "registered");
+    }
+
+    fn end_registration(&self) {
+        let registration = self
+            .registration
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        if let Some(registration) = registration {
+            self.cluster.set_lender(None);
+            if registration.server.view().is_none() {
+                self.keep_ledgers(&registration);
+            }
+            registration.domain.shut_down();
+            registration.server.end();
+        }
+    }
+
+    /// Hands over what this node is the root of, and leaves, within that time. Returns whether all of it was taken over
+    /// and every view is without it.
+    pub(crate) async fn leave(&self, within: Duration) -> bool {
+        let left = async {
+            self.recall_if_last(within).await;
+            self.coordinator.drain().await;
+            while !self.is_relieved() {
+                tokio::time::sleep(LOOK / 25).await;
+            }
+            self.retire_if_last();
+            self.coordinator.leave().await == Departure::Told
+        };
+        tokio::time::timeout(within, left).await.unwrap_or(false)
+    }
+
+    /// Gives up its membership at once: the others need not find out by its silence.
+    pub(crate) async fn resign(&self, within: Duration) {
+        self.retire_if_last();
+        let _ = tokio::time::timeout(within, self.coordinator.leave()).await;
+    }
+
+    /// Returns whether this member is the root of nothing any more, and others have taken over what it was.
+    fn is_relieved(&self) -> bool {
+        let is_leaving = |view: &Arc<View>, me: RootId| {
+            let member = view.member(me);
+            member.is_some_and(|member| member.state == rm_core::view::MemberState::Leaving)
+        };
+        let Some(registration) = self.registration() else {
+            return true;
+        };
+        let view = registration.server.view();
+        let is_alone = view.as_ref().is_some_and(|view| view.members().len() == 1);
+        view.is_some_and(|view| is_leaving(&view, registration.me))
+            && (is_alone || registration.server.is_relieved())
+    }
+}
+
+/// The newer of two views.
+fn newer(one: Option<Arc<View>>, other: Option<Arc<View>>) -> Option<Arc<View>> {
+    let epoch = |view: &Arc<View>| view.epoch();
+    one.into_iter().chain(other).max_by_key(epoch)
+}

@@ -1,0 +1,85 @@
+//! The task that keeps a member's data directory up to date with the coordinator.
+//!
+//! A member grants nothing until the task has tried to record its first view. Later views are
+//! recorded in the background, so that a slow disk never delays a failover; a reset skips
+//! [`EPOCH_MARGIN`](rm_core::coordination::EPOCH_MARGIN) epochs to make up for that. A failed write
+//! is logged and repeated in full. It stops the member from granting only while the directory
+//! records no cluster at all, because a restart would then look like that of a new member.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::coordination::SeenView;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::data_dir::MemberDir;
+use crate::etcd::State;
+
+const LOG_TARGET: &str = "rm_net::member::recorder";
+
+/// How long to wait before repeating a failed write.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The progress of the task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Recording {
+    /// The first view has not been written yet.
+    Pending,
+    /// The first view has been written, or the directory has an earlier record.
+    Started,
+    /// The task has ended, or the member has no data directory.
+    Ended,
+}
+
+/// Records each new view and registration until `stopping` is cancelled.
+pub(super) async fn record(
+    dir: Arc<MemberDir>,
+    mut states: watch::Receiver<State>,
+    progress: &watch::Sender<Recording>,
+    stopping: &CancellationToken,
+) {
+    let mut on_disk: Option<(SeenView, Option<u64>)> = None;
+    let mut is_failing = false;
+    loop {
+        let wanted = {
+            let state = states.borrow_and_update();
+            state.seen.map(|seen| (seen, state.reg))
+        };
+        if let Some((seen, reg)) = wanted.filter(|_| wanted != on_disk) {
+            // After an error the files may have either content, so both are written again.
+            let (old_view, old_reg) = on_disk.take().unzip();
+            let view = Some(seen).filter(|_| old_view != Some(seen));
+            let written = write(&dir, view, reg.filter(|_| old_reg != Some(reg))).await;
+            match &written {
+                Ok(()) => on_disk = wanted,
+                Err(error) if !is_failing => tracing::error!(
+                    target: LOG_TARGET,
+                    %error,
+                    "cannot write to the data directory: until it works again, a new member grants no locks, and any other member may not notice after a restart that etcd lost its data"
+                ),
+                Err(_) => {}
+            }
+            is_failing = written.is_err();
+            if !is_failing || dir.remembered.is_some() {
+                progress.send_replace(Recording::Started);
+            }
+        }
+        tokio::select! {
+            biased;
+            () = stopping.cancelled() => return,
+            changed = states.changed(), if !is_failing => if changed.is_err() { return },
+            () = tokio::time::sleep(RETRY), if is_failing => {}
+        }
+    }
+}
+
+async fn write(dir: &Arc<MemberDir>, view: Option<SeenView>, reg: Option<u64>) -> io::Result<()> {
+    let dir = Arc::clone(dir);
+    let written = tokio::task::spawn_blocking(move || {
+        view.map_or(Ok(()), |view| dir.record_view(view))?;
+        reg.map_or(Ok(()), |reg| dir.record_registration(reg))
+    });
+    written.await.map_err(io::Error::other)?
+}

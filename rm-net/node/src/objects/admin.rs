@@ -1,0 +1,228 @@
+//! The administrative interface of object servers, which `rmctl` uses.
+//!
+//! [`ObjectAdmin`] lists and settles object transactions, edits operation journals, and maintains
+//! and backs up object databases. `Restore` and `rename` change the data directory of a stopped
+//! server. No protocol message appears in this interface. It is not part of the stable API.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::id::TypeId;
+use rm_txn::TransactionId;
+use tokio::time::{Instant, timeout};
+
+use super::client::ObjectClient;
+use super::wire::pb::request::Question;
+use super::wire::pb::response::Answer;
+use super::wire::{self, pb};
+use super::{CommitError, Hold, Object, Snapshot, Transaction, fencing};
+use crate::Client;
+use crate::sys::executor::{Executor, Threads};
+use crate::transport::Transport;
+
+mod backup;
+mod maintenance;
+mod operations;
+mod outcome;
+mod pending;
+
+pub use self::backup::{OpenBackup, SnapshotChunk, parse_database_id};
+pub use self::maintenance::{DatabaseStatus, MaintenanceError};
+pub use self::operations::{JournalItem, JournalListing, LockedOperation, OperationEntries};
+pub use self::outcome::Fate;
+pub use self::pending::{
+    PendingByServer, PendingState, PendingTransaction, PendingTransactions, SettleAction,
+};
+#[cfg(feature = "objects")]
+pub use super::server::offline::{OfflineError, Restore, RestoreReport, rename};
+
+/// Maximum size of an object's value in bytes.
+pub const VALUE_BYTES_MAX: usize = wire::VALUE_BYTES_MAX;
+
+/// How long to wait for the answer of an object server.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The part of a refusal's message that shows that the server has no object database.
+const KEEPS_NO_OBJECTS: &str = "this server keeps no objects";
+
+/// The answer of each server, or the reason why it gave none.
+type Answers = BTreeMap<String, Result<Answer, CommitError>>;
+
+/// A client for the administration of object servers. It needs no lock session.
+///
+/// Clones share their connections.
+#[derive(Clone, Debug)]
+pub struct ObjectAdmin {
+    client: Arc<ObjectClient>,
+}
+
+/// The reason why one server is missing from a listing.
+#[derive(Clone, Debug)]
+pub enum ListingError {
+    /// The server refused the request.
+    Refused {
+        /// The refusal, classified.
+        error: CommitError,
+        /// The server's own message.
+        text: String,
+    },
+    /// The server did not answer, or its answer did not match the request.
+    NoAnswer,
+}
+
+impl ListingError {
+    /// Converts a result that is not the requested list.
+    fn of(answer: Result<Answer, CommitError>) -> Self {
+        match answer {
+            Ok(Answer::Failure(failure)) => Self::Refused {
+                text: failure.text.clone(),
+                error: CommitError::of(failure),
+            },
+            Ok(_) | Err(_) => Self::NoAnswer,
+        }
+    }
+}
+
+impl ObjectAdmin {
+    /// Creates a client for the servers at `endpoints` and for the servers that those know.
+    /// Connections are opened on first use and run on the current tokio runtime.
+    ///
+    /// # Errors
+    /// Fails outside a tokio runtime.
+    pub fn new(transport: Transport, endpoints: Vec<String>) -> io::Result<Self> {
+        let executor = Executor::for_client(Threads::Present)?;
+        let client = ObjectClient::new(transport, endpoints, executor);
+        Ok(Self { client })
+    }
+
+    /// Creates a client that shares the object server connections of `client`.
+    #[must_use]
+    pub fn of(client: &Client) -> Self {
+        let client = client.object_client();
+        Self { client }
+    }
+
+    /// Starts an object transaction. Only holds that [name their issuer](Hold::issued_by) are
+    /// confirmed with a lock service.
+    pub fn transaction(&self) -> Transaction {
+        Transaction::new(Arc::clone(&self.client))
+    }
+
+    /// Reads `objects` as they were at one moment.
+    pub fn snapshot(&self, objects: Vec<Object>) -> Snapshot {
+        Snapshot::new(Arc::clone(&self.client), objects)
+    }
+
+    /// Asks `coordinator` to abort transaction `id` unless it is already decided.
+    ///
+    /// The outcome is reported as the result of the transaction itself. The request can be lost or
+    /// overtake the transaction, so repeat it until that result arrives.
+    pub async fn withdraw(&self, coordinator: &str, id: TransactionId) {
+        let question = Question::Withdraw(wire::id_out(id));
+        let _ = self.client.ask_one(coordinator, question).await;
+    }
+
+    /// Returns `true` if this client has ever had a connection to `node`.
+    #[must_use]
+    pub fn has_connected(&self, node: &str) -> bool {
+        self.client.has_connected(node)
+    }
+
+    /// Checks that the object server `node` answers. A refusal counts as an answer.
+    ///
+    /// # Errors
+    /// Fails if the server cannot be reached or does not answer in time.
+    pub async fn ping(&self, node: &str) -> Result<(), CommitError> {
+        let question = Question::Pending(pb::Pending {});
+        self.client.ask_one(node, question).await.map(drop)
+    }
+
+    /// Returns the sorted names of the servers that the first reachable endpoint knows.
+    ///
+    /// # Errors
+    /// Fails if no endpoint can be reached.
+    pub async fn known_servers(&self) -> Result<Vec<String>, CommitError> {
+        // An empty read needs no permission.
+        let question = Question::Read(pb::Keys::default());
+        Ok(self.client.ask_all(question).await?.into_keys().collect())
+    }
+
+    /// Returns the sorted names of all object servers that the endpoints know, directly or through
+    /// other servers. Servers that do not answer are included.
+    ///
+    /// # Errors
+    /// Fails if no endpoint can be reached.
+    pub async fn discover_servers(&self) -> Result<Vec<String>, CommitError> {
+        let mut known = 0;
+        loop {
+            // Each new connection may name further servers.
+            let question = Question::Pending(pb::Pending {});
+            let answers = self.client.ask_all(question).await?;
+            if std::mem::replace(&mut known, answers.len()) < answers.len() {
+                continue;
+            }
+            let has_none = |error: &CommitError| error.to_string().contains(KEEPS_NO_OBJECTS);
+            let servers = answers.into_iter();
+            let servers = servers.filter(|(_, answer)| !answer.as_ref().is_err_and(has_none));
+            return Ok(servers.map(|(node, _)| node).collect());
+        }
+    }
+}
+
+/// Creates a hold whose token may come from a lock service that the client does not know.
+///
+/// Such a hold is not refused merely because the lock service has no record of it.
+#[must_use]
+pub fn hold_of_unknown_origin(type_id: TypeId, name: &[u8], token: u64) -> Hold {
+    Hold::new(type_id, name, token).of_unknown_origin()
+}
+
+/// Confirms each hold with its [issuer](Hold::issued_by). Waits until `until`, but at least for one
+/// second.
+///
+/// # Errors
+/// Returns [`CommitError::Fenced`] if a lock is lost, and another error if it cannot be checked.
+pub async fn confirm_holds(holds: Vec<Hold>, until: Instant) -> Result<(), CommitError> {
+    fencing::confirm_all(None, holds, until).await
+}
+
+impl ObjectClient {
+    /// Sends a request to all known object servers concurrently.
+    async fn ask_all(self: &Arc<Self>, question: Question) -> Result<Answers, CommitError> {
+        let first = self.any_link().await?;
+        let mut homes = self.nodes();
+        if !homes.contains(&first.node) {
+            homes.push(first.node.clone());
+        }
+        let mut asked = tokio::task::JoinSet::new();
+        for node in homes {
+            let (client, question) = (Arc::clone(self), question.clone());
+            asked.spawn(async move {
+                let answer = client.ask_one(&node, question).await;
+                (node, answer)
+            });
+        }
+        Ok(asked.join_all().await.into_iter().collect())
+    }
+
+    /// Sends a request to the object server `node`.
+    pub(super) async fn ask_one(
+        self: &Arc<Self>,
+        node: &str,
+        question: Question,
+    ) -> Result<Answer, CommitError> {
+        let asked = async {
+            let link = self.link(node).await?;
+            let text = format!("the connection to '{node}' broke");
+            let answer = link.ask(question).await;
+            answer.ok_or(CommitError::Unavailable { text })
+        };
+        let timed = timeout(ANSWER_TIMEOUT, asked).await;
+        timed.unwrap_or_else(|_| {
+            let text = format!("'{node}' does not answer");
+            Err(CommitError::Unavailable { text })
+        })
+    }
+}

@@ -1,0 +1,377 @@
+//! The connections of a client to homes.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rm_process::ProcessBound;
+use rm_txn::{HomeId, TransactionId};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::{Instant, timeout};
+
+use super::connection::{self, FrameReader};
+use super::error::CommitError;
+use super::send_queue::{OUTLET_MAX, Outlet, outlet};
+use super::wire::frame::weight::{RequestLane, RequestLanes, RequestWeight};
+use super::wire::frame::{self, ObjectFrame};
+use super::wire::pb::request::Question;
+use super::wire::pb::response::Answer;
+use super::wire::{self, FRAME_BYTES_MAX, Said, pb};
+use crate::sys::clock::stamp_now;
+use crate::sys::executor::Executor;
+use crate::sys::process_identity::fresh_ticket;
+use crate::transport::Transport;
+
+const LOG_TARGET: &str = "rm_net::objects::client";
+
+/// A server welcomes whoever calls within so long, or another one is asked.
+const DIALLING: Duration = Duration::from_secs(3);
+/// A home says who it is within so long after its welcome. That is before the first ping: a server of an earlier version takes one for an
+/// offence, and would not be known as such.
+const INTRODUCTION: Duration = Duration::from_secs(2);
+
+/// The homes that a client knows, and its connections to them.
+#[derive(Debug)]
+pub(crate) struct ObjectClient {
+    transport: Transport,
+    endpoints: Vec<String>,
+    pub(super) executor: Executor,
+    /// The client's part of the identities of its transactions.
+    number: u64,
+    /// The stamp of the last one.
+    stamp: AtomicU64,
+    known: ProcessBound<Mutex<KnownHomes>>,
+}
+
+#[derive(Debug, Default)]
+struct KnownHomes {
+    links: HashMap<String, Arc<HomeLink>>,
+    addresses: BTreeMap<String, String>,
+    /// Whoever has that of a name connects to it.
+    turns: HashMap<String, Arc<tokio::sync::Mutex<()>>>,
+}
+
+/// A connection to one home.
+#[derive(Debug)]
+pub(super) struct HomeLink {
+    pub(super) node: String,
+    /// The identity of the home.
+    pub(super) home: HomeId,
+    /// Whether the server asks for the confirmation of a fenced transaction.
+    pub(super) confirms: bool,
+    outlet: Outlet,
+    next: AtomicU64,
+    waiting: Arc<OpenRequests>,
+}
+
+/// The unanswered requests of one connection.
+#[derive(Debug)]
+struct OpenRequests {
+    /// The capacity that the server has left for this connection.
+    lanes: RequestLanes,
+    /// `None` once the connection has ended.
+    askers: Mutex<Option<HashMap<u64, OpenRequest>>>,
+}
+
+#[derive(Debug)]
+struct OpenRequest {
+    answer: oneshot::Sender<Answer>,
+    /// Held until the answer arrives, even if the caller has stopped waiting for it.
+    _slot: Option<OwnedSemaphorePermit>,
+}
+
+/// A request for which the connection has capacity, and which has not been sent.
+#[derive(Debug)]
+pub(super) struct ReservedRequest {
+    question: Question,
+    slot: Option<OwnedSemaphorePermit>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl HomeLink {
+    /// Sends a request as soon as the connection has capacity for it, and returns the answer.
+    /// Returns `None` if the connection ends first; the server may then have received the request.
+    pub(super) async fn ask(&self, question: Question) -> Option<Answer> {
+        self.send(self.reserve(question).await?).await
+    }
+
+    /// Waits in FIFO order until the connection has capacity for a request. The wait counts against
+    /// the time of a transaction. Returns `None` if the connection ends. Cancel safe.
+    pub(super) async fn reserve(&self, mut question: Question) -> Option<ReservedRequest> {
+        let weight = RequestWeight::of(&question);
+        if weight.lane == RequestLane::Control {
+            // Each withdrawal or confirmation belongs to a transaction, which bounds their number.
+            let slot = None;
+            return Some(ReservedRequest { question, slot });
+        }
+        let (lane, began) = (self.waiting.lanes.of(weight.lane), Instant::now());
+        let slot = Some(lane.acquire_many_owned(weight.request).await.ok()?);
+        if let Question::Run(run) = &mut question {
+            let waited = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            run.within_nanos = run.within_nanos.saturating_sub(waited).max(1);
+        }
+        Some(ReservedRequest { question, slot })
+    }
+
+    /// Sends a request and returns the answer, like [`ask`](Self::ask).
+    pub(super) async fn send(&self, request: ReservedRequest) -> Option<Answer> {
+        let bytes = request.question.encoded_len();
+        if !frame::fits(bytes) {
+            // The server would close the connection, and all other requests would lose their answers.
+            let text =
+                format!("the request has {bytes} bytes: at most {FRAME_BYTES_MAX} are allowed");
+            return Some(Answer::Failure(wire::failure(
+                pb::failure::Code::Invalid,
+                text,
+            )));
+        }
+        self.enqueue(request)?.await.ok()
+    }
+
+    fn enqueue(&self, request: ReservedRequest) -> Option<oneshot::Receiver<Answer>> {
+        // Relaxed: only uniqueness counts.
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let (answer, answered) = oneshot::channel();
+        let open = OpenRequest {
+            answer,
+            _slot: request.slot,
+        };
+        lock(&self.waiting.askers).as_mut()?.insert(number, open);
+        let question = Some(request.question);
+        // The lanes are much smaller than the send queue, so this fails only without a connection.
+        if !self
+            .outlet
+            .say(Said::Request(pb::Request { number, question }))
+        {
+            lock(&self.waiting.askers).as_mut()?.remove(&number);
+            return None;
+        }
+        Some(answered)
+    }
+
+    /// Withdraws a transaction without waiting for the answer.
+    pub(super) fn withdraw(&self, id: TransactionId) {
+        let (question, slot) = (Question::Withdraw(wire::id_out(id)), None);
+        drop(self.enqueue(ReservedRequest { question, slot }));
+    }
+
+    fn is_open(&self) -> bool {
+        !self.outlet.is_closed()
+    }
+}
+
+impl OpenRequests {
+    /// Delivers the server's introduction and its answers until the connection ends.
+    async fn deliver(
+        &self,
+        mut reader: FrameReader,
+        introduced: oneshot::Sender<pb::Introduction>,
+    ) -> Result<(), String> {
+        let mut introduced = Some(introduced);
+        loop {
+            match reader.next().await? {
+                ObjectFrame::Said(Said::Introduction(introduction)) => {
+                    if let Some(introduced) = introduced.take() {
+                        let _ = introduced.send(introduction);
+                    }
+                }
+                ObjectFrame::Said(Said::Response(pb::Response { number, answer })) => {
+                    let open = lock(&self.askers)
+                        .as_mut()
+                        .and_then(|all| all.remove(&number));
+                    if let (Some(open), Some(answer)) = (open, answer) {
+                        let _ = open.answer.send(answer);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Wakes all callers that wait for capacity or for an answer.
+    fn close(&self) {
+        self.lanes.close();
+        lock(&self.askers).take();
+    }
+}
+
+impl ObjectClient {
+    pub(crate) fn new(
+        transport: Transport,
+        endpoints: Vec<String>,
+        executor: Executor,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            transport,
+            endpoints,
+            executor,
+            number: fresh_ticket().boot().0,
+            stamp: AtomicU64::new(0),
+            known: ProcessBound::new(Mutex::default()),
+        })
+    }
+
+    /// The identity of a new transaction.
+    pub(super) fn fresh_id(&self) -> TransactionId {
+        let now = stamp_now().as_nanos();
+        let later = |last: u64| Some(now.max(last + 1));
+        // Relaxed: only uniqueness counts.
+        let last = self
+            .stamp
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
+        let stamp = last.map_or(now, |last| now.max(last + 1));
+        TransactionId {
+            stamp,
+            client: self.number,
+        }
+    }
+
+    /// A home takes a new transaction for an old one, since this client's clock is behind. The next ones go by the home's.
+    pub(super) fn behind(&self, node: &str, stamp: u64) -> CommitError {
+        // Relaxed: only uniqueness counts.
+        self.stamp.fetch_max(stamp, Ordering::Relaxed);
+        let text = format!(
+            "nothing was done: the clock of this client is behind that of '{node}'. Try again, and let NTP set it"
+        );
+        CommitError::Unavailable { text }
+    }
+
+    /// The connection to the home of that name. Of many who want it at once, one makes it.
+    pub(super) async fn link(self: &Arc<Self>, node: &str) -> Result<Arc<HomeLink>, CommitError> {
+        let open = || {
+            let known = lock(&self.known);
+            let link = known.links.get(node);
+            link.filter(|link| link.is_open()).cloned()
+        };
+        if let Some(link) = open() {
+            return Ok(link);
+        }
+        let turn = lock(&self.known)
+            .turns
+            .entry(node.into())
+            .or_default()
+            .clone();
+        let _turn = turn.lock().await;
+        if let Some(link) = open() {
+            return Ok(link);
+        }
+        let mut last = None;
+        let known = lock(&self.known).addresses.get(node).cloned();
+        if let Some(address) = known {
+            match self.call(&address).await {
+                Ok(link) if link.node == node => return Ok(link),
+                Ok(_) => {}
+                Err(error) => last = Some(error),
+            }
+        }
+        for endpoint in &self.endpoints {
+            let link = match self.call(endpoint).await {
+                Ok(link) => link,
+                Err(error) => {
+                    last = Some(error);
+                    continue;
+                }
+            };
+            if link.node == node {
+                return Ok(link);
+            }
+            let address = lock(&self.known).addresses.get(node).cloned();
+            let Some(address) = address else {
+                let known: Vec<_> = lock(&self.known).addresses.keys().cloned().collect();
+                let known = known.join(", ");
+                last = Some(format!(
+                    "it is not known to '{}': name it with --homes {node}=HOST:PORT (known: {known})",
+                    link.node
+                ));
+                continue;
+            };
+            match self.call(&address).await {
+                Ok(link) if link.node == node => return Ok(link),
+                Ok(link) => last = Some(format!("at {address} is the home '{}'", link.node)),
+                Err(error) => last = Some(error),
+            }
+        }
+        let why = last.unwrap_or_else(|| "the client has no endpoint".into());
+        let text = format!("the home '{node}' cannot be reached: {why}");
+        Err(CommitError::Unavailable { text })
+    }
+
+    /// Returns whether some home has answered, and none knows this one.
+    pub(super) fn is_stranger(&self, node: &str) -> bool {
+        let known = lock(&self.known);
+        !known.addresses.is_empty() && !known.addresses.contains_key(node)
+    }
+
+    /// Returns `true` if this client has ever had a connection to `node`.
+    pub(super) fn has_connected(&self, node: &str) -> bool {
+        lock(&self.known).links.contains_key(node)
+    }
+
+    /// The names of the homes that are known.
+    pub(super) fn nodes(&self) -> Vec<String> {
+        lock(&self.known).addresses.keys().cloned().collect()
+    }
+
+    /// The connection to any home.
+    pub(super) async fn any_link(self: &Arc<Self>) -> Result<Arc<HomeLink>, CommitError> {
+        let mut last = String::new();
+        for endpoint in &self.endpoints {
+            match self.call(endpoint).await {
+                Ok(link) => return Ok(link),
+                Err(error) => last = error,
+            }
+        }
+        Err(CommitError::Unavailable { text: last })
+    }
+
+    /// Connects to the home at that address, and learns of others.
+    async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<HomeLink>, String> {
+        let dialling = connection::dial(&self.transport, address);
+        let opened = timeout(DIALLING, dialling).await;
+        let opened = opened.map_err(|_| format!("no answer from {address} within {DIALLING:?}"))?;
+        let opened = opened.map_err(|error| error.to_string())?;
+        let (outlet, inlet) = outlet(OUTLET_MAX);
+        let waiting = Arc::new(OpenRequests {
+            lanes: RequestLanes::new(),
+            askers: Mutex::new(Some(HashMap::new())),
+        });
+        let (tell, told) = oneshot::channel();
+        let requests = Arc::clone(&waiting);
+        self.executor.spawn(async move {
+            let why = connection::converse(opened, inlet, |reader| requests.deliver(reader, tell));
+            let why = why.await;
+            tracing::debug!(target: LOG_TARGET, why, "connection to a home is over");
+            requests.close();
+        });
+        let introduction = match timeout(INTRODUCTION, told).await {
+            Ok(Ok(introduction)) => introduction,
+            Ok(Err(_)) => return Err(format!("the server at {address} closed the connection")),
+            Err(_) => {
+                return Err(format!(
+                    "the server at {address} keeps no objects: it is of an earlier version, or was built without them"
+                ));
+            }
+        };
+        let home = wire::home_in(&introduction.home).map_err(|error| error.to_string())?;
+        let link = Arc::new(HomeLink {
+            node: introduction.node,
+            home,
+            confirms: introduction.confirms,
+            outlet,
+            next: AtomicU64::new(1),
+            waiting,
+        });
+        let mut known = lock(&self.known);
+        for place in introduction.places {
+            known.addresses.insert(place.node, place.address);
+        }
+        // The address that led here is good; what the home says of itself may only be so for other homes.
+        known.addresses.insert(link.node.clone(), address.into());
+        known.links.insert(link.node.clone(), Arc::clone(&link));
+        Ok(link)
+    }
+}

@@ -1,0 +1,182 @@
+//! A connection between a home and a client of it, or between two homes.
+//!
+//! It begins as that of a client of locks, with a hello and a welcome, so that rules and certificates hold here too. It has no
+//! session and no lease: what is lost with a connection is said again over the next.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use rm_core::id::Stamp;
+use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION};
+use rm_wire::frame::PacketCodec;
+use tokio::time::timeout;
+use tokio_util::codec::{Decoder as _, Encoder as _};
+
+use super::send_queue::Inlet;
+use super::wire::frame::{self, ObjectFrame};
+use crate::error::ConnectError;
+use crate::peer::role::OBJECTS_PREFIX;
+use crate::sys::process_identity::{fresh_ticket, host_name};
+use crate::transport::{Stream, Transport};
+
+/// A side that says nothing for so long is gone.
+const SILENCE: Duration = Duration::from_secs(10);
+/// So much is read at once.
+const READ_BYTES: usize = 64 << 10;
+
+/// A connection that was welcomed, and what was read behind the welcome.
+pub(crate) struct WelcomedConnection {
+    pub(crate) stream: Stream,
+    pub(crate) input: BytesMut,
+}
+
+/// Connects to the server at `address`. Cancel safe.
+pub(crate) async fn dial(
+    transport: &Transport,
+    address: &str,
+) -> Result<WelcomedConnection, ConnectError> {
+    let unreachable = |last: String| ConnectError::Unreachable {
+        endpoints: address.into(),
+        last,
+    };
+    let stream = transport.dial(address).await.map_err(|error| {
+        let decided = error.decided(address);
+        decided.unwrap_or_else(|| unreachable(error.to_string()))
+    })?;
+    let ticket = fresh_ticket();
+    let hello = Hello {
+        version: WIRE_VERSION,
+        name: format!("{OBJECTS_PREFIX}{}/{}", host_name(), std::process::id()).into_bytes(),
+        boot: ticket.boot(),
+        ticket,
+        session: 1,
+        reg: 0,
+        next_expected: 1,
+        capitals: Vec::new(),
+    };
+    let broken = |error: io::Error| unreachable(error.to_string());
+    say(&stream, Body::Hello(hello)).await.map_err(broken)?;
+    let mut codec = PacketCodec::new();
+    codec.on_session();
+    let mut input = BytesMut::new();
+    loop {
+        let packet = codec.decode(&mut input);
+        match packet.map_err(|error| unreachable(error.to_string()))? {
+            Some(Packet {
+                body: Body::Welcome(_),
+                ..
+            }) => return Ok(WelcomedConnection { stream, input }),
+            Some(Packet {
+                body: Body::Refuse { code, text },
+                ..
+            }) => {
+                let endpoint = address.into();
+                return Err(ConnectError::Refused {
+                    endpoint,
+                    code,
+                    text,
+                });
+            }
+            Some(_) => return Err(unreachable("it says no welcome".into())),
+            None if stream.read_buf(&mut input).await.map_err(broken)? == 0 => {
+                return Err(unreachable("it closed the connection".into()));
+            }
+            None => {}
+        }
+    }
+}
+
+/// Says something in the format of sessions.
+pub(crate) async fn say(stream: &Stream, body: Body) -> io::Result<()> {
+    let packet = Packet {
+        epoch: 0,
+        stamp: Stamp(0),
+        wall_nanos: 0,
+        body,
+    };
+    let mut bytes = BytesMut::new();
+    let encoded = PacketCodec::new().encode(&packet, &mut bytes);
+    encoded.map_err(io::Error::other)?;
+    stream.write_all(&bytes).await
+}
+
+/// The receiving side of a connection.
+pub(crate) struct FrameReader {
+    stream: Arc<Stream>,
+    input: BytesMut,
+}
+
+impl FrameReader {
+    /// Waits for the next frame. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Result<ObjectFrame, String> {
+        loop {
+            match self.try_next()? {
+                Some(frame) => return Ok(frame),
+                None => self.fill().await?,
+            }
+        }
+    }
+
+    /// Returns the next frame if it has arrived completely.
+    pub(crate) fn try_next(&mut self) -> Result<Option<ObjectFrame>, String> {
+        frame::next(&mut self.input).map_err(|error| error.to_string())
+    }
+
+    /// Waits for more bytes. Cancel safe.
+    pub(crate) async fn fill(&mut self) -> Result<(), String> {
+        match timeout(SILENCE, read(&self.stream, &mut self.input)).await {
+            Ok(Ok(0)) => Err("the other side ended it".into()),
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err(format!("the other side said nothing for {SILENCE:?}")),
+        }
+    }
+
+    /// Returns the announced length of the next frame, once its header has arrived.
+    #[cfg(feature = "objects")]
+    pub(crate) fn announced(&self) -> Option<usize> {
+        frame::announced(&self.input)
+    }
+
+    /// Fails if a new handshake would no longer accept the other side's certificate.
+    #[cfg(feature = "objects")]
+    pub(crate) fn check_certificate(&self, transport: &Transport) -> Result<(), String> {
+        let checked = self.stream.check_certificate(transport);
+        checked.map_err(|why| format!("the certificate is no longer accepted: {why}"))
+    }
+}
+
+/// Writes the send queue while `read` handles the incoming frames, until either ends. Returns the
+/// reason, and closes the connection.
+pub(crate) async fn converse<F: Future<Output = Result<(), String>>>(
+    opened: WelcomedConnection,
+    inlet: Inlet,
+    read: impl FnOnce(FrameReader) -> F,
+) -> String {
+    let WelcomedConnection { stream, input } = opened;
+    let stream = Arc::new(stream);
+    let reader = FrameReader {
+        stream: Arc::clone(&stream),
+        input,
+    };
+    let why = tokio::select! {
+        ended = read(reader) => ended.err().unwrap_or_default(),
+        why = inlet.run(Arc::clone(&stream)) => why,
+    };
+    stream.close();
+    why
+}
+
+async fn read(stream: &Stream, input: &mut BytesMut) -> io::Result<usize> {
+    loop {
+        // See `Stream::read_buf`.
+        tokio::task::consume_budget().await;
+        stream.readable().await?;
+        match stream.try_read_buf(input, READ_BYTES) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            read => return read,
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! Serves the requests that read the whole database: backups and summaries.
+//!
+//! Each request runs on a thread of its own, with a read-only connection. A backup begins by
+//! pausing commits and opening a snapshot. The client pauses all servers before it resumes any,
+//! and each server confirms that it was still paused, so all snapshots show the same moment. The
+//! client then fetches one chunk at a time.
+//!
+//! A server never depends on the client: a pause ends after [`PAUSE_MAX`], and a backup is
+//! abandoned after [`IDLE_MAX`] without a request, or before it fills the write-ahead log.
+
+use std::collections::HashMap;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rm_core::access::{Action, Identity, Target};
+use rm_core::id::ResourceKey;
+use rm_txn::KEY_BYTES_MAX;
+
+use super::log::DatabaseSnapshot;
+use super::{ObjectHome, Responder};
+use crate::context::types::OBJECT_TYPE;
+use crate::objects::MARK;
+use crate::objects::wire::pb::backup_step::Kind;
+use crate::objects::wire::pb::failure::Code;
+use crate::objects::wire::pb::maintenance_reply::Reply;
+use crate::objects::wire::{self, pb};
+
+const LOG_TARGET: &str = "rm_net::objects::home::backups";
+
+/// Maximum time for which a backup pauses commits.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Maximum time between two requests of a backup.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+/// How often an idle backup checks whether it must end.
+const POLL: Duration = Duration::from_millis(250);
+/// Maximum number of backups and summaries in progress.
+const READERS_MAX: usize = 8;
+/// Maximum number of requests that wait for one backup.
+const QUEUED_MAX: usize = 4;
+/// Maximum number of keys in a summary.
+const KEYS_MAX: u32 = 100;
+
+type QueuedStep = (pb::BackupStep, Responder);
+
+/// The backups and summaries in progress, by token.
+#[derive(Debug, Default)]
+pub(super) struct DatabaseReaders(Mutex<HashMap<u64, SyncSender<QueuedStep>>>);
+
+impl DatabaseReaders {
+    fn all(&self) -> MutexGuard<'_, HashMap<u64, SyncSender<QueuedStep>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Passes a request to its backup.
+    pub(super) fn forward(&self, step: pb::BackupStep, reply: Responder) {
+        use mpsc::TrySendError::{Disconnected, Full};
+        let backup = self.all().get(&step.token).cloned();
+        let sent = match backup {
+            Some(backup) => backup.try_send((step, reply)),
+            None => Err(Disconnected((step, reply))),
+        };
+        match sent {
+            Ok(()) => {}
+            Err(Full((_, reply))) => reply.fail(Code::TooMany, "the backup is busy"),
+            Err(Disconnected((_, reply))) => {
+                let text = "the server has abandoned the backup: its log has the reason";
+                reply.fail(Code::Withdrawn, text);
+            }
+        }
+    }
+
+    /// Ends all backups.
+    pub(super) fn cancel_all(&self) {
+        self.all().clear();
+    }
+}
+
+/// The reason why a backup or summary ends early.
+struct ReadFailure(Code, String);
+
+impl From<rusqlite::Error> for ReadFailure {
+    fn from(error: rusqlite::Error) -> Self {
+        let text = format!("cannot read the object database: {error}");
+        Self(Code::Unavailable, text)
+    }
+}
+
+fn abandoned(text: impl ToString) -> ReadFailure {
+    ReadFailure(Code::Withdrawn, text.to_string())
+}
+
+/// One backup or summary.
+pub(super) struct DatabaseReader {
+    home: Arc<ObjectHome>,
+    who: Identity,
+    token: u64,
+    steps: Receiver<QueuedStep>,
+    /// The request that is answered next.
+    reply: Option<Responder>,
+}
+
+impl DatabaseReader {
+    /// Starts a thread that answers a request for a backup, or for a summary with that many keys.
+    pub(super) fn spawn(home: Arc<ObjectHome>, who: Identity, keys: Option<u32>, reply: Responder) {
+        let Ok(token) = getrandom::u64() else {
+            return reply.fail(Code::Unavailable, "the system provides no random numbers");
+        };
+        let (sender, steps) = mpsc::sync_channel(QUEUED_MAX);
+        let mut readers = home.readers.all();
+        if readers.len() >= READERS_MAX {
+            drop(readers);
+            return reply.fail(Code::TooMany, "too many backups are in progress");
+        }
+        readers.insert(token, sender);
+        drop(readers);
+        let mut reader = Self {
+            home,
+            who,
+            token,
+            steps,
+            reply: Some(reply),
+        };
+        // If no thread starts, dropping the reader answers the request.
+        let _ = thread::Builder::new()
+            .name("rm-backup".into())
+            .spawn(move || {
+                let result = match keys {
+                    Some(keys) => reader.summarize(keys),
+                    None => reader.back_up(),
+                };
+                if let Err(ReadFailure(code, text)) = result {
+                    tracing::warn!(target: LOG_TARGET, caller = %reader.who, "a backup or summary has failed: {text}");
+                    // A failure between two requests is reported in the answer to the next one.
+                    let next = || Some(reader.steps.recv_timeout(PAUSE_MAX).ok()?.1);
+                    if let Some(reply) = reader.reply.take().or_else(next) {
+                        reply.fail(code, text);
+                    }
+                }
+            });
+    }
+
+    fn answer(&mut self, reply: Reply) {
+        if let Some(responder) = self.reply.take() {
+            responder.send(reply.into());
+        }
+    }
+
+    fn summarize(&mut self, keys: u32) -> Result<(), ReadFailure> {
+        let snapshot = DatabaseSnapshot::open(&self.home.files)?;
+        let keys = snapshot.keys(keys.min(KEYS_MAX))?.into_iter();
+        let keys =
+            keys.filter(|key| authorize(&self.home, &self.who, Action::Inspect, key).is_ok());
+        let status = pb::ObjectsStatus {
+            home: wire::home_out(self.home.id),
+            objects: snapshot.count()?,
+            keys: keys.map(Bytes::from).collect(),
+            suspended: self.home.owners.suspension().unwrap_or_default(),
+        };
+        self.answer(Reply::Status(status));
+        Ok(())
+    }
+
+    fn back_up(&mut self) -> Result<(), ReadFailure> {
+        let (home, who) = (Arc::clone(&self.home), self.who.clone());
+        if let Some(reason) = home.owners.suspension() {
+            return Err(ReadFailure(Code::Unavailable, reason));
+        }
+        let paused = home.files.pause_commits();
+        let until = Instant::now() + PAUSE_MAX;
+        let snapshot = DatabaseSnapshot::open(&home.files)?;
+        self.answer(Reply::Paused(pb::BackupPaused {
+            token: self.token,
+            home: wire::home_out(home.id),
+        }));
+        let step = self.next_step(until);
+        drop(paused);
+        if step?.kind() != Kind::Resume {
+            return Err(abandoned("the backup was cancelled"));
+        }
+        self.answer(Reply::Done(true));
+        tracing::info!(target: "rm::audit", caller = %who, "a backup has begun");
+        let mut sent = pb::BackupChunk::default();
+        let may_read = |key: &[u8]| authorize(&home, &who, Action::Read, key);
+        snapshot.dump(may_read, |rows| self.send_chunk(&mut sent, rows, None))?;
+        let objects = snapshot.count()?;
+        drop(snapshot);
+        self.send_chunk(&mut sent, Bytes::new(), Some(objects))
+    }
+
+    /// Sends the chunk after `sent` when the client asks for it. A client that has missed an
+    /// answer asks for `sent` again.
+    fn send_chunk(
+        &mut self,
+        sent: &mut pb::BackupChunk,
+        rows: Bytes,
+        objects: Option<u64>,
+    ) -> Result<(), ReadFailure> {
+        loop {
+            let step = self.next_step(Instant::now() + IDLE_MAX)?;
+            let is_next = step.number == sent.number + 1;
+            if step.kind() != Kind::Read || !(is_next || step.number == sent.number) {
+                return Err(abandoned("the backup was cancelled"));
+            }
+            if is_next {
+                *sent = pb::BackupChunk {
+                    number: step.number,
+                    rows,
+                    objects,
+                };
+                self.answer(Reply::Chunk(sent.clone()));
+                return Ok(());
+            }
+            self.answer(Reply::Chunk(sent.clone()));
+        }
+    }
+
+    /// Waits for the client's next request, which the caller must answer.
+    fn next_step(&mut self, until: Instant) -> Result<pb::BackupStep, ReadFailure> {
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            let step = match self.steps.recv_timeout(left.min(POLL)) {
+                Ok((step, reply)) => {
+                    self.reply = Some(reply);
+                    Some(step)
+                }
+                Err(RecvTimeoutError::Timeout) if left > POLL => None,
+                Err(RecvTimeoutError::Timeout) => return Err(abandoned("the client timed out")),
+                Err(RecvTimeoutError::Disconnected) => return Err(abandoned("the server stops")),
+            };
+            let log = self.home.files.check().map_err(abandoned)?;
+            if log.bytes > log.limit / 4 * 3 {
+                let text = "the write-ahead log grew too large during the backup: \
+                            back up over a faster connection, or when the server is less busy";
+                return Err(abandoned(text));
+            }
+            if let Some(step) = step {
+                return Ok(step);
+            }
+        }
+    }
+}
+
+impl Drop for DatabaseReader {
+    fn drop(&mut self) {
+        self.home.readers.all().remove(&self.token);
+        let queued = self.steps.try_iter().map(|(_, reply)| reply);
+        for reply in self.reply.take().into_iter().chain(queued) {
+            reply.fail(Code::Withdrawn, "the server has abandoned the backup");
+        }
+    }
+}
+
+/// Checks the current rules for one object. Fencing marks have no values and are not checked.
+fn authorize(
+    home: &ObjectHome,
+    who: &Identity,
+    action: Action,
+    key: &[u8],
+) -> Result<(), ReadFailure> {
+    if key.starts_with(MARK) {
+        return Ok(());
+    }
+    let mut name = [home.node.as_bytes(), b":", key].concat();
+    // After a rename, the name may exceed the limit that rules have.
+    name.truncate(KEY_BYTES_MAX);
+    let name = ResourceKey::new(&name).map_err(abandoned)?;
+    let allowed = home.check(who, action, Target::Resource(OBJECT_TYPE, &name));
+    allowed.map_err(|why| {
+        let text = format!("a backup needs the right to read every object: {why}");
+        ReadFailure(Code::NotAllowed, text)
+    })
+}
+
+impl From<Reply> for pb::response::Answer {
+    fn from(reply: Reply) -> Self {
+        Self::Maintenance(pb::MaintenanceReply { reply: Some(reply) })
+    }
+}

@@ -1,0 +1,585 @@
+//! The thread of a home: it gives inputs to the machine, writes what they write in one go, and then carries out what they want
+//! done.
+//!
+//! All inputs that arrive while the disk is busy form one batch and one synced write. Nothing is
+//! sent before that write is on disk. After a failed write, the state machine is rebuilt from the
+//! disk, as after a crash, and the transactions in flight are refused. A transaction that the
+//! failed write may have committed gets no answer until its outcome is known.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
+use std::hash::RandomState;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use rm_core::access::Identity;
+use rm_txn::{
+    Attempt, Effect, Home, HomeId, Input, Key, Limits, Outcome, Part, PartId, Refusal, Reminder,
+    Request, Standing, TransactionId,
+};
+use tokio::sync::oneshot;
+
+use super::log::{HomeAddress, Log};
+use super::participants::Job;
+use super::submission::WITHIN;
+use super::{ObjectHome, Responder};
+use crate::objects::send_queue::Outlet;
+use crate::objects::wire::{self, pb};
+use crate::sys::clock::stamp_now;
+use crate::sys::executor::AbortOnDrop;
+
+mod batches;
+mod confirmation;
+mod failure;
+mod future_ids;
+pub(super) mod maintenance;
+mod operator;
+
+const LOG_TARGET: &str = "rm_net::objects::home::driver";
+
+/// What was not answered is said again after so long; the pause doubles each time.
+const REMIND: Duration = Duration::from_millis(500);
+const REMIND_MAX: Duration = Duration::from_secs(30);
+/// A disk that failed is tried again after so long.
+const RECOVER: Duration = Duration::from_secs(1);
+
+/// Something for the thread.
+#[derive(Debug)]
+pub(super) enum HomeEvent {
+    Input(Input),
+    Asked(Question, Responder),
+    /// The homes that a transaction waits for are there; or why they are not.
+    Reached(TransactionId, Result<(), String>),
+    /// Another home is at another place than before.
+    Place(HomeId, HomeAddress),
+    /// Another home has called, or was reached.
+    IsBack,
+    /// Queue capacity that is freed when the driver has handled all earlier events.
+    Release(tokio::sync::OwnedSemaphorePermit),
+    /// An event about the database as a whole.
+    Upkeep(maintenance::Upkeep),
+    /// End.
+    Stop(oneshot::Sender<()>),
+}
+
+/// A question of a client or an operator.
+#[derive(Debug)]
+pub(super) enum Question {
+    Run(Submission),
+    Withdraw(TransactionId),
+    Outcome(TransactionId),
+    Read(Vec<Key>),
+    Confirm(pb::Confirmation),
+    Find(pb::Find),
+    Marks(pb::Find, Identity),
+    Maintenance(pb::Maintenance, Identity),
+    Pending,
+    Settle(pb::Settlement),
+}
+
+/// A transaction, with the names of its homes.
+#[derive(Debug)]
+pub(super) struct Submission {
+    pub(super) id: TransactionId,
+    pub(super) parts: BTreeMap<String, Arc<Part>>,
+    pub(super) is_impatient: bool,
+    pub(super) needs_confirmation: bool,
+    pub(super) until: tokio::time::Instant,
+}
+
+/// A transaction that waits for homes which cannot be reached now.
+struct Awaiting {
+    run: Submission,
+    absent: Vec<String>,
+    _calling: AbortOnDrop<()>,
+}
+
+/// A disk that cannot be written.
+struct Broken {
+    why: String,
+    /// When it is tried again.
+    until: Instant,
+    /// Whether the machine knows what is on disk, so that it can be asked.
+    is_readable: bool,
+}
+
+/// Something that is due at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum HomeTimer {
+    Remind(Reminder, Duration),
+    Expire(TransactionId),
+    /// A read has waited long enough.
+    Unread(u64),
+    /// A client has had long enough to confirm this attempt.
+    Unconfirmed(TransactionId, Attempt),
+}
+
+/// The machine, its disk, and all who wait for it.
+pub(super) struct HomeDriver {
+    home: Home,
+    log: Log,
+    face: Weak<ObjectHome>,
+    /// Those who wait for the end of a transaction.
+    clients: HashMap<TransactionId, Vec<Responder>>,
+    /// The machine has yet to hear of these.
+    awaiting: BTreeMap<TransactionId, Awaiting>,
+    reads: HashMap<u64, Responder>,
+    next_read: u64,
+    alarms: BinaryHeap<Reverse<(Instant, HomeTimer)>>,
+    effects: Vec<Effect>,
+    /// Answers that wait for the disk, as effects do.
+    answers: Vec<(Responder, pb::response::Answer)>,
+    /// The parts whose changes participants are making.
+    applying: HashSet<PartId>,
+    /// While the disk cannot be written.
+    broken: Option<Broken>,
+    maintenance: maintenance::MaintenanceState,
+    /// The key from which the tickets of confirmations are derived.
+    tickets: RandomState,
+    future_ids: future_ids::FutureIds,
+}
+
+impl HomeDriver {
+    pub(super) fn new(log: Log, face: Weak<ObjectHome>) -> rusqlite::Result<Self> {
+        let mut effects = Vec::new();
+        let limits = Limits {
+            read_bytes_max: wire::READ_BYTES_MAX,
+            ..Limits::default()
+        };
+        let started = (limits, log.records()?);
+        let home = Home::new(log.id(), log.run(), started, &log, &mut effects);
+        Ok(Self {
+            home,
+            log,
+            face,
+            clients: HashMap::new(),
+            awaiting: BTreeMap::new(),
+            reads: HashMap::new(),
+            next_read: 0,
+            alarms: BinaryHeap::new(),
+            effects,
+            answers: Vec::new(),
+            broken: None,
+            tickets: RandomState::new(),
+            future_ids: future_ids::FutureIds::default(),
+            maintenance: maintenance::MaintenanceState::default(),
+            applying: HashSet::new(),
+        })
+    }
+
+    /// Lets participants make the changes that they had yet to make when the home stopped, or its disk failed.
+    fn finish_jobs(&mut self) {
+        let jobs = self.log.unfinished_jobs();
+        let jobs =
+            jobs.inspect_err(|error| tracing::error!(target: LOG_TARGET, %error, "cannot read what is to be applied"));
+        jobs.into_iter()
+            .flatten()
+            .for_each(|job| self.start_job(job));
+    }
+
+    fn start_job(&mut self, job: Job) {
+        let is_new = match &job {
+            Job::Apply(id, ..) => self.applying.insert(*id),
+            Job::Check(..) => true,
+        };
+        if let Some(face) = self.face.upgrade().filter(|_| is_new) {
+            face.start_job(job);
+        }
+    }
+
+    fn input(&mut self, input: Input) {
+        self.home.input(input, &mut self.log, &mut self.effects);
+    }
+
+    fn take(&mut self, event: HomeEvent) {
+        let Some(event) = self.screen(event) else {
+            return;
+        };
+        if let HomeEvent::Input(Input::Applied(id)) = &event {
+            self.applying.remove(id);
+        }
+        if let Some(broken) = &self.broken {
+            let (why, is_readable) = (broken.why.clone(), broken.is_readable);
+            return self.take_while_broken(event, why, is_readable);
+        }
+        match event {
+            HomeEvent::Input(input) => self.input(input),
+            HomeEvent::Asked(question, reply) => self.on_question(question, reply),
+            HomeEvent::Reached(id, Ok(())) => {
+                if let Some(awaiting) = self.awaiting.remove(&id) {
+                    self.begin(awaiting.run);
+                }
+            }
+            HomeEvent::Reached(id, Err(why)) => {
+                self.withdraw(id, pb::failure::Code::Unavailable, &why);
+            }
+            HomeEvent::Place(home, place) => self.log.note_place(home, &place),
+            HomeEvent::IsBack => self.hurry(),
+            HomeEvent::Release(capacity) => drop(capacity),
+            // The loop and `screen` have handled these.
+            HomeEvent::Stop(_) | HomeEvent::Upkeep(_) => {}
+        }
+    }
+
+    fn on_question(&mut self, question: Question, reply: Responder) {
+        use pb::response::Answer;
+        if let Question::Run(Submission { id, .. }) | Question::Withdraw(id) | Question::Outcome(id) =
+            &question
+            && !self.future_ids.admit(*id, stamp_now().as_nanos())
+        {
+            let text = "too many recent transactions have IDs from the future: synchronize the clocks of clients and servers";
+            return reply.fail(pb::failure::Code::TooMany, text);
+        }
+        let answer = match question {
+            Question::Run(run) => {
+                self.clients.entry(run.id).or_default().push(reply);
+                return self.begin(run);
+            }
+            Question::Read(keys) => {
+                let token = self.next_read;
+                self.next_read += 1;
+                self.reads.insert(token, reply);
+                self.alarm(WITHIN, HomeTimer::Unread(token));
+                return self.input(Input::Read { token, keys });
+            }
+            Question::Withdraw(id) => {
+                let text = "its client gave it up";
+                self.withdraw(id, pb::failure::Code::Withdrawn, text);
+                Answer::Settled(true)
+            }
+            Question::Outcome(id) => self.outcome(id),
+            Question::Find(find) => {
+                let found = self.log.find(&find.prefix, &find.after);
+                let names = self.face.upgrade().map(|face| face.places.names());
+                Answer::Values(wire::values_out(&found, &names.unwrap_or_default()))
+            }
+            Question::Confirm(confirmation) => return self.confirm(&confirmation, reply),
+            Question::Marks(find, who) => {
+                let Some(face) = self.face.upgrade() else {
+                    return;
+                };
+                let marks = self
+                    .log
+                    .marks(&find.after, |key| face.may_see_mark(&who, key));
+                Answer::Values(wire::values_out(&marks, &face.places.names()))
+            }
+            Question::Maintenance(request, who) => {
+                return self.maintenance.queue(request, who, reply);
+            }
+            Question::Pending => Answer::Pending(self.pending()),
+            Question::Settle(settlement) => self.settle(settlement),
+        };
+        self.answers.push((reply, answer));
+    }
+
+    /// Returns what became of a transaction. Where this home has never heard of it, nothing becomes of it from now on: whoever asked may
+    /// rely on that.
+    fn outcome(&mut self, id: TransactionId) -> pb::response::Answer {
+        use pb::response::Answer;
+        let failure = |code, text: &str| Answer::Failure(wire::failure(code, text));
+        let running = || failure(pb::failure::Code::Running, "the transaction is under way");
+        if self.awaiting.contains_key(&id) {
+            return running();
+        }
+        if let Some(coordinator) = self.home.coordinator_of(id) {
+            let names = self.face.upgrade().map(|face| face.places.names());
+            let node = names.and_then(|mut names| names.remove(&coordinator));
+            let text = "it is locked here, and only its coordinator knows how it ends";
+            return Answer::Failure(pb::Failure {
+                node: node.unwrap_or_default(),
+                ..wire::failure(pb::failure::Code::Forgotten, text)
+            });
+        }
+        // First: where it had a part here, that says more than what this home knows as a coordinator.
+        if let Some(version) = self.log.participated(id) {
+            return Answer::Committed(version);
+        }
+        match self.home.standing(id, &self.log) {
+            Standing::Ended(Outcome::Refused(refusal)) => {
+                self.log.refuse(id);
+                failure(pb::failure::Code::Nothing, &refusal.to_string())
+            }
+            // Sums are values, which only the transaction's own client may see.
+            Standing::Ended(Outcome::Committed(version, _)) => Answer::Committed(version),
+            Standing::Ended(outcome) => self.outcome_out(outcome),
+            Standing::Running => running(),
+            Standing::Unknown => {
+                self.log.refuse(id);
+                self.input(Input::Withdraw(id));
+                let text = "this home has not carried out such a transaction";
+                failure(pb::failure::Code::Nothing, text)
+            }
+        }
+    }
+
+    /// Refuses a transaction, unless it is decided. The reason is told where it still waits for homes.
+    fn withdraw(&mut self, id: TransactionId, code: pb::failure::Code, why: &str) {
+        self.input(Input::Withdraw(id));
+        if self.awaiting.remove(&id).is_some() {
+            let replies = self.clients.remove(&id).unwrap_or_default();
+            replies.into_iter().for_each(|reply| reply.fail(code, why));
+        }
+    }
+
+    /// Gives a transaction to the machine, when all of its homes are there.
+    fn begin(&mut self, run: Submission) {
+        let Some(face) = self.face.upgrade() else {
+            return;
+        };
+        if self.awaiting.contains_key(&run.id) {
+            return;
+        }
+        let mut parts = BTreeMap::new();
+        let mut absent = Vec::new();
+        for (node, part) in &run.parts {
+            match face.home_named(node) {
+                Some(home) if parts.insert(home, Arc::clone(part)).is_some() => {
+                    let text = format!("'{node}' and another name mean one home: name it once");
+                    self.input(Input::Withdraw(run.id));
+                    let replies = self.clients.remove(&run.id).unwrap_or_default();
+                    let code = pb::failure::Code::Invalid;
+                    return (replies.into_iter()).for_each(|reply| reply.fail(code, &*text));
+                }
+                Some(_) => {}
+                None => absent.push(node.clone()),
+            }
+        }
+        // What is decided already is told without them.
+        if !absent.is_empty() && self.home.standing(run.id, &self.log) == Standing::Unknown {
+            if self.awaiting.len() >= Limits::default().pending_max {
+                self.input(Input::Withdraw(run.id));
+                let replies = self.clients.remove(&run.id).unwrap_or_default();
+                let (code, text) = (pb::failure::Code::TooMany, Refusal::TooMany.to_string());
+                return (replies.into_iter()).for_each(|reply| reply.fail(code, &*text));
+            }
+            let _calling = face.call_for(run.id, absent.clone(), run.until);
+            let awaiting = Awaiting {
+                run,
+                absent,
+                _calling,
+            };
+            self.awaiting.insert(awaiting.run.id, awaiting);
+            return;
+        }
+        let left = run
+            .until
+            .saturating_duration_since(tokio::time::Instant::now());
+        self.input(Input::Run(Request {
+            id: run.id,
+            parts,
+            is_impatient: run.is_impatient,
+            needs_confirmation: run.needs_confirmation,
+        }));
+        if self.home.is_running(run.id) {
+            self.alarm(left, HomeTimer::Expire(run.id));
+        }
+    }
+
+    fn alarm(&mut self, after: Duration, alarm: HomeTimer) {
+        self.alarms.push(Reverse((Instant::now() + after, alarm)));
+    }
+
+    /// Does what is due by now.
+    fn ring(&mut self) {
+        if self.broken.is_some() {
+            return;
+        }
+        let now = Instant::now();
+        while let Some(Reverse((at, alarm))) = self.alarms.peek().copied()
+            && at <= now
+        {
+            self.alarms.pop();
+            match alarm {
+                HomeTimer::Remind(reminder, pause) => {
+                    if self.home.remind(reminder, &mut self.effects) {
+                        let pause = (2 * pause).min(REMIND_MAX);
+                        self.alarm(pause, HomeTimer::Remind(reminder, pause));
+                    }
+                }
+                HomeTimer::Expire(id) if self.home.is_running(id) => self.expire(id),
+                HomeTimer::Expire(_) => {}
+                HomeTimer::Unconfirmed(id, attempt) => self.input(Input::Unconfirmed(id, attempt)),
+                HomeTimer::Unread(token) => {
+                    if let Some(reply) = self.reads.remove(&token) {
+                        let text = "there was no time left: a transaction has one of the objects";
+                        reply.fail(pb::failure::Code::Withdrawn, text);
+                        self.input(Input::Unread(token));
+                    }
+                }
+            }
+        }
+    }
+
+    /// The time of a transaction is over. Its client hears who has not answered.
+    fn expire(&mut self, id: TransactionId) {
+        let names = self.face.upgrade().map(|face| face.places.names());
+        let names = names.unwrap_or_default();
+        let silent = self.home.silent(id).into_iter();
+        let silent = silent.filter_map(|home| names.get(&home).map(|name| format!("'{name}'")));
+        let silent = silent.collect::<Vec<_>>().join(", ");
+        self.input(Input::Withdraw(id));
+        if silent.is_empty() {
+            return;
+        }
+        let text = format!("there was no time left: {silent} did not answer");
+        let failure = wire::failure(pb::failure::Code::Unavailable, text);
+        let answer = pb::response::Answer::Failure(failure);
+        for reply in self.clients.remove(&id).unwrap_or_default() {
+            self.answers.push((reply, answer.clone()));
+        }
+    }
+
+    /// Says again what was said in vain while a home was away, however long the pause has become.
+    fn hurry(&mut self) {
+        let now = Instant::now();
+        let alarms = std::mem::take(&mut self.alarms).into_iter();
+        let hurried = alarms.map(|Reverse((at, alarm))| match alarm {
+            HomeTimer::Remind(reminder, _) => Reverse((now, HomeTimer::Remind(reminder, REMIND))),
+            HomeTimer::Expire(_) | HomeTimer::Unread(_) | HomeTimer::Unconfirmed(..) => {
+                Reverse((at, alarm))
+            }
+        });
+        self.alarms = hurried.collect();
+    }
+
+    /// Says and tells what waited for the disk.
+    fn carry_out(&mut self) {
+        let Some(face) = self.face.upgrade() else {
+            return;
+        };
+        let mut spoken = Spoken::default();
+        for effect in std::mem::take(&mut self.effects) {
+            match effect {
+                Effect::Send { to, message } => {
+                    let said = wire::message_out((face.id, to), &message);
+                    spoken.extend(face.put_to(to, said));
+                }
+                // A later input of the same batch may have decided the transaction.
+                Effect::AskClient {
+                    transaction,
+                    attempt,
+                } if self.home.awaits_confirmation(transaction) != Some(attempt) => {}
+                Effect::AskClient {
+                    transaction,
+                    attempt,
+                } => {
+                    let answer = self.ask_client(transaction, attempt);
+                    for reply in self.clients.remove(&transaction).unwrap_or_default() {
+                        spoken.extend([reply.put(answer.clone())]);
+                    }
+                }
+                Effect::Tell {
+                    transaction,
+                    outcome,
+                } => {
+                    #[cfg(feature = "metrics")]
+                    crate::telemetry::count_transaction(&outcome);
+                    let answer = self.outcome_out(outcome);
+                    for reply in self.clients.remove(&transaction).unwrap_or_default() {
+                        spoken.extend([reply.put(answer.clone())]);
+                    }
+                }
+                Effect::Values {
+                    token,
+                    seen,
+                    last_deletion,
+                } => {
+                    if let Some(reply) = self.reads.remove(&token) {
+                        let answer = read_out(seen, last_deletion, &face.places.names());
+                        spoken.extend([reply.put(answer)]);
+                    }
+                }
+                Effect::Remind(reminder) => self.alarm(REMIND, HomeTimer::Remind(reminder, REMIND)),
+            }
+        }
+        let answers = self.answers.drain(..);
+        spoken.extend(answers.map(|(reply, answer)| reply.put(answer)));
+        drop(spoken);
+        for job in self.log.take_jobs() {
+            self.start_job(job);
+        }
+        face.note_pending(self.home.pending_count());
+    }
+
+    fn outcome_out(&self, outcome: Outcome) -> pb::response::Answer {
+        use pb::response::Answer;
+        let face = self.face.upgrade();
+        match outcome {
+            Outcome::Committed(version, sums) if sums.is_empty() => Answer::Committed(version),
+            Outcome::Committed(version, sums) => {
+                let names = face.map(|face| face.places.names());
+                let values = wire::values_out(&sums, &names.unwrap_or_default()).values;
+                Answer::Sums(pb::Sums { version, values })
+            }
+            Outcome::Read(seen) => {
+                let names = face.map(|face| face.places.names());
+                Answer::Values(wire::values_out(&seen, &names.unwrap_or_default()))
+            }
+            Outcome::Refused(refusal) => {
+                let mut failure = wire::refusal_out(&refusal);
+                if let Ok(home) = wire::home_in(&failure.home) {
+                    let name = face.and_then(|face| face.places.name_of(home));
+                    failure.node = name.unwrap_or_default();
+                }
+                Answer::Failure(failure)
+            }
+            Outcome::Forgotten => {
+                let text = "it is so old that this home does not know what became of it";
+                Answer::Failure(pb::Failure {
+                    // What the client's clock should say.
+                    number: stamp_now().as_nanos(),
+                    ..wire::failure(pb::failure::Code::Forgotten, text)
+                })
+            }
+        }
+    }
+}
+
+/// The connections over which a batch says something.
+///
+/// A few are written by the home's thread, since that is quicker than to wake their tasks. Of many each is written by its task,
+/// beside the next write to the disk.
+#[derive(Default)]
+struct Spoken {
+    few: Vec<Outlet>,
+}
+
+/// So many are few.
+const FEW: usize = 2;
+
+impl Extend<Outlet> for Spoken {
+    fn extend<I: IntoIterator<Item = Outlet>>(&mut self, outlets: I) {
+        for outlet in outlets {
+            if self.few.iter().any(|known| known.is_same(&outlet)) {
+                continue;
+            }
+            if self.few.len() == FEW {
+                outlet.wake();
+            } else {
+                self.few.push(outlet);
+            }
+        }
+    }
+}
+
+impl Drop for Spoken {
+    fn drop(&mut self) {
+        self.few.iter().for_each(Outlet::write);
+    }
+}
+
+/// Returns the answer to a read.
+fn read_out(
+    seen: Result<Vec<rm_txn::Seen>, Refusal>,
+    last_deletion: rm_txn::Version,
+    names: &BTreeMap<HomeId, String>,
+) -> pb::response::Answer {
+    use pb::response::Answer;
+    match seen {
+        Ok(seen) => Answer::Values(pb::Values {
+            last_deletion: Some(last_deletion),
+            ..wire::values_out(&seen, names)
+        }),
+        Err(why) => Answer::Failure(wire::failure(pb::failure::Code::Invalid, why.to_string())),
+    }
+}

@@ -1,0 +1,73 @@
+//! The driver's main loop: one synced write for each batch of events.
+
+use std::cmp::Reverse;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Instant;
+
+use super::{HomeDriver, HomeEvent};
+
+/// Inputs of one write.
+const BATCH_MAX: usize = 1_024;
+
+impl HomeDriver {
+    /// Works until it is told to stop, or nobody can tell it anything any more.
+    pub(in crate::objects::server) fn run(mut self, inbox: &Receiver<HomeEvent>) {
+        self.carry_out();
+        self.finish_jobs();
+        loop {
+            let first = match self.next(inbox) {
+                Ok(event) => Some(event),
+                Err(RecvTimeoutError::Timeout) => None,
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
+            let mut stopped = None;
+            self.log.begin();
+            // First, so that no read times out after it has been evaluated.
+            self.ring();
+            let rest = if self.home.has_backlog() {
+                0
+            } else {
+                BATCH_MAX
+            };
+            for event in first.into_iter().chain(inbox.try_iter().take(rest)) {
+                if let HomeEvent::Stop(done) = event {
+                    stopped = Some(done);
+                    break;
+                }
+                self.take(event);
+                if self.log.is_batch_full() {
+                    break;
+                }
+            }
+            match self.log.commit() {
+                Ok(()) => self.carry_out(),
+                Err(error) => self.on_failure(&error),
+            }
+            // Only between batches: within one, the write that ends the failure would not be synced.
+            if (self.broken.as_ref()).is_some_and(|broken| broken.until <= Instant::now()) {
+                self.recover();
+            }
+            self.maintain();
+            if let Some(done) = stopped {
+                drop(self);
+                let _ = done.send(());
+                return;
+            }
+        }
+    }
+
+    fn next(&self, inbox: &Receiver<HomeEvent>) -> Result<HomeEvent, RecvTimeoutError> {
+        if self.home.has_backlog() && self.broken.is_none() {
+            return Ok(HomeEvent::Input(rm_txn::Input::Resume));
+        }
+        let alarm = self.alarms.peek().map(|Reverse((at, _))| *at);
+        let due = match &self.broken {
+            Some(broken) => Some(broken.until),
+            None => alarm,
+        };
+        match due {
+            Some(at) => inbox.recv_timeout(at.saturating_duration_since(Instant::now())),
+            None => inbox.recv().map_err(|_| RecvTimeoutError::Disconnected),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The exchange in which a client confirms a fenced transaction.
+
+use std::hash::BuildHasher as _;
+use std::time::Duration;
+
+use rm_txn::{Attempt, Input, TransactionId};
+
+use super::{HomeDriver, HomeTimer};
+use crate::objects::server::Responder;
+use crate::objects::wire::{self, pb};
+
+/// Maximum time for which objects stay locked while their client is asked to confirm.
+///
+/// It is shorter than the time that a read waits, so a suspended client fails no read.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
+
+impl HomeDriver {
+    /// Starts waiting for a confirmation, and returns the answer that asks for it.
+    pub(super) fn ask_client(
+        &mut self,
+        id: TransactionId,
+        attempt: Attempt,
+    ) -> pb::response::Answer {
+        self.alarm(CONFIRM_WITHIN, HomeTimer::Unconfirmed(id, attempt));
+        pb::response::Answer::Prepared(pb::Confirmation {
+            id: Some(wire::id_out(id)),
+            attempt: Some(wire::attempt_out(attempt)),
+            ticket: self.tickets.hash_one((id, attempt)),
+        })
+    }
+
+    /// Commits the confirmed attempt, or tells the client to submit the transaction again.
+    pub(super) fn confirm(&mut self, confirmation: &pb::Confirmation, reply: Responder) {
+        let attempt = wire::attempt_in(confirmation.attempt);
+        let id = confirmation.id.as_ref().map(wire::id_in).filter(|id| {
+            confirmation.ticket == self.tickets.hash_one((id, attempt))
+                && self.home.awaits_confirmation(*id) == Some(attempt)
+        });
+        let Some(id) = id else {
+            return reply.fail(pb::failure::Code::Nothing, "the attempt is over");
+        };
+        self.clients.entry(id).or_default().push(reply);
+        self.input(Input::Confirm(id, attempt));
+    }
+}

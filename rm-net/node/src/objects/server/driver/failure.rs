@@ -1,0 +1,176 @@
+//! A disk that fails: who hears what, and how the home begins anew.
+
+use std::time::Instant;
+
+use rm_txn::{Effect, HomeId, Input, Known, Message, Outcome, Refusal, Say, TransactionId};
+
+use super::{Broken, HomeDriver, HomeEvent, Question, RECOVER};
+use crate::objects::server::Responder;
+use crate::objects::wire::{self, pb};
+
+const LOG_TARGET: &str = "rm_net::objects::home::driver::failure";
+
+/// Maximum number of requests that wait for one transaction whose outcome is unknown.
+const WAITING_MAX: usize = 8;
+
+impl HomeDriver {
+    /// Handles an event while the disk cannot be written.
+    pub(super) fn take_while_broken(&mut self, event: HomeEvent, why: String, is_readable: bool) {
+        use pb::failure::Code::Unavailable;
+        match event {
+            HomeEvent::Asked(Question::Outcome(id), reply) if self.log.in_doubt().contains(id) => {
+                reply.fail(Unavailable, format!("its outcome is not known yet: {why}"));
+            }
+            HomeEvent::Asked(
+                question @ (Question::Read(_) | Question::Outcome(_) | Question::Pending),
+                reply,
+            ) if is_readable => self.on_question(question, reply),
+            HomeEvent::Asked(question @ Question::Maintenance(..), reply) => {
+                self.on_question(question, reply);
+            }
+            // The attempt ended with the failure. The repeated request gets the outcome.
+            HomeEvent::Asked(Question::Confirm(_), reply) => {
+                reply.fail(pb::failure::Code::Nothing, why)
+            }
+            HomeEvent::Asked(Question::Run(run), reply) => self.fail(run.id, vec![reply], &why),
+            HomeEvent::Asked(_, reply) => reply.fail(Unavailable, why),
+            HomeEvent::Input(Input::Message { from, message })
+                if matches!(message.say, Say::Lock { .. }) =>
+            {
+                let why = why.into();
+                self.refuse_lock(from, message, Refusal::Unavailable { why });
+            }
+            // Participants keep objects locked until they learn how a transaction ended.
+            HomeEvent::Input(Input::Message { from, message })
+                if is_readable && self.log.in_doubt().may_answer(&message.say) =>
+            {
+                self.input(Input::Message { from, message });
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a failed write. None of the batch's messages and answers has been sent.
+    pub(super) fn on_failure(&mut self, error: &rusqlite::Error) {
+        tracing::error!(target: LOG_TARGET, %error, "cannot write to the database of objects: transactions fail until the disk works again");
+        let why = self.cannot_write(error);
+        for effect in std::mem::take(&mut self.effects) {
+            match effect {
+                Effect::Send { to, message } if matches!(message.say, Say::Locked { .. }) => {
+                    let why = why.as_str().into();
+                    self.refuse_lock(to, message, Refusal::Unavailable { why });
+                }
+                _ => {}
+            }
+        }
+        self.broken = Some(Broken {
+            why,
+            until: Instant::now(),
+            is_readable: false,
+        });
+        self.recover();
+    }
+
+    pub(super) fn cannot_write(&self, error: &rusqlite::Error) -> String {
+        let face = self.face.upgrade();
+        let node = face.as_ref().map_or("", |face| &face.node);
+        format!("the home '{node}' cannot write to its disk: {error}")
+    }
+
+    /// Tells the coordinator of a part at once that it cannot be kept, rather than letting it wait in vain.
+    pub(super) fn refuse_lock(&self, coordinator: HomeId, message: Message, refusal: Refusal) {
+        if let Some(face) = self.face.upgrade() {
+            let say = Say::Refused(refusal);
+            let message = Message { say, ..message };
+            let said = wire::message_out((face.id, coordinator), &message);
+            face.say_to(coordinator, said);
+        }
+    }
+
+    /// Tells the clients of a transaction that it was refused, unless it was committed before the
+    /// disk failed. While its outcome is unknown the clients keep waiting, and a client that times
+    /// out reports an unknown outcome.
+    pub(super) fn fail(&mut self, id: TransactionId, replies: Vec<Responder>, why: &str) {
+        use pb::response::Answer;
+        if replies.is_empty() {
+            return;
+        }
+        let failure = |code, text| Answer::Failure(wire::failure(code, text));
+        let known = self.log.known(id).ok();
+        let answer = match known.filter(|_| !self.log.in_doubt().contains(id)) {
+            Some(Known::Committed(version, sums)) => {
+                self.outcome_out(Outcome::Committed(version, sums))
+            }
+            Some(Known::Nothing | Known::Refused) => {
+                failure(pb::failure::Code::Unavailable, why.to_owned())
+            }
+            Some(Known::Forgotten) => self.outcome_out(Outcome::Forgotten),
+            None => {
+                let waiting = self.clients.entry(id).or_default();
+                waiting.extend(replies);
+                waiting.drain(..waiting.len().saturating_sub(WAITING_MAX));
+                return;
+            }
+        };
+        replies
+            .into_iter()
+            .for_each(|reply| reply.send(answer.clone()));
+    }
+
+    /// Begins anew with what is on disk. Until that can be written, it is only read.
+    pub(super) fn recover(&mut self) {
+        let Some(why) = self.broken.as_ref().map(|broken| broken.why.clone()) else {
+            return;
+        };
+        // First, because this write settles the outcome of the failed one.
+        let begun = self.log.next_run();
+        let clients = self.clients.iter_mut();
+        let clients = clients.map(|(id, replies)| (*id, std::mem::take(replies)));
+        for (id, replies) in clients.collect::<Vec<_>>() {
+            self.fail(id, replies, &why);
+        }
+        for (_, reply) in self.reads.drain() {
+            reply.fail(pb::failure::Code::Unavailable, why.clone());
+        }
+        for (reply, answer) in self.answers.drain(..) {
+            let note = match answer {
+                pb::response::Answer::Settled(_) => "; the request may still take effect",
+                _ => "",
+            };
+            reply.fail(pb::failure::Code::Unavailable, format!("{why}{note}"));
+        }
+        self.awaiting.clear();
+        self.effects.clear();
+        let records = self.log.records();
+        let is_readable = records.is_ok();
+        let failed = match records {
+            Ok(records) => {
+                let answered = self.clients.extract_if(|_, waiting| waiting.is_empty());
+                let refused = answered.map(|(id, _)| id);
+                let former = self.home.clone();
+                let run = self.log.run();
+                let effects = &mut self.effects;
+                self.home = former.restart(run, (records, refused), &self.log, effects);
+                self.alarms.clear();
+                begun.err()
+            }
+            Err(error) => Some(error),
+        };
+        if let Some(error) = failed {
+            // Nobody is told anything before what they answer can be kept.
+            self.effects.clear();
+            self.broken = Some(Broken {
+                why: self.cannot_write(&error),
+                until: Instant::now() + RECOVER,
+                is_readable,
+            });
+            return;
+        }
+        self.broken = None;
+        self.carry_out();
+        self.finish_jobs();
+        if let Some(face) = self.face.upgrade() {
+            face.greet();
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! Work on the database as a whole: suspension, periodic checks, and operators' commands.
+//!
+//! [`screen`](HomeDriver::screen) sees each event before the state machine does. Everything that
+//! writes outside of a batch is deferred to [`maintain`](HomeDriver::maintain).
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use rm_core::access::Identity;
+use rm_txn::{HomeId, Input, Message, Refusal, Say, TransactionId};
+
+use super::{Broken, HomeDriver, HomeEvent, Question};
+use crate::objects::server::log::OwnerRecord;
+use crate::objects::server::owners::PEER_TIMEOUT;
+use crate::objects::server::{ObjectHome, Responder};
+use crate::objects::wire::pb::failure::Code;
+use crate::objects::wire::pb::maintenance::Request;
+use crate::objects::wire::pb::maintenance_reply::Reply;
+use crate::objects::wire::pb::response::Answer;
+use crate::objects::wire::{self, pb};
+
+const LOG_TARGET: &str = "rm_net::objects::home::driver::maintenance";
+
+/// How often the versions that this server and its peers have reached are saved for witnesses.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// An event about the database as a whole.
+#[derive(Debug)]
+pub(in crate::objects::server) enum Upkeep {
+    /// A second has passed.
+    Tick,
+    /// The peers have answered the first call, or have timed out.
+    PeersMet,
+    /// A peer has introduced itself.
+    Introduced {
+        node: String,
+        home: HomeId,
+        generation: Option<u64>,
+        /// The database that the peer knows under this server's name.
+        expected: Option<OwnerRecord>,
+    },
+}
+
+/// The driver's state for maintenance.
+#[derive(Default)]
+pub(super) struct MaintenanceState {
+    queued: Vec<(pb::Maintenance, Identity, Responder)>,
+    /// Requests that wait for [`Upkeep::PeersMet`]. The capacity of their connections bounds them.
+    held: Vec<HomeEvent>,
+    held_since: Option<Instant>,
+    has_met_peers: bool,
+    /// Transactions that are refused, unless the disk shows after this batch that they committed.
+    refused: Vec<(TransactionId, Responder)>,
+    /// The message for clients while the objects are suspended.
+    suspension: Option<String>,
+    /// The reason for a suspension and the generation of its witness, until they are on disk.
+    unsaved: Option<(String, u64)>,
+    is_tick_due: bool,
+    saved_at: Option<Instant>,
+}
+
+impl MaintenanceState {
+    /// Defers a request until the current batch is on disk.
+    pub(super) fn queue(&mut self, request: pb::Maintenance, who: Identity, reply: Responder) {
+        self.queued.push((request, who, reply));
+    }
+}
+
+impl HomeDriver {
+    /// Suspends the objects, or ends the suspension if there is no reason.
+    pub(in crate::objects::server) fn set_suspension(&mut self, reason: Option<&str>) {
+        let Some(face) = self.face.upgrade() else {
+            return;
+        };
+        let node = &face.node;
+        let message = reason.map(|reason| {
+            format!(
+                "the objects of '{node}' are suspended because {reason}: start the server on its \
+                 own data directory, restore a backup, or accept the loss with \
+                 'rmctl objects accept {node}'"
+            )
+        });
+        if let Some(message) = message.as_ref() {
+            tracing::error!(target: LOG_TARGET, "{message}");
+        }
+        face.set_suspension(self.log.generation(), message.clone());
+        self.maintenance.suspension = message;
+    }
+
+    /// Handles the events that the state machine must not see, and returns the others.
+    pub(super) fn screen(&mut self, event: HomeEvent) -> Option<HomeEvent> {
+        let state = &mut self.maintenance;
+        let must_wait = !state.has_met_peers && self.home.version() == 0;
+        match event {
+            HomeEvent::Upkeep(upkeep) => self.on_upkeep(upkeep),
+            HomeEvent::Asked(Question::Run(_) | Question::Read(_), _) if must_wait => {
+                state.held_since.get_or_insert_with(Instant::now);
+                state.held.push(event);
+            }
+            HomeEvent::Asked(Question::Outcome(id), reply)
+                if state.suspension.is_some() || self.log.may_have_missed(id) =>
+            {
+                let text = "the transaction may be older than this server's object database";
+                let unknown = Answer::Failure(wire::failure(Code::Forgotten, text));
+                let answer = match self.broken.is_none().then(|| self.outcome(id)) {
+                    Some(Answer::Failure(failure)) if failure.code() == Code::Nothing => unknown,
+                    answer => answer.unwrap_or(unknown),
+                };
+                self.answers.push((reply, answer));
+            }
+            event if state.suspension.is_some() => return self.screen_suspended(event),
+            event => {
+                if let HomeEvent::Input(Input::Message { from, message }) = &event {
+                    self.witness(*from, message);
+                }
+                return Some(event);
+            }
+        }
+        None
+    }
+
+    /// Records the version that a message proves its sender to have on disk.
+    fn witness(&mut self, from: HomeId, message: &Message) {
+        let is_writable = self.broken.is_none();
+        let version = match message.say {
+            Say::Commit { version } if is_writable => {
+                self.log.note_acknowledged(version);
+                Some(version)
+            }
+            Say::Locked { version, .. } | Say::Commit { version } => Some(version),
+            Say::Done if is_writable => self.log.owed_version(from, message.attempt),
+            _ => None,
+        };
+        if let Some((version, face)) = version.zip(self.face.upgrade()) {
+            face.owners.on_version(from, version);
+        }
+    }
+
+    fn screen_suspended(&mut self, event: HomeEvent) -> Option<HomeEvent> {
+        let why = self.maintenance.suspension.clone().unwrap_or_default();
+        match event {
+            HomeEvent::Asked(Question::Run(run), reply)
+                if !self.home.is_running(run.id) && !self.awaiting.contains_key(&run.id) =>
+            {
+                // The withdrawal keeps a delayed duplicate from committing after an acceptance.
+                self.input(Input::Withdraw(run.id));
+                self.maintenance.refused.push((run.id, reply));
+            }
+            HomeEvent::Asked(
+                Question::Read(_) | Question::Find(_) | Question::Marks(..),
+                reply,
+            ) => {
+                reply.fail(Code::Unavailable, why);
+            }
+            // An outdated database would tell participants to abort what it has forgotten. They
+            // repeat their messages until they get an answer.
+            HomeEvent::Input(Input::Message { from, message }) => {
+                if matches!(message.say, Say::Lock { .. }) {
+                    self.refuse_lock(from, message, Refusal::Unavailable { why: why.into() });
+                }
+            }
+            event => return Some(event),
+        }
+        None
+    }
+
+    fn on_upkeep(&mut self, upkeep: Upkeep) {
+        match upkeep {
+            Upkeep::Tick => {
+                self.maintenance.is_tick_due = true;
+                let since = self.maintenance.held_since;
+                if since.is_some_and(|since| since.elapsed() >= PEER_TIMEOUT) {
+                    self.release_held();
+                }
+            }
+            Upkeep::PeersMet => self.release_held(),
+            Upkeep::Introduced {
+                node,
+                home,
+                generation,
+                expected,
+            } => {
+                let face = self.face.upgrade();
+                let record = face.and_then(|it| it.owners.on_introduction(&node, home, generation));
+                if let Some(record) = record.filter(|_| self.broken.is_none()) {
+                    self.log.note_owner(&node, record);
+                }
+                let witness = format!("the server '{node}'");
+                if let Some(expected) = expected
+                    && let Ok(Some(reason)) = self.log.contradiction(expected, &witness)
+                {
+                    if self.maintenance.suspension.is_none() {
+                        self.set_suspension(Some(&reason));
+                    }
+                    self.maintenance.unsaved = Some((reason, expected.generation));
+                }
+            }
+        }
+    }
+
+    fn release_held(&mut self) {
+        self.maintenance.has_met_peers = true;
+        self.maintenance.held_since = None;
+        for event in std::mem::take(&mut self.maintenance.held) {
+            self.take(event);
+        }
+    }
+
+    /// Does the deferred work, between two batches.
+    pub(super) fn maintain(&mut self) {
+        for (id, reply) in std::mem::take(&mut self.maintenance.refused) {
+            let why = self.maintenance.suspension.clone().unwrap_or_default();
+            self.fail(id, vec![reply], &why);
+        }
+        if let Some((reason, generation)) = &self.maintenance.unsaved
+            && self.broken.is_none()
+            && self.log.suspend(reason, *generation).is_ok()
+        {
+            self.maintenance.unsaved = None;
+        }
+        if !self.maintenance.is_tick_due && self.maintenance.queued.is_empty() {
+            return;
+        }
+        let Some(face) = self.face.upgrade() else {
+            return;
+        };
+        if std::mem::take(&mut self.maintenance.is_tick_due) {
+            self.on_tick(&face);
+        }
+        for (request, who, reply) in std::mem::take(&mut self.maintenance.queued) {
+            let result = match request.request {
+                Some(Request::Accept(accept)) => self.accept(&who, &accept.reason),
+                Some(Request::Forget(forget)) => self.forget_server(&face, &who, &forget),
+                _ => {
+                    let text = "this version of rmd does not know the question";
+                    Err((Code::Invalid, text.into()))
+                }
+            };
+            match result {
+                Ok(is_changed) => reply.send(Reply::Done(is_changed).into()),
+                Err((code, text)) => reply.fail(code, text),
+            }
+        }
+    }
+
+    fn on_tick(&mut self, face: &ObjectHome) {
+        let pending = self.home.pending().map(|view| view.transaction);
+        let oldest = pending.chain(self.awaiting.keys().copied());
+        let oldest = oldest.map(|id| id.stamp).min();
+        // Relaxed: the first value is only reported, and the second only limits the rate of ticks.
+        face.oldest_stamp
+            .store(oldest.unwrap_or(u64::MAX), Ordering::Relaxed);
+        face.is_tick_queued.store(false, Ordering::Relaxed);
+        if self.broken.is_some() {
+            return;
+        }
+        if let Err(fault) = face.files.check() {
+            return self.on_failure(&fault.into());
+        }
+        let saved_at = self.maintenance.saved_at.get_or_insert_with(Instant::now);
+        if saved_at.elapsed() >= SAVE_INTERVAL {
+            *saved_at = Instant::now();
+            self.log.write_witness();
+            self.log.begin();
+            for (node, record) in face.owners.take_unsaved() {
+                self.log.note_owner(&node, record);
+            }
+            if let Err(error) = self.log.commit() {
+                self.on_failure(&error);
+            }
+        }
+    }
+
+    /// Begins a new generation, so that the database replaces the one that witnesses remember.
+    /// Returns `true` if the objects were suspended.
+    fn accept(&mut self, who: &Identity, reason: &str) -> Result<bool, (Code, String)> {
+        self.check_writable()?;
+        let accepted = self.log.accept();
+        accepted.map_err(|error| (Code::Unavailable, self.cannot_write(&error)))?;
+        tracing::warn!(target: "rm::audit", caller = %who, reason, "object database accepted");
+        let was_suspended = self.maintenance.suspension.is_some();
+        self.maintenance.unsaved = None;
+        self.set_suspension(None);
+        // The state machine reads the new version, and the peers learn the new generation.
+        self.broken = Some(Broken {
+            why: "an operator has accepted the server's object database: try again".into(),
+            until: Instant::now(),
+            is_readable: false,
+        });
+        self.recover();
+        Ok(was_suspended)
+    }
+
+    /// Deletes the records of a scrapped server. Returns `true` if there were any.
+    fn forget_server(
+        &mut self,
+        face: &ObjectHome,
+        who: &Identity,
+        forget: &pb::ForgetServer,
+    ) -> Result<bool, (Code, String)> {
+        let (own, node) = (&face.node, &forget.node);
+        self.check_writable()?;
+        if face.home_named(node).is_some() {
+            return Err((
+                Code::Rejected,
+                format!("'{node}' is running: stop it first"),
+            ));
+        }
+        let names = face.places.names();
+        let is_named = |home: &HomeId| names.get(home) == Some(node);
+        let waiting = (self.home.pending())
+            .find(|view| is_named(&view.coordinator) || view.waits_for.iter().any(is_named));
+        if let Some(view) = waiting {
+            let text = format!(
+                "at '{own}', transaction {} still waits for '{node}': end it with 'rmctl txn settle'",
+                view.transaction
+            );
+            return Err((Code::Rejected, text));
+        }
+        let forgotten = self.log.forget_server(node);
+        forgotten.map_err(|error| (Code::Unavailable, self.cannot_write(&error)))?;
+        let reason = &forget.reason;
+        tracing::warn!(target: "rm::audit", caller = %who, node, reason, "server forgotten");
+        face.owners.forget(node);
+        Ok(face.places.forget(node))
+    }
+
+    fn check_writable(&self) -> Result<(), (Code, String)> {
+        let broken = self.broken.as_ref();
+        broken.map_or(Ok(()), |it| Err((Code::Unavailable, it.why.clone())))
+    }
+}

@@ -1,0 +1,127 @@
+//! The answers of a home to operators, and the settling of transactions.
+
+use std::collections::BTreeMap;
+
+use rm_txn::{HomeId, Input, Message, PendingView, Role, Say, TransactionId};
+
+use super::{Awaiting, HomeDriver};
+use crate::objects::wire::{self, pb};
+use crate::sys::clock::stamp_now;
+
+/// Transactions of one answer.
+const PENDING_SHOWN: usize = 1_000;
+
+impl HomeDriver {
+    pub(super) fn pending(&self) -> pb::PendingList {
+        let names = self
+            .face
+            .upgrade()
+            .map(|face| face.places.names())
+            .unwrap_or_default();
+        let own = names.get(&self.home.id()).cloned().unwrap_or_default();
+        let awaiting = self.awaiting.values().map(|awaiting| awaiting.entry(&own));
+        let views = self.home.pending().map(|view| entry_out(view, &names));
+        let entries: Vec<_> = awaiting.chain(views).take(PENDING_SHOWN).collect();
+        let omitted = self.awaiting.len() + self.home.pending_count() - entries.len();
+        pb::PendingList {
+            entries,
+            omitted: omitted as u64,
+        }
+    }
+
+    /// An operator says what became of a transaction, where whoever knows it is gone for good.
+    pub(super) fn settle(&mut self, settlement: pb::Settlement) -> pb::response::Answer {
+        use pb::response::Answer;
+        let nothing = |text: &str| Answer::Failure(wire::failure(pb::failure::Code::Nothing, text));
+        let Some(transaction) = settlement.id.as_ref().map(wire::id_in) else {
+            return nothing("no transaction is named");
+        };
+        let (pending, reason) = (self.home.pending(), &*settlement.reason);
+        let of_it: Vec<_> = pending
+            .filter(|view| view.transaction == transaction)
+            .collect();
+        let (from, view, say) = if let Ok(gone) = wire::home_in(&settlement.gone) {
+            let view = of_it.iter().find(|view| view.waits_for.contains(&gone));
+            let Some(view) = view.filter(|view| view.role == Role::Committed) else {
+                return nothing("that home owes this one no answer about it");
+            };
+            (gone, view, Say::Done)
+        } else {
+            let Some(view) = of_it.iter().find(|view| view.role == Role::Prepared) else {
+                return nothing("this home does not wait for the outcome of such a transaction");
+            };
+            let version = match settlement.version {
+                0 => self.home.version() + 1,
+                known => known,
+            };
+            let say = if settlement.is_committed {
+                Say::Commit { version }
+            } else {
+                Say::Unlock
+            };
+            (view.coordinator, view, say)
+        };
+        tracing::warn!(target: "rm::audit", %transaction, ?say, reason, "settled by an operator");
+        let message = Message {
+            transaction,
+            attempt: view.attempt,
+            over: rm_txn::Attempt::default(),
+            say,
+        };
+        self.input(Input::Message { from, message });
+        Answer::Settled(true)
+    }
+}
+
+impl Awaiting {
+    /// As operators see it, at the home of that name.
+    fn entry(&self, own: &str) -> pb::PendingEntry {
+        let part = self.run.parts.get(own);
+        let steps = part.into_iter().flat_map(|part| &part.steps);
+        let parts = self.run.parts.values();
+        let label = parts.map(|part| part.label.to_string()).next();
+        pb::PendingEntry {
+            id: Some(wire::id_out(self.run.id)),
+            role: pb::pending_entry::Role::Collecting.into(),
+            coordinator_node: own.into(),
+            keys: steps.map(|step| wire::key_out(&step.key)).collect(),
+            waits_for: self.absent.clone(),
+            label: label.unwrap_or_default(),
+            age_nanos: age(self.run.id),
+            ..pb::PendingEntry::default()
+        }
+    }
+}
+
+/// For how long a transaction has been there, by the clocks of its client and of this home.
+fn age(id: TransactionId) -> u64 {
+    stamp_now().as_nanos().saturating_sub(id.stamp)
+}
+
+fn entry_out(view: PendingView, names: &BTreeMap<HomeId, String>) -> pb::PendingEntry {
+    use pb::pending_entry::Role as Out;
+    let name = |home: &HomeId| names.get(home).cloned().unwrap_or_else(|| home.to_string());
+    let role = match view.role {
+        Role::Collecting => Out::Collecting,
+        Role::Committed => Out::Committed,
+        Role::Waiting => Out::Waiting,
+        Role::Prepared => Out::Prepared,
+        Role::Applying => Out::Applying,
+    };
+    pb::PendingEntry {
+        id: Some(wire::id_out(view.transaction)),
+        role: role.into(),
+        coordinator: wire::home_out(view.coordinator),
+        coordinator_node: name(&view.coordinator),
+        keys: view.keys.iter().map(wire::key_out).collect(),
+        waits_for: view.waits_for.iter().map(name).collect(),
+        waits_for_ids: view
+            .waits_for
+            .iter()
+            .map(|home| wire::home_out(*home))
+            .collect(),
+        behind: view.behind.map(wire::id_out),
+        label: view.label.to_string(),
+        age_nanos: age(view.transaction),
+    }
+}

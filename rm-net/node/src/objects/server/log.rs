@@ -1,0 +1,506 @@
+//! The database of a home: its objects, and the records of its transactions, in one SQLite file. Only this
+//! module knows SQLite.
+//!
+//! All that is written between [`Log::begin`] and [`Log::commit`] is one synced write: it is there whole after a crash, or not
+//! at all. The first error of the disk is kept, and `commit` reports it; until then the methods of [`Storage`] go on with what
+//! they have, and nothing of that counts.
+//!
+//! SQLite appends a commit to its write-ahead log and then syncs the log. If that fails, this
+//! process keeps seeing the old state, but the next start may recover the commit. The next
+//! successful write overwrites the failed one, and until then its outcome is unknown ([`InDoubt`]).
+//!
+//! | table | has |
+//! |---|---|
+//! | `meta` | format, identity, run, the highest version, the horizon below which outcomes were forgotten |
+//! | `objects` | key, version, value; of a lock's mark, the token as its version |
+//! | `parts` | the parts of others' transactions, until all attempts up to theirs are over |
+//! | `commits` | this home's transactions that are committed, while a participant owes an answer |
+//! | `outcomes` | the last million transactions that were committed |
+//! | `over` | for each coordinator, the attempt below which all are over |
+//! | `places` | where other homes were seen last |
+//! | `owners` | which database each other server name has |
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use prost::Message as _;
+use rm_txn::{
+    Attempt, CommitRecord, HomeId, InDoubt, Part, PartId, PartRecord, PartState, Records,
+    TransactionId, Version,
+};
+use rusqlite::ffi::SQLITE_CANTOPEN;
+use rusqlite::types::FromSql;
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params, Row, params};
+
+pub(super) use self::dump::DatabaseSnapshot;
+use self::files::Checkpoints;
+pub(super) use self::files::DatabaseFiles;
+use self::identity::Lineage;
+pub(super) use self::identity::{OwnerRecord, ServerName};
+use super::participants::{Job, Participants};
+use crate::data_dir::LockedDir;
+use crate::objects::wire::{self, pb};
+
+/// The file in the data directory.
+pub(crate) const FILE: &str = "objects.db";
+const FORMAT: i64 = 1;
+/// From 1970 to 2020.
+const TO_2020: Duration = Duration::from_secs(1_577_836_800);
+
+const SCHEMA: &str = "
+    CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS objects (key BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS parts (
+        coordinator BLOB, stamp INTEGER, client INTEGER, run INTEGER NOT NULL, number INTEGER NOT NULL, state INTEGER NOT NULL,
+        part BLOB, version INTEGER, PRIMARY KEY (coordinator, stamp, client)) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS commits (
+        run INTEGER, number INTEGER, stamp INTEGER NOT NULL, client INTEGER NOT NULL, version INTEGER NOT NULL,
+        owed BLOB NOT NULL, PRIMARY KEY (run, number)) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS outcomes (
+        place INTEGER PRIMARY KEY, stamp INTEGER NOT NULL, client INTEGER NOT NULL, version INTEGER NOT NULL);
+    CREATE INDEX IF NOT EXISTS outcomes_by_id ON outcomes (stamp, client);
+    CREATE TABLE IF NOT EXISTS over (coordinator BLOB PRIMARY KEY, run INTEGER NOT NULL, number INTEGER NOT NULL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS places (home BLOB PRIMARY KEY, node TEXT NOT NULL, address TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS owners (
+        node TEXT PRIMARY KEY, home BLOB NOT NULL, generation INTEGER NOT NULL, version INTEGER NOT NULL) WITHOUT ROWID;
+";
+
+/// The version of a transaction that was refused: no committed one has it.
+const REFUSED: Version = 0;
+
+/// States of parts on disk.
+const PREPARED: i64 = 0;
+const DONE: i64 = 1;
+/// Whoever keeps the objects has yet to make the changes.
+const APPLYING: i64 = 2;
+
+/// The open database.
+#[derive(Debug)]
+pub(crate) struct Log {
+    database: Connection,
+    pub(super) files: Arc<DatabaseFiles>,
+    checkpoints: Checkpoints,
+    lineage: Lineage,
+    id: HomeId,
+    run: u64,
+    /// The highest stamp of the outcomes that were forgotten.
+    horizon: u64,
+    /// The number of those that are kept.
+    outcomes: i64,
+    /// An upper bound for the versions of all deletions.
+    last_deletion: Version,
+    /// The total size of the values that the current batch has loaded.
+    loaded: std::cell::Cell<usize>,
+    /// The first error since the last [`begin`](Self::begin).
+    failed: RefCell<Option<rusqlite::Error>>,
+    is_writing: bool,
+    participants: Participants,
+    /// What they are to do once this write is on disk.
+    jobs: Vec<Job>,
+    /// The transactions that this write commits.
+    decided: Vec<TransactionId>,
+    in_doubt: InDoubt,
+    /// The lock on the directory, unless the node holds it. Released after the database is closed.
+    pub(super) dir_lock: Option<LockedDir>,
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        if self.database.is_autocommit() {
+            self.refresh_witness();
+        }
+        self.prepare_to_close();
+    }
+}
+
+/// The place where another home was seen last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct HomeAddress {
+    pub(crate) node: String,
+    pub(crate) address: String,
+}
+
+// SQLite has signed numbers of 64 bits, and so have these columns: the bits are kept.
+const fn out(number: u64) -> i64 {
+    number.cast_signed()
+}
+
+fn number(row: &Row<'_>, column: usize) -> rusqlite::Result<u64> {
+    Ok(row.get::<_, i64>(column)?.cast_unsigned())
+}
+
+fn home(bytes: &[u8]) -> HomeId {
+    // What is no identity is that of nobody.
+    HomeId(bytes.try_into().map_or(0, u128::from_be_bytes))
+}
+
+fn transaction(row: &Row<'_>, column: usize) -> rusqlite::Result<TransactionId> {
+    Ok(TransactionId {
+        stamp: number(row, column)?,
+        client: number(row, column + 1)?,
+    })
+}
+
+fn attempt(row: &Row<'_>, column: usize) -> rusqlite::Result<Attempt> {
+    Ok(Attempt {
+        run: number(row, column)?,
+        number: number(row, column + 1)?,
+    })
+}
+
+impl Log {
+    /// Opens the database in that directory, or makes it. Every opening begins another run.
+    pub(crate) fn open(
+        dir: &Path,
+        fresh: HomeId,
+        participants: Participants,
+    ) -> rusqlite::Result<Self> {
+        let files = DatabaseFiles::prepare(dir).map_err(|error| failure(SQLITE_CANTOPEN, error))?;
+        let has_log = files.has_log();
+        let mut log = Self {
+            database: files.connect()?,
+            files: Arc::new(files),
+            checkpoints: Checkpoints::default(),
+            lineage: Lineage::default(),
+            dir_lock: None,
+            id: fresh,
+            run: 0,
+            horizon: 0,
+            outcomes: 0,
+            last_deletion: 0,
+            loaded: std::cell::Cell::new(0),
+            failed: RefCell::default(),
+            is_writing: false,
+            participants,
+            jobs: Vec::new(),
+            decided: Vec::new(),
+            in_doubt: InDoubt::default(),
+        };
+        log.load(has_log)?;
+        Ok(log)
+    }
+
+    fn load(&mut self, has_log: bool) -> rusqlite::Result<()> {
+        // After a failed sync, recovery may have read a commit that exists only in the page cache,
+        // and syncing the log again would not write it. A checkpoint copies it and syncs the copy.
+        let checkpoint = "PRAGMA wal_checkpoint(FULL)";
+        match self.database.query_row(checkpoint, [], |_| Ok(())) {
+            Err(error) if !is_out_of_space(&error) => return Err(error),
+            _ => {}
+        }
+        self.database.execute_batch(SCHEMA)?;
+        let format = self.meta::<i64>("format")?;
+        if let Some(later) = format.filter(|format| *format > FORMAT) {
+            let what = format!("it has format {later}, of a later version of rmd: start that one");
+            return Err(failure(SQLITE_CANTOPEN, what));
+        }
+        if !has_log {
+            self.check_complete()?;
+        }
+        self.load_identity(format.is_none())?;
+        self.load_outcomes()?;
+        self.next_run()?;
+        self.checkpoint();
+        Ok(())
+    }
+
+    /// Begins another run, on disk. Repairs the write-ahead log first, if necessary.
+    pub(crate) fn next_run(&mut self) -> rusqlite::Result<()> {
+        let result = self.write_next_run();
+        self.files.note_write(&result);
+        result
+    }
+
+    fn write_next_run(&mut self) -> rusqlite::Result<()> {
+        if !self.database.is_autocommit() {
+            // The rollback of a failed write failed as well.
+            self.database.execute_batch("ROLLBACK")?;
+        }
+        let was_repaired = self.repair_files()?;
+        let former = self.meta::<i64>("run")?.unwrap_or(0);
+        // By the clock too: where an older copy of the database was restored, the runs that it does not know of are not used again.
+        let clock = i64::try_from(since_2020().as_millis()).unwrap_or(0);
+        let run = clock.max(former + 1);
+        self.set_meta("run", run)?;
+        self.run = run.cast_unsigned();
+        self.in_doubt.on_synced_write();
+        if was_repaired {
+            self.checkpoint();
+        }
+        Ok(())
+    }
+
+    /// Returns the transactions whose commit failed but may be found by the next start.
+    pub(crate) const fn in_doubt(&self) -> &InDoubt {
+        &self.in_doubt
+    }
+
+    pub(crate) const fn id(&self) -> HomeId {
+        self.id
+    }
+
+    pub(crate) const fn run(&self) -> u64 {
+        self.run
+    }
+
+    fn meta<T: FromSql>(&self, name: &str) -> rusqlite::Result<Option<T>> {
+        let mut statement = self
+            .database
+            .prepare_cached("SELECT value FROM meta WHERE name = ?")?;
+        statement.query_row([name], |row| row.get(0)).optional()
+    }
+
+    fn set_meta(&self, name: &str, value: impl rusqlite::ToSql) -> rusqlite::Result<()> {
+        let mut statement = self
+            .database
+            .prepare_cached("INSERT OR REPLACE INTO meta VALUES (?, ?)")?;
+        statement.execute(params![name, value]).map(drop)
+    }
+
+    /// Returns a number from `meta`, or 0 if there is none.
+    fn meta_number(&self, name: &str) -> rusqlite::Result<u64> {
+        Ok(self.meta::<i64>(name)?.unwrap_or(0).cast_unsigned())
+    }
+
+    fn delete_meta(&self, name: &str) -> rusqlite::Result<()> {
+        let sql = "DELETE FROM meta WHERE name = ?";
+        self.database.execute(sql, [name]).map(drop)
+    }
+
+    /// Runs `f` as one synced write, between two batches.
+    fn atomically(
+        &mut self,
+        f: impl FnOnce(&mut Self) -> rusqlite::Result<()>,
+    ) -> rusqlite::Result<()> {
+        self.files.check()?;
+        self.database.execute_batch("BEGIN IMMEDIATE")?;
+        let result = f(self).and_then(|()| self.database.execute_batch("COMMIT"));
+        if !self.database.is_autocommit() {
+            let _ = self.database.execute_batch("ROLLBACK");
+        }
+        result
+    }
+
+    /// Returns what a home needs to know when it starts.
+    pub(crate) fn records(&self) -> rusqlite::Result<Records> {
+        let mut parts = self
+            .database
+            .prepare("SELECT coordinator, stamp, client, run, number, state, part FROM parts")?;
+        let parts = parts.query_map([], |row| {
+            let state = match row.get::<_, i64>(5)? {
+                PREPARED => PartState::Prepared(Arc::new(part_of(&row.get::<_, Vec<u8>>(6)?)?)),
+                APPLYING => PartState::Applying(Arc::new(part_of(&row.get::<_, Vec<u8>>(6)?)?)),
+                _ => PartState::Done,
+            };
+            Ok(PartRecord {
+                id: PartId {
+                    coordinator: home(&row.get::<_, Vec<u8>>(0)?),
+                    transaction: transaction(row, 1)?,
+                },
+                attempt: attempt(row, 3)?,
+                state,
+            })
+        })?;
+        let mut commits = self
+            .database
+            .prepare("SELECT run, number, stamp, client, version, owed FROM commits")?;
+        let commits = commits.query_map([], |row| {
+            Ok(CommitRecord {
+                attempt: attempt(row, 0)?,
+                transaction: transaction(row, 2)?,
+                version: number(row, 4)?,
+                owed: row.get::<_, Vec<u8>>(5)?.chunks(16).map(home).collect(),
+            })
+        })?;
+        let mut over = self
+            .database
+            .prepare("SELECT coordinator, run, number FROM over")?;
+        let over = over.query_map([], |row| {
+            Ok((home(&row.get::<_, Vec<u8>>(0)?), attempt(row, 1)?))
+        })?;
+        Ok(Records {
+            version: self.meta::<i64>("version")?.unwrap_or(0).cast_unsigned(),
+            parts: parts.collect::<rusqlite::Result<_>>()?,
+            commits: commits.collect::<rusqlite::Result<_>>()?,
+            over: over.collect::<rusqlite::Result<_>>()?,
+        })
+    }
+
+    /// Begins a write. It costs nothing where nothing is written.
+    pub(crate) fn begin(&mut self) {
+        self.loaded.set(0);
+        self.failed.take();
+    }
+
+    /// Returns what participants are to do now that the last write is on disk.
+    pub(super) fn take_jobs(&mut self) -> Vec<Job> {
+        std::mem::take(&mut self.jobs)
+    }
+
+    /// Returns what they had yet to do when the home stopped.
+    pub(super) fn unfinished_jobs(&self) -> rusqlite::Result<Vec<Job>> {
+        let sql = "SELECT coordinator, stamp, client, version, part FROM parts WHERE state = ?";
+        let mut jobs = self.database.prepare(sql)?;
+        let jobs = jobs.query_map([APPLYING], |row| {
+            let id = PartId {
+                coordinator: home(&row.get::<_, Vec<u8>>(0)?),
+                transaction: transaction(row, 1)?,
+            };
+            let part = part_of(&row.get::<_, Vec<u8>>(4)?)?;
+            Ok(Job::Apply(id, number(row, 3)?, Arc::new(part)))
+        })?;
+        jobs.collect()
+    }
+
+    /// Commits and syncs the current write.
+    ///
+    /// After an error, reads show none of the write, but it may have reached the disk: see
+    /// [`in_doubt`](Self::in_doubt). A successful [`next_run`](Self::next_run) discards it.
+    pub(crate) fn commit(&mut self) -> rusqlite::Result<()> {
+        let is_writing = std::mem::take(&mut self.is_writing);
+        let decided = std::mem::take(&mut self.decided);
+        let mut result = self.failed.take().map_or(Ok(()), Err);
+        if is_writing && result.is_ok() {
+            result = self.commit_checked(decided);
+        }
+        if result.is_err() {
+            self.jobs.clear();
+        }
+        if result.is_err() && !self.database.is_autocommit() {
+            // Where even that fails, the next opening of a write does.
+            let _ = self.database.execute_batch("ROLLBACK");
+        }
+        result
+    }
+
+    fn commit_checked(&mut self, decided: Vec<TransactionId>) -> rusqlite::Result<()> {
+        let log = self.files.check()?;
+        let exclusive = self.files.pause_commits();
+        let result = self.database.execute_batch("COMMIT");
+        if result.as_ref().is_err_and(|error| !is_out_of_space(error)) {
+            self.in_doubt.on_failed_write(decided);
+        }
+        drop(exclusive);
+        result.inspect(|()| self.checkpoint_if_due(log.bytes))
+    }
+
+    fn note<T: Default>(&self, result: rusqlite::Result<T>) -> T {
+        result.unwrap_or_else(|error| {
+            self.failed.borrow_mut().get_or_insert(error);
+            T::default()
+        })
+    }
+
+    fn write(&mut self, sql: &str, params: impl Params) {
+        if self.failed.borrow().is_some() {
+            return;
+        }
+        let written = (|| {
+            if !self.is_writing {
+                self.database.execute_batch("BEGIN IMMEDIATE")?;
+                self.is_writing = true;
+            }
+            self.database.prepare_cached(sql)?.execute(params)
+        })();
+        self.note(written);
+    }
+
+    fn one<T: Default>(
+        &self,
+        sql: &str,
+        params: impl Params,
+        f: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Option<T> {
+        let found = self
+            .database
+            .prepare_cached(sql)
+            .and_then(|mut statement| statement.query_row(params, f).optional());
+        self.note(found)
+    }
+
+    /// Returns where other homes were seen last.
+    pub(crate) fn places(&self) -> rusqlite::Result<Vec<(HomeId, HomeAddress)>> {
+        let mut places = self
+            .database
+            .prepare("SELECT home, node, address FROM places")?;
+        let places = places.query_map([], |row| {
+            let place = HomeAddress {
+                node: row.get(1)?,
+                address: row.get(2)?,
+            };
+            Ok((home(&row.get::<_, Vec<u8>>(0)?), place))
+        })?;
+        places.collect()
+    }
+
+    /// Notes where another home is.
+    pub(crate) fn note_place(&mut self, home: HomeId, place: &HomeAddress) {
+        self.write(
+            "INSERT OR REPLACE INTO places VALUES (?, ?, ?)",
+            params![home.0.to_be_bytes(), place.node, place.address],
+        );
+    }
+}
+
+/// Returns `true` if the call that just failed found no space for a write.
+///
+/// The commit record is written last, so it is incomplete in that case. A sync that finds no space
+/// has a different error code.
+fn is_out_of_space(error: &rusqlite::Error) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded};
+    let cause = io::Error::last_os_error().kind();
+    error.sqlite_error().is_some_and(|error| {
+        let is_write = error.extended_code == rusqlite::ffi::SQLITE_IOERR_WRITE;
+        error.code == ErrorCode::DiskFull
+            || (is_write && matches!(cause, FileTooLarge | QuotaExceeded))
+    })
+}
+
+/// Returns an error that is handled like one of SQLite with that code.
+fn failure(code: std::ffi::c_int, text: impl ToString) -> rusqlite::Error {
+    rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(code), Some(text.to_string()))
+}
+
+/// Returns the time since 2020, or zero if the clock is set to an earlier year.
+fn since_2020() -> Duration {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH + TO_2020);
+    since.unwrap_or_default()
+}
+
+/// Returns a random identity for a new database.
+pub(super) fn fresh_id() -> io::Result<HomeId> {
+    let mut random = [0; 16];
+    getrandom::fill(&mut random).map_err(io::Error::other)?;
+    Ok(HomeId(u128::from_be_bytes(random)))
+}
+
+fn part_of(bytes: &[u8]) -> rusqlite::Result<Part> {
+    let part = pb::Part::decode(bytes).map_err(wire::BadFrame::from);
+    part.and_then(wire::part_in).map_err(|error| {
+        let kind = rusqlite::types::Type::Blob;
+        rusqlite::Error::FromSqlConversionFailure(6, kind, Box::new(error))
+    })
+}
+
+fn homes_out(homes: &BTreeSet<HomeId>) -> Vec<u8> {
+    homes.iter().flat_map(|home| home.0.to_be_bytes()).collect()
+}
+
+mod dump;
+mod files;
+mod find;
+mod identity;
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "only the command-line tools use it"
+)]
+pub(crate) mod offline;
+mod outcomes;
+mod storage;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,376 @@
+//! The identity of the database, and the checks that it is the one that its server should have.
+//!
+//! A database records the name of its server. Two kinds of witnesses remember which database a
+//! name had, as an [`OwnerRecord`]: the other object servers, and the file `objects.json` in the
+//! data directory. A database that contradicts a witness is *suspended* until an operator accepts
+//! it. Accepting or restoring a database begins a new *generation*, which overrules all witnesses
+//! of earlier generations.
+//!
+//! Whenever a database may have missed transactions, its versions skip ahead to the current time
+//! in microseconds. No earlier database can have reached that number, because versions rise by
+//! one for each transaction.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::{Duration, UNIX_EPOCH};
+
+use rm_txn::{Attempt, HomeId, TransactionId, Version};
+use rusqlite::params;
+use serde::{Deserialize, Serialize};
+
+use super::{FILE, Log, home, number, out, since_2020};
+use crate::sys::clock::stamp_now;
+use crate::sys::durable::{publish, stage_private};
+
+const LOG_TARGET: &str = "rm_net::objects::home::log::identity";
+
+/// The file that remembers the database of a data directory.
+const WITNESS: &str = "objects.json";
+/// How far versions skip if the clock is behind them.
+const VERSIONS_SKIPPED: Version = 1_000_000_000;
+/// The entry of `meta` with the versions that were skipped because the database is a copy.
+const SKIPPED: &str = "skipped";
+/// Maximum number of ranges in [`SKIPPED`]. Each copy adds one, and the oldest is dropped.
+const SKIPPED_RANGES_MAX: usize = 16;
+/// How far a client's clock may be ahead for its lost transactions to be reported as unknown.
+const CLOCK_MARGIN: Duration = Duration::from_secs(10);
+
+/// The database that a witness last knew under a server name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct OwnerRecord {
+    pub(crate) home: HomeId,
+    pub(crate) generation: u64,
+    /// A version that the database is known to have reached.
+    pub(crate) version: Version,
+}
+
+/// An [`OwnerRecord`] in JSON.
+#[derive(Deserialize, Serialize)]
+struct WitnessFile {
+    database: String,
+    generation: u64,
+    version: Version,
+}
+
+/// The name under which a server opens its database.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ServerName<'a> {
+    pub(crate) name: &'a str,
+    /// Whether the name is the host name, which may change between starts of a container.
+    pub(crate) is_default: bool,
+    /// The previous name, if the operator has renamed the server.
+    pub(crate) renamed_from: Option<&'a str>,
+}
+
+/// The parts of a database's history that are kept in memory.
+#[derive(Debug, Default)]
+pub(super) struct Lineage {
+    generation: u64,
+    /// Transactions with an earlier stamp may have been committed by another database.
+    complete_since: u64,
+    /// The record that this process last wrote to [`WITNESS`].
+    witnessed: Option<OwnerRecord>,
+}
+
+impl Log {
+    /// Reads the identity, or stores the one that the database was opened with.
+    pub(super) fn load_identity(&mut self, is_new: bool) -> rusqlite::Result<()> {
+        self.lineage.generation = self.meta_number("generation")?;
+        self.lineage.complete_since = self.meta_number("complete_since")?;
+        if let Some(known) = self.meta::<Vec<u8>>("home")? {
+            self.id = home(&known);
+            return Ok(());
+        }
+        self.atomically(|log| {
+            log.set_meta("format", super::FORMAT)?;
+            log.set_meta("home", log.id.0.to_be_bytes())?;
+            if is_new {
+                // Only queries use this bound, so a client with a slow clock can still commit.
+                return log.set_complete_since(Duration::ZERO);
+            }
+            // A database that has data but no identity was prepared for a restore.
+            tracing::warn!(target: LOG_TARGET, "the object database was restored: later changes are lost");
+            log.begin_generation()
+        })
+    }
+
+    /// Returns the server name that the database records, if the server may not replace it.
+    pub(crate) fn other_owner(&self, server: ServerName<'_>) -> rusqlite::Result<Option<String>> {
+        let Some(owner) = self.meta::<String>("node")? else {
+            return Ok(None);
+        };
+        if owner == server.name {
+            return Ok(None);
+        }
+        let follows_host = server.is_default && self.meta("node_is_default")? == Some(true);
+        if !follows_host && server.renamed_from != Some(&owner) {
+            return Ok(Some(owner));
+        }
+        let name = server.name;
+        tracing::warn!(target: LOG_TARGET, "the server was renamed: the objects {owner}:KEY are now {name}:KEY");
+        Ok(None)
+    }
+
+    /// Records the server's name, and compares the database with what its directory remembers.
+    pub(crate) fn claim(&mut self, server: ServerName<'_>) -> rusqlite::Result<()> {
+        let witnessed = self.read_witness();
+        let file = self.file_identity();
+        self.atomically(|log| {
+            log.set_meta("node", server.name)?;
+            log.set_meta("node_is_default", server.is_default)?;
+            if let Some(record) = witnessed {
+                log.compare(record, "the data directory")?;
+            }
+            if log
+                .meta::<String>("file")?
+                .is_some_and(|known| known != file)
+            {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    "the object database is a copy, and lacks any changes that the original has \
+                     made since; versions skip ahead so that none repeats"
+                );
+                let mut skipped = log.skipped()?;
+                skipped.insert(0, log.skip_ahead()?);
+                skipped.truncate(SKIPPED_RANGES_MAX);
+                log.set_meta(SKIPPED, ranges_out(&skipped))?;
+            }
+            log.set_meta("file", &file)
+        })?;
+        self.write_witness();
+        Ok(())
+    }
+
+    /// Returns text that differs between the database file and its copies. An inode number alone
+    /// is reused as soon as the original is deleted.
+    fn file_identity(&self) -> String {
+        let Ok(file) = fs::metadata(self.files.dir().join(FILE)) else {
+            return String::new();
+        };
+        let created = file.created().ok();
+        let created = created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        format!("{} {}", file.ino(), created.unwrap_or_default().as_nanos())
+    }
+
+    /// Returns how the database contradicts what `witness` remembers, if it does.
+    pub(crate) fn contradiction(
+        &self,
+        known: OwnerRecord,
+        witness: &str,
+    ) -> rusqlite::Result<Option<String>> {
+        let own = self.owner_record()?;
+        let is_behind = known.generation > own.generation
+            || known.version > own.version
+            || self.skipped()?.iter().any(|it| it.contains(&known.version));
+        let found = if own.generation > known.generation {
+            return Ok(None);
+        } else if own.home != known.home {
+            "another object database"
+        } else if is_behind {
+            "a newer state of the object database"
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(format!("{witness} remembers {found}")))
+    }
+
+    /// Returns the versions that only an original of this database can have reached.
+    fn skipped(&self) -> rusqlite::Result<Vec<Range<Version>>> {
+        let text = self.meta::<String>(SKIPPED)?;
+        let ranges = text.and_then(|text| serde_json::from_str(&text).ok());
+        Ok(ranges.unwrap_or_default())
+    }
+
+    /// Records in the current write that this database acknowledges a commit with `version`.
+    ///
+    /// The coordinator will remember that version, so it must not contradict the database. It
+    /// otherwise would if an operator has settled the part, or if the database was moved while
+    /// the part was prepared.
+    pub(crate) fn note_acknowledged(&mut self, version: Version) {
+        let sql = "INSERT OR REPLACE INTO meta VALUES (?, ?)";
+        if version > self.note(self.meta_number("version")) {
+            return self.write(sql, params!["version", out(version)]);
+        }
+        let mut skipped = self.note(self.skipped());
+        if let Some(range) = skipped.iter_mut().find(|it| it.contains(&version)) {
+            range.start = version + 1;
+            self.write(sql, params![SKIPPED, ranges_out(&skipped)]);
+        }
+    }
+
+    /// Returns the version of a committed attempt that `participant` has yet to acknowledge.
+    pub(crate) fn owed_version(&self, participant: HomeId, attempt: Attempt) -> Option<Version> {
+        let sql = "SELECT version, owed FROM commits WHERE run = ? AND number = ?";
+        let (version, owed) = self.one(sql, [out(attempt.run), out(attempt.number)], |row| {
+            Ok((number(row, 0)?, row.get::<_, Vec<u8>>(1)?))
+        })?;
+        let is_owed = owed.chunks(16).any(|id| home(id) == participant);
+        is_owed.then_some(version)
+    }
+
+    fn compare(&self, known: OwnerRecord, witness: &str) -> rusqlite::Result<()> {
+        let reason = self.contradiction(known, witness)?;
+        reason.map_or(Ok(()), |reason| self.suspend(&reason, known.generation))
+    }
+
+    /// Records that the database contradicts a witness of that generation.
+    pub(crate) fn suspend(&self, reason: &str, generation: u64) -> rusqlite::Result<()> {
+        let highest = generation.max(self.meta_number("contradicted")?);
+        self.set_meta("contradicted", out(highest))?;
+        self.set_meta("suspended", reason)
+    }
+
+    /// Returns why the database is suspended.
+    pub(crate) fn suspension(&self) -> rusqlite::Result<Option<String>> {
+        self.meta("suspended")
+    }
+
+    /// Makes this database the one of its server name, whatever witnesses remember. The caller
+    /// must rebuild the state machine afterwards.
+    pub(crate) fn accept(&mut self) -> rusqlite::Result<()> {
+        let before = self.lineage.generation;
+        let accepted = self.atomically(Self::begin_generation);
+        accepted.inspect_err(|_| self.lineage.generation = before)?;
+        self.write_witness();
+        Ok(())
+    }
+
+    fn begin_generation(&mut self) -> rusqlite::Result<()> {
+        let known = self
+            .meta_number("contradicted")?
+            .max(self.lineage.generation);
+        self.lineage.generation = micros_since_2020().max(known.saturating_add(1));
+        self.set_meta("generation", out(self.lineage.generation))?;
+        self.delete_meta("suspended")?;
+        self.delete_meta(SKIPPED)?;
+        self.set_meta("file", self.file_identity())?;
+        self.skip_ahead().map(drop)
+    }
+
+    /// Skips the versions and outcomes that a lost state may have had. Returns those versions.
+    fn skip_ahead(&mut self) -> rusqlite::Result<Range<Version>> {
+        let (last, clock) = (self.meta_number("version")?, micros_since_2020());
+        let next = match clock > last {
+            true => clock,
+            false => last.saturating_add(VERSIONS_SKIPPED),
+        };
+        self.set_meta("version", out(next))?;
+        self.horizon = self.meta_number("horizon")?.max(stamp_now().as_nanos());
+        self.set_meta("horizon", out(self.horizon))?;
+        self.set_complete_since(CLOCK_MARGIN)?;
+        Ok(last.saturating_add(1)..next)
+    }
+
+    fn set_complete_since(&mut self, margin: Duration) -> rusqlite::Result<()> {
+        let since = stamp_now().as_nanos() + margin.as_secs() * 1_000_000_000;
+        self.lineage.complete_since = since;
+        self.set_meta("complete_since", out(since))
+    }
+
+    /// Returns `true` if an earlier database of this server may have committed the transaction.
+    pub(crate) const fn may_have_missed(&self, id: TransactionId) -> bool {
+        id.stamp < self.lineage.complete_since
+    }
+
+    pub(crate) const fn generation(&self) -> u64 {
+        self.lineage.generation
+    }
+
+    fn owner_record(&self) -> rusqlite::Result<OwnerRecord> {
+        Ok(OwnerRecord {
+            home: self.id,
+            generation: self.lineage.generation,
+            version: self.meta_number("version")?,
+        })
+    }
+
+    fn read_witness(&self) -> Option<OwnerRecord> {
+        let bytes = fs::read(self.files.dir().join(WITNESS)).ok()?;
+        let file: WitnessFile = serde_json::from_slice(&bytes).ok()?;
+        Some(OwnerRecord {
+            home: HomeId(u128::from_str_radix(&file.database, 16).ok()?),
+            generation: file.generation,
+            version: file.version,
+        })
+    }
+
+    /// Updates [`WITNESS`] between two writes. A suspended database leaves the file alone, so that
+    /// the right database is recognized when it is put back.
+    pub(crate) fn write_witness(&mut self) {
+        let (Ok(None), Ok(record)) = (self.suspension(), self.owner_record()) else {
+            return;
+        };
+        if self.lineage.witnessed == Some(record) || self.files.check().is_err() {
+            return;
+        }
+        let file = WitnessFile {
+            database: format!("{:032x}", record.home.0),
+            generation: record.generation,
+            version: record.version,
+        };
+        let path = self.files.dir().join(WITNESS);
+        let text = serde_json::to_vec(&file).map_err(std::io::Error::from);
+        let staged = text.and_then(|text| stage_private(&path, &text));
+        match staged.and_then(|()| publish(&path)) {
+            Ok(()) => self.lineage.witnessed = Some(record),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "cannot write {}", path.display())
+            }
+        }
+    }
+
+    /// Updates [`WITNESS`] if this process has written it before.
+    pub(super) fn refresh_witness(&mut self) {
+        if self.lineage.witnessed.is_some() {
+            self.write_witness();
+        }
+    }
+
+    /// Returns the database that each other server is known to have.
+    pub(crate) fn owners(&self) -> rusqlite::Result<BTreeMap<String, OwnerRecord>> {
+        // Earlier versions have recorded their peers in `places` only.
+        let sql = "SELECT node, home, generation, version FROM owners UNION ALL
+                   SELECT node, home, 0, 0 FROM places
+                   WHERE address != '' AND node NOT IN (SELECT node FROM owners)";
+        let mut owners = self.database.prepare(sql)?;
+        let owners = owners.query_map([], |row| {
+            let record = OwnerRecord {
+                home: home(&row.get::<_, Vec<u8>>(1)?),
+                generation: number(row, 2)?,
+                version: number(row, 3)?,
+            };
+            Ok((row.get(0)?, record))
+        })?;
+        owners.collect()
+    }
+
+    /// Records the database of another server in the current write.
+    pub(crate) fn note_owner(&mut self, node: &str, record: OwnerRecord) {
+        let home = record.home.0.to_be_bytes();
+        self.write("DELETE FROM owners WHERE home = ?", [home]);
+        self.write(
+            "INSERT OR REPLACE INTO owners VALUES (?, ?, ?, ?)",
+            params![node, home, out(record.generation), out(record.version)],
+        );
+    }
+
+    /// Deletes all records of another server, between two writes.
+    pub(crate) fn forget_server(&mut self, node: &str) -> rusqlite::Result<()> {
+        self.atomically(|log| {
+            let database = &log.database;
+            database.execute("DELETE FROM places WHERE node = ?", [node])?;
+            database.execute("DELETE FROM owners WHERE node = ?", [node])?;
+            Ok(())
+        })
+    }
+}
+
+fn ranges_out(ranges: &[Range<Version>]) -> String {
+    serde_json::to_string(ranges).unwrap_or_default()
+}
+
+fn micros_since_2020() -> u64 {
+    u64::try_from(since_2020().as_micros()).unwrap_or(0)
+}

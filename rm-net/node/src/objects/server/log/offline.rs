@@ -1,0 +1,427 @@
+//! Changes to the data directory of a stopped server: restoring a backup, and renaming.
+//!
+//! A restore builds the new database in a subdirectory and moves it into place when it is
+//! complete. The restored database gets a new identity, so that no server takes its answers for
+//! those of the lost one.
+//!
+//! A backup has the state that all of its servers had on disk at one moment, as after a power
+//! failure. A prepared part is therefore committed exactly if its coordinator's copy has the
+//! commit record, which a coordinator keeps until every participant has applied its part.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use prost::Message as _;
+use rm_process::FixedPath;
+use rm_txn::{Attempt, HomeId, PartState, Storage as _, Version};
+use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params_from_iter};
+use thiserror::Error;
+
+use super::dump::{TableRows, quoted};
+use super::files::{FILES, NEEDS_LOG};
+use super::{FILE, Log, ServerName, fresh_id, since_2020};
+use crate::data_dir::LockedDir;
+use crate::error::StartError;
+use crate::objects::server::{Change, Participant, Participants, Rejected};
+use crate::sys::durable::{create_private, create_private_dir, found, sync_dir};
+
+/// The subdirectory in which a restore builds the database.
+const STAGING: &str = "restoring";
+/// Maximum number of lost changes whose keys are reported.
+const LOST_KEYS_MAX: usize = 100;
+
+/// The reason why a data directory was not changed.
+#[derive(Debug, Error)]
+pub enum OfflineError {
+    /// The directory cannot be opened or locked.
+    #[error(transparent)]
+    Directory(#[from] StartError),
+    /// A file operation failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// A database operation failed.
+    #[error(transparent)]
+    Database(#[from] rusqlite::Error),
+    /// The input or the directory does not allow the change. Contains the reason.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// The result of a restore.
+#[derive(Debug, Default)]
+pub struct RestoreReport {
+    /// The number of objects in the restored database.
+    pub objects: u64,
+    /// The number of transactions that were in flight and are now committed.
+    pub committed: u64,
+    /// The number of transactions that were in flight and are now aborted.
+    pub aborted: u64,
+    /// The number of transactions that stay prepared because their coordinator is not in the backup.
+    pub undecided: u64,
+    /// The other object servers that the restored database knows.
+    pub peers: Vec<String>,
+    /// The directory to which the previous database was moved.
+    pub replaced: Option<PathBuf>,
+    /// The number of objects that differed in the previous database, and the first of their keys.
+    pub lost: Option<(u64, Vec<Vec<u8>>)>,
+}
+
+/// A restore in progress. Dropping it leaves the server's database unchanged.
+#[derive(Debug)]
+pub struct Restore {
+    name: String,
+    staging: PathBuf,
+    /// The coordinators whose records are in the backup.
+    coordinators: BTreeSet<HomeId>,
+    commits: BTreeMap<(HomeId, Attempt), Version>,
+    database: Option<Connection>,
+    dir: LockedDir,
+}
+
+impl Restore {
+    /// Locks the data directory, and prepares to restore the server `name` into it.
+    ///
+    /// # Errors
+    /// Fails if the directory is in use, belongs to another server, or has a database and `replace`
+    /// is `false`.
+    pub fn begin(dir: &Path, name: &str, replace: bool) -> Result<Self, OfflineError> {
+        let dir = LockedDir::take(FixedPath::new(dir))?;
+        if !replace && dir.file(FILE).exists() {
+            let text = "it already has an object database: add --force to replace that";
+            return Err(OfflineError::Refused(text.into()));
+        }
+        let staging = dir.file(STAGING);
+        found(fs::remove_dir_all(&staging))?;
+        create_private_dir(&staging)?;
+        let restore = Self {
+            name: name.into(),
+            staging,
+            coordinators: BTreeSet::new(),
+            commits: BTreeMap::new(),
+            database: None,
+            dir,
+        };
+        restore.check_name().map(|()| restore)
+    }
+
+    /// Declares that the backup has all records of the database `home`.
+    pub fn add_coordinator(&mut self, home: HomeId) {
+        self.coordinators.insert(home);
+    }
+
+    /// Adds a chunk from the server `name`, whose database was `home`.
+    ///
+    /// # Errors
+    /// Fails if the chunk is damaged or cannot be inserted.
+    pub fn add_chunk(
+        &mut self,
+        name: &str,
+        home: HomeId,
+        chunk: &[u8],
+    ) -> Result<(), OfflineError> {
+        let damaged = || OfflineError::Refused("the backup is damaged".into());
+        let rows = TableRows::decode(chunk).map_err(|_| damaged())?;
+        if rows.columns.is_empty() {
+            return Err(damaged());
+        }
+        let each_row = rows.cells.chunks_exact(rows.columns.len());
+        for row in each_row.clone().filter(|_| rows.table == "commits") {
+            let number = |name| {
+                let column = rows.columns.iter().position(|column| column == name);
+                let integer = column.and_then(|column| row[column].integer);
+                integer.map(i64::cast_unsigned).ok_or_else(damaged)
+            };
+            let attempt = Attempt {
+                run: number("run")?,
+                number: number("number")?,
+            };
+            self.commits.insert((home, attempt), number("version")?);
+        }
+        if name != self.name {
+            return Ok(());
+        }
+        let columns: Vec<_> = rows.columns.iter().map(|name| quoted(name)).collect();
+        let (table, values) = (quoted(&rows.table), vec!["?"; columns.len()].join(", "));
+        let sql = format!(
+            "INSERT INTO {table} ({}) VALUES ({values})",
+            columns.join(", ")
+        );
+        let mut insert = self.staged()?.prepare(&sql).map_err(|error| {
+            OfflineError::Refused(format!("{error}: use the rmctl that made the backup"))
+        })?;
+        for row in each_row {
+            insert.execute(params_from_iter(row))?;
+        }
+        Ok(())
+    }
+
+    /// Takes the contents from a copy of `objects.db`, and from the log next to that copy.
+    ///
+    /// # Errors
+    /// Fails if the copy is damaged or cannot be read.
+    pub fn add_database(&mut self, path: &Path) -> Result<(), OfflineError> {
+        let mut log = path.as_os_str().to_owned();
+        log.push("-wal");
+        for (from, to) in [(path, FILES[0]), (Path::new(&log), FILES[1])] {
+            if let Some(mut from) = found(fs::File::open(from))? {
+                io::copy(&mut from, &mut fs::File::create(self.staging.join(to))?)?;
+            }
+        }
+        let sql = "PRAGMA quick_check(1)";
+        let verdict: String = self.staged()?.query_row(sql, [], |row| row.get(0))?;
+        if verdict != "ok" {
+            let text = format!("the copy is damaged: {verdict}");
+            return Err(OfflineError::Refused(text));
+        }
+        Ok(())
+    }
+
+    /// Returns the database that is being built, with an open transaction.
+    fn staged(&mut self) -> rusqlite::Result<&Connection> {
+        let database = match self.database.take() {
+            Some(database) => database,
+            None => {
+                let path = self.staging.join(FILE);
+                let is_new = !path.exists();
+                if is_new {
+                    // Opening creates the current tables. The identity is deleted below.
+                    Log::open(&self.staging, HomeId(0), Participants::default())?;
+                }
+                let database = Connection::open(path)?;
+                database.execute_batch("BEGIN")?;
+                if is_new {
+                    database.execute_batch("DELETE FROM meta")?;
+                }
+                database
+            }
+        };
+        Ok(self.database.insert(database))
+    }
+
+    /// Completes the database and moves it into place.
+    ///
+    /// # Errors
+    /// Fails if the contents are not this server's object database, or cannot be written.
+    pub fn finish(mut self) -> Result<RestoreReport, OfflineError> {
+        self.remove_identity()?;
+        // With this participant, a committed part stays pending until the server has passed it to
+        // its real participants.
+        let mut participants = Participants::default();
+        participants.add(b"", Arc::new(DeferredParticipant));
+        let mut log = Log::open(&self.staging, fresh_id()?, participants)?;
+        log.set_meta("node", &self.name)?;
+        let mut report = self.resolve(&mut log)?;
+        report.peers = log.owners()?.into_keys().collect();
+        report.objects = super::DatabaseSnapshot::open(&log.files)?.count()?;
+        drop(log);
+        if self.staging.join(FILES[1]).exists() {
+            return Err(io::Error::other("the new database could not be written in full").into());
+        }
+        report.lost = self.differences().ok();
+        report.replaced = self.set_aside()?;
+        let aside = report.replaced.as_deref();
+        self.install(aside).map_err(|error| match aside {
+            Some(aside) => io::Error::other(format!(
+                "{error}; the previous database is now in {}: repeat the restore before you start \
+                 the server",
+                aside.display()
+            )),
+            None => error,
+        })?;
+        Ok(report)
+    }
+
+    fn remove_identity(&mut self) -> Result<(), OfflineError> {
+        let name = self.name.clone();
+        let database = self.staged()?;
+        let meta = "SELECT CAST(value AS TEXT) FROM meta WHERE name = ?";
+        let meta = |key| database.query_row(meta, [key], |row| row.get::<_, String>(0));
+        if meta("format").is_err() {
+            let text = "the copy is empty, or is not an object database";
+            return Err(OfflineError::Refused(text.into()));
+        }
+        if let Some(owner) = meta("node").optional()?.filter(|owner| *owner != name) {
+            let text = format!("the copy belongs to the server '{owner}', not to '{name}'");
+            return Err(OfflineError::Refused(text));
+        }
+        database.execute("DELETE FROM meta WHERE name IN ('home', ?)", [NEEDS_LOG])?;
+        // The participants of these commits wait for the previous identity.
+        database.execute_batch("DELETE FROM commits; COMMIT")?;
+        self.database = None;
+        Ok(())
+    }
+
+    /// Commits or aborts the prepared parts whose coordinators are in the backup.
+    fn resolve(&self, log: &mut Log) -> rusqlite::Result<RestoreReport> {
+        let mut report = RestoreReport::default();
+        log.begin();
+        for part in log.records()?.parts {
+            if !matches!(part.state, PartState::Prepared(_)) {
+                continue;
+            }
+            if let Some(version) = self.commits.get(&(part.id.coordinator, part.attempt)) {
+                let _ = log.apply(part.id, *version);
+                report.committed += 1;
+            } else if self.coordinators.contains(&part.id.coordinator) {
+                log.abandon(part.id);
+                report.aborted += 1;
+            } else {
+                report.undecided += 1;
+            }
+        }
+        log.commit().map(|()| report)
+    }
+
+    /// Compares the previous database with the restored one.
+    fn differences(&self) -> rusqlite::Result<(u64, Vec<Vec<u8>>)> {
+        let previous = self.previous()?;
+        let restored = self.staging.join(FILE);
+        previous.execute("ATTACH ? AS restored", [restored.to_string_lossy()])?;
+        let mut changed = previous.prepare(
+            "SELECT key FROM main.objects AS a FULL JOIN restored.objects AS b USING (key)
+             WHERE a.version IS NOT b.version AND coalesce(a.value, b.value) IS NOT NULL",
+        )?;
+        let (mut rows, mut count, mut keys) = (changed.query([])?, 0, Vec::new());
+        while let Some(row) = rows.next()? {
+            count += 1;
+            if keys.len() < LOST_KEYS_MAX {
+                keys.push(row.get(0)?);
+            }
+        }
+        Ok((count, keys))
+    }
+
+    /// Moves the previous database to a new subdirectory, and returns that.
+    ///
+    /// Two files cannot be moved atomically, so the log is copied first. The database file then
+    /// has its log on both sides of the rename.
+    fn set_aside(&self) -> io::Result<Option<PathBuf>> {
+        if !FILES.iter().any(|name| self.dir.file(name).exists()) {
+            return Ok(None);
+        }
+        let aside = self
+            .dir
+            .file(&format!("replaced-{}", since_2020().as_millis()));
+        create_private_dir(&aside)?;
+        let moved = (|| {
+            if let Some(mut log) = found(fs::File::open(self.dir.file(FILES[1])))? {
+                let mut copy = create_private(&aside.join(FILES[1]))?;
+                io::copy(&mut log, &mut copy)?;
+                copy.sync_all()?;
+            }
+            sync_dir(&aside)?;
+            sync_dir(self.dir.path())?;
+            found(fs::rename(self.dir.file(FILE), aside.join(FILE)))
+        })();
+        if moved.is_err() && self.dir.file(FILE).exists() {
+            let _ = fs::remove_dir_all(&aside);
+        }
+        moved.map(|_| Some(aside))
+    }
+
+    /// Moves the new database into place, after the previous one was moved to `aside`.
+    fn install(&self, aside: Option<&Path>) -> io::Result<()> {
+        if let Some(aside) = aside {
+            sync_dir(aside)?;
+            sync_dir(self.dir.path())?;
+            for name in &FILES[1..] {
+                found(fs::remove_file(self.dir.file(name)))?;
+            }
+            // The previous log must be gone before the new database appears.
+            sync_dir(self.dir.path())?;
+        }
+        fs::rename(self.staging.join(FILE), self.dir.file(FILE))?;
+        give_to_owner(self.dir.path())?;
+        sync_dir(self.dir.path())
+    }
+
+    /// Opens the previous database for reading. Creates no log, which would hide a missing one.
+    fn previous(&self) -> rusqlite::Result<Connection> {
+        let (path, flags) = (self.dir.file(FILE), OpenFlags::SQLITE_OPEN_READ_ONLY);
+        if path.is_symlink() || self.dir.file(FILES[1]).exists() {
+            return Connection::open_with_flags(path, flags);
+        }
+        let bytes = path.as_os_str().as_encoded_bytes().iter();
+        let escaped: Vec<_> = bytes.map(|byte| format!("%{byte:02x}")).collect();
+        let uri = format!("file:{}?immutable=1", escaped.concat());
+        Connection::open_with_flags(uri, flags | OpenFlags::SQLITE_OPEN_URI)
+    }
+
+    /// Fails if the previous database records another server name. A database that is too damaged
+    /// to read can be replaced.
+    fn check_name(&self) -> Result<(), OfflineError> {
+        let (sql, name) = ("SELECT value FROM meta WHERE name = 'node'", &self.name);
+        let read =
+            |database: Connection| database.query_row(sql, [], |row| row.get::<_, String>(0));
+        match self.previous().and_then(read) {
+            Ok(owner) if owner != *name => Err(OfflineError::Refused(format!(
+                "its objects belong to the server '{owner}', not to '{name}': check --data-dir, \
+                 or run 'rmctl objects rename {owner} {name}' on it first"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        self.database = None;
+        let _ = fs::remove_dir_all(&self.staging);
+        let _ = give_to_owner(self.dir.path());
+    }
+}
+
+/// A participant for all keys whose jobs are never run.
+struct DeferredParticipant;
+
+impl Participant for DeferredParticipant {
+    fn check(&self, _: &[Change<'_>]) -> Result<(), Rejected> {
+        Ok(())
+    }
+
+    fn apply(&self, _: &[Change<'_>]) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Assigns the database in `dir` from the server `from` to the server `to`.
+///
+/// # Errors
+/// Fails if the directory is in use, has no database, or belongs to another server.
+pub fn rename(dir: &Path, from: &str, to: &str) -> Result<(), OfflineError> {
+    if !dir.join(FILE).exists() {
+        return Err(OfflineError::Refused("it has no object database".into()));
+    }
+    let dir = LockedDir::take(FixedPath::new(dir))?;
+    let server = ServerName {
+        name: to,
+        is_default: false,
+        renamed_from: Some(from),
+    };
+    let renamed = (|| {
+        let log = Log::open(dir.path(), fresh_id()?, Participants::default())?;
+        if let Some(owner) = log.other_owner(server)? {
+            let text = format!("its objects belong to the server '{owner}', not to '{from}'");
+            return Err(OfflineError::Refused(text));
+        }
+        log.set_meta("node_is_default", false)?;
+        Ok(log.set_meta("node", to)?)
+    })();
+    give_to_owner(dir.path())?;
+    renamed
+}
+
+/// Gives the files that root has created in a service's data directory to that service.
+fn give_to_owner(dir: &Path) -> io::Result<()> {
+    let owner = fs::metadata(dir)?;
+    if !rustix::process::geteuid().is_root() || owner.uid() == 0 {
+        return Ok(());
+    }
+    for name in FILES.into_iter().chain([LockedDir::LOCK]) {
+        found(lchown(dir.join(name), Some(owner.uid()), Some(owner.gid())))?;
+    }
+    Ok(())
+}

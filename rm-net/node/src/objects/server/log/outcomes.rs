@@ -1,0 +1,130 @@
+//! The table of recent outcomes, and the horizon below which outcomes are forgotten.
+
+use prost::Message as _;
+use rm_core::stamp::STAMP_AHEAD_MAX;
+use rm_txn::{Known, Seen, Storage as _, TransactionId, Version};
+use rusqlite::params;
+
+use super::{DONE, Log, REFUSED, number, out};
+use crate::objects::wire::{self, pb};
+use crate::sys::clock::stamp_now;
+
+const LOG_TARGET: &str = "rm_net::objects::home::log::outcomes";
+
+/// The outcomes that are kept.
+const OUTCOMES_MAX: i64 = 1_000_000;
+/// So many are forgotten at once.
+const FORGOTTEN_AT_ONCE: i64 = 1_024;
+
+impl Log {
+    pub(super) fn load_outcomes(&mut self) -> rusqlite::Result<()> {
+        self.horizon = self.meta::<i64>("horizon")?.unwrap_or(0).cast_unsigned();
+        self.repair_horizon()?;
+        // Earlier versions name their columns, so they ignore this one.
+        if !self.database.column_exists(None, "outcomes", "sums")? {
+            self.database
+                .execute_batch("ALTER TABLE outcomes ADD COLUMN sums BLOB")?;
+        }
+        let count = "SELECT count(*) FROM outcomes";
+        self.outcomes = self.database.query_row(count, [], |row| row.get(0))?;
+        self.last_deletion = self.meta::<i64>("version")?.unwrap_or(0).cast_unsigned();
+        Ok(())
+    }
+
+    /// Undoes the effect of transaction IDs from the far future, which earlier versions accepted in
+    /// lookups. They could move the horizon so far ahead that every transaction was refused.
+    fn repair_horizon(&mut self) -> rusqlite::Result<()> {
+        let now = stamp_now().as_nanos();
+        let ahead = u64::try_from(STAMP_AHEAD_MAX.as_nanos()).unwrap_or(u64::MAX);
+        let latest = now.saturating_add(ahead);
+        // A clock that was set back must not lower a valid horizon. `run` is the latest start.
+        let started = self.meta::<i64>("run")?.unwrap_or(0).cast_unsigned();
+        let started = super::TO_2020 + std::time::Duration::from_millis(started);
+        if self.horizon <= latest || started.as_nanos() > u128::from(now) {
+            return Ok(());
+        }
+        tracing::warn!(
+            target: LOG_TARGET,
+            "the horizon of transaction outcomes was in the future: resetting it to the present"
+        );
+        let sql = "DELETE FROM outcomes WHERE version = ? AND stamp NOT BETWEEN 0 AND ?";
+        self.database.execute(sql, [out(REFUSED), out(latest)])?;
+        self.horizon = now;
+        self.set_meta("horizon", out(now))
+    }
+
+    pub(super) fn find_outcome(&self, id: TransactionId) -> Known {
+        // A participant may have answered a lookup with a refusal before it applied its part.
+        let sql = "SELECT version, sums FROM outcomes WHERE stamp = ? AND client = ? ORDER BY version DESC";
+        let found = self.one(sql, [out(id.stamp), out(id.client)], |row| {
+            let sums: Option<Vec<u8>> = row.get(1)?;
+            Ok((number(row, 0)?, sums_of(&sums.unwrap_or_default())?))
+        });
+        match found {
+            Some((REFUSED, _)) => Known::Refused,
+            Some((version, sums)) => Known::Committed(version, sums),
+            None if id.stamp <= self.horizon => Known::Forgotten,
+            None => Known::Nothing,
+        }
+    }
+
+    pub(super) fn record_outcome(&mut self, id: TransactionId, version: Version, sums: &[Seen]) {
+        let encode = || wire::values_out(sums, &std::collections::BTreeMap::new()).encode_to_vec();
+        let sums = (!sums.is_empty()).then(encode);
+        self.write(
+            "INSERT INTO outcomes (stamp, client, version, sums) VALUES (?, ?, ?, ?)",
+            params![out(id.stamp), out(id.client), out(version), sums],
+        );
+        self.forget_outcomes();
+    }
+
+    /// Forgets the outcomes with the lowest stamps, and notes up to which stamp some were.
+    fn forget_outcomes(&mut self) {
+        self.outcomes += 1;
+        if self.outcomes < OUTCOMES_MAX + FORGOTTEN_AT_ONCE {
+            return;
+        }
+        let sql = "SELECT stamp FROM outcomes WHERE stamp >= 0 ORDER BY stamp LIMIT 1 OFFSET ?";
+        let highest = self.one(sql, [FORGOTTEN_AT_ONCE - 1], |row| row.get::<_, i64>(0));
+        let highest = highest.unwrap_or(0);
+        self.write("DELETE FROM outcomes WHERE stamp <= ?", [highest]);
+        self.outcomes -= FORGOTTEN_AT_ONCE;
+        self.horizon = self.horizon.max(highest.cast_unsigned());
+        let horizon = out(self.horizon);
+        self.write(
+            "INSERT OR REPLACE INTO meta VALUES ('horizon', ?)",
+            [horizon],
+        );
+    }
+
+    /// Returns what is known of a transaction that this home coordinated, also between writes.
+    pub(crate) fn known(&self, id: TransactionId) -> rusqlite::Result<Known> {
+        let known = self.outcome(id);
+        self.failed.take().map_or(Ok(known), Err)
+    }
+
+    /// Notes that a transaction is refused for good: also after the next start nothing becomes of it.
+    pub(crate) fn refuse(&mut self, id: TransactionId) {
+        if self.outcome(id) == Known::Nothing {
+            self.record_outcome(id, REFUSED, &[]);
+        }
+    }
+
+    /// The version of another home's transaction that is done here, while that is remembered.
+    pub(crate) fn participated(&self, id: TransactionId) -> Option<Version> {
+        let sql = "SELECT version FROM parts WHERE stamp = ? AND client = ? AND state = ?";
+        let found = self.one(sql, params![out(id.stamp), out(id.client), DONE], |row| {
+            number(row, 0)
+        });
+        found.filter(|version| *version > 0)
+    }
+}
+
+fn sums_of(bytes: &[u8]) -> rusqlite::Result<Vec<Seen>> {
+    let sums = pb::Values::decode(bytes).map_err(wire::BadFrame::from);
+    let sums = sums.and_then(|sums| sums.values.into_iter().map(wire::seen_in).collect());
+    sums.map_err(|error| {
+        let kind = rusqlite::types::Type::Blob;
+        rusqlite::Error::FromSqlConversionFailure(1, kind, Box::new(error))
+    })
+}

@@ -1,0 +1,363 @@
+//! A home: a node that keeps objects, and takes part in transactions.
+//!
+//! ```text
+//! connections   tasks: check who may do what, and bring inputs          places
+//! driver        one thread: the machine of `rm-txn`, in batches         driver
+//! log           the database: one synced write for each batch           log
+//! ```
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{io, thread};
+
+use rm_core::session::packet::Welcome;
+use rm_process::FixedPath;
+use rm_txn::{HomeId, TransactionId};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use self::backups::{DatabaseReader, DatabaseReaders};
+use self::driver::maintenance::Upkeep;
+use self::driver::{HomeDriver, HomeEvent, Question};
+use self::log::{DatabaseFiles, HomeAddress, Log, OwnerRecord, ServerName};
+use self::owners::DatabaseOwners;
+use self::peer_addresses::{Places, same_identity};
+use self::requests::ObjectCallers;
+use self::responder::Responder;
+use super::send_queue::Outlet;
+use super::wire::{self, pb};
+use crate::context::access_rules::AccessRules;
+use crate::context::{BoxFuture, NodeContext, ObjectService};
+use crate::data_dir::LockedDir;
+use crate::error::StartError;
+use crate::peer::connection::PendingConnection;
+use crate::sys::executor::{AbortOnDrop, Executor};
+use crate::transport::Transport;
+
+mod backups;
+mod budget;
+mod driver;
+mod log;
+mod owners;
+mod participants;
+mod peer_addresses;
+mod peers;
+mod requests;
+mod responder;
+mod rights;
+mod submission;
+mod submitters;
+
+pub(crate) use self::log::offline;
+use self::participants::Job;
+pub(crate) use self::participants::Participants;
+pub use self::participants::{Change, Participant, Rejected};
+
+const LOG_TARGET: &str = "rm_net::objects::home";
+
+/// How often the driver checks its files and the age of its transactions.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The settings of a home.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HomeSettings {
+    /// Where others reach it.
+    pub(crate) address: String,
+    /// Other homes, by name, and where they are.
+    pub(crate) homes: Vec<(String, String)>,
+    pub(crate) participants: Participants,
+    /// The name under which the data directory may have kept objects before.
+    pub(crate) renamed_from: Option<String>,
+    /// Whether the server's name is the host name.
+    pub(crate) has_default_name: bool,
+    /// Whether the server learns its peers from a cluster.
+    pub(crate) is_member: bool,
+    /// Whether the node has not locked the data directory.
+    pub(crate) must_lock: bool,
+}
+
+/// The face of a home to its connections.
+#[derive(Debug)]
+pub(crate) struct ObjectHome {
+    id: HomeId,
+    node: String,
+    address: String,
+    events: mpsc::Sender<HomeEvent>,
+    places: Places,
+    callers: ObjectCallers,
+    /// How many transactions are under way.
+    pending: AtomicUsize,
+    /// The stamp of the oldest of them at the last tick, or `u64::MAX`.
+    oldest_stamp: AtomicU64,
+    /// Whether the driver has yet to handle the last tick.
+    is_tick_queued: AtomicBool,
+    files: Arc<DatabaseFiles>,
+    owners: DatabaseOwners,
+    readers: DatabaseReaders,
+    transport: Transport,
+    participants: Participants,
+    executor: Executor,
+    rules: Arc<AccessRules>,
+    /// The node has stopped: no connection goes on.
+    ended: CancellationToken,
+    context: std::sync::Weak<NodeContext>,
+}
+
+impl ObjectService for ObjectHome {
+    fn serve(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) -> BoxFuture<'static> {
+        Box::pin(self.serve_connection(pending, welcome))
+    }
+
+    fn enforce_rules(&self) {
+        self.apply_new_rules();
+    }
+
+    fn stop(&self) -> BoxFuture<'_> {
+        Box::pin(async {
+            self.readers.cancel_all();
+            let (done, ended) = oneshot::channel();
+            let _ = self.events.send(HomeEvent::Stop(done));
+            let _ = ended.await;
+        })
+    }
+
+    fn disk_fault(&self) -> Option<String> {
+        self.files.fault()
+    }
+
+    #[cfg(feature = "metrics")]
+    fn pending(&self) -> (usize, Duration) {
+        // Relaxed: both numbers are only reported.
+        let oldest = self.oldest_stamp.load(Ordering::Relaxed);
+        let age = crate::sys::clock::stamp_now()
+            .as_nanos()
+            .saturating_sub(oldest);
+        (
+            self.pending.load(Ordering::Relaxed),
+            Duration::from_nanos(age),
+        )
+    }
+}
+
+/// Converts an error of the database in `dir` into the reason why the node does not start.
+fn start_error(dir: &FixedPath, error: rusqlite::Error) -> StartError {
+    use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
+    let path = dir.resolved().join(log::FILE);
+    match error.sqlite_error_code() {
+        Some(DatabaseCorrupt | NotADatabase) => StartError::ObjectsDamaged {
+            path,
+            what: error.to_string(),
+        },
+        _ => StartError::DataDir {
+            path,
+            source: io::Error::other(error),
+        },
+    }
+}
+
+/// Opens the database, unless it belongs to another server name.
+fn open_log(dir: &FixedPath, name: &str, settings: &HomeSettings) -> Result<Log, StartError> {
+    let unusable = |error| start_error(dir, error);
+    let lock = settings.must_lock.then(|| LockedDir::take(dir.clone()));
+    let (lock, participants) = (lock.transpose()?, settings.participants.clone());
+    let mut log = Log::open(dir.resolved(), log::fresh_id()?, participants).map_err(unusable)?;
+    log.dir_lock = lock;
+    let server = ServerName {
+        name,
+        is_default: settings.has_default_name,
+        renamed_from: settings.renamed_from.as_deref(),
+    };
+    if let Some(owner) = log.other_owner(server).map_err(unusable)? {
+        let text = format!(
+            "its objects belong to the server '{owner}', not to '{name}': start with --name \
+             {owner}, or rename them with 'rmctl objects rename {owner} {name} --data-dir DIR'"
+        );
+        return Err(StartError::DataDir {
+            path: dir.given().into(),
+            source: io::Error::new(io::ErrorKind::InvalidData, text),
+        });
+    }
+    log.claim(server).map_err(unusable)?;
+    Ok(log)
+}
+
+impl ObjectHome {
+    /// Opens the database in that directory, and starts the thread of the home.
+    pub(crate) fn open(
+        context: &Arc<NodeContext>,
+        transport: Transport,
+        dir: &FixedPath,
+        settings: HomeSettings,
+    ) -> Result<Arc<Self>, StartError> {
+        let unusable = |error| start_error(dir, error);
+        let log = open_log(dir, &context.name, &settings)?;
+        let suspension = log.suspension().map_err(unusable)?;
+        let places = Places::default();
+        places.remember(log.places().map_err(unusable)?);
+        let own = HomeAddress {
+            node: context.name.clone(),
+            address: settings.address.clone(),
+        };
+        places.remember([(log.id(), own)]);
+        places.tell(settings.homes);
+        let (events, inbox) = mpsc::channel();
+        let home = Arc::new(Self {
+            id: log.id(),
+            node: context.name.clone(),
+            address: settings.address,
+            events,
+            places,
+            callers: ObjectCallers::default(),
+            pending: AtomicUsize::new(0),
+            oldest_stamp: AtomicU64::new(u64::MAX),
+            is_tick_queued: AtomicBool::new(false),
+            files: Arc::clone(&log.files),
+            owners: DatabaseOwners::new(log.generation(), log.owners().map_err(unusable)?),
+            readers: DatabaseReaders::default(),
+            transport,
+            participants: settings.participants,
+            executor: context.executor.clone(),
+            rules: Arc::clone(&context.rules),
+            ended: context.ended.clone(),
+            context: Arc::downgrade(context),
+        });
+        let mut driver = HomeDriver::new(log, Arc::downgrade(&home)).map_err(unusable)?;
+        driver.set_suspension(suspension.as_deref());
+        thread::Builder::new()
+            .name("rm-objects".into())
+            .spawn(move || driver.run(&inbox))
+            .map_err(StartError::NoThread)?;
+        home.greet();
+        let executor = &context.executor;
+        executor.spawn(Arc::clone(&home).meet_peers(settings.is_member));
+        executor.spawn(Arc::clone(&home).tick_until_stopped());
+        Ok(home)
+    }
+
+    async fn tick_until_stopped(self: Arc<Self>) {
+        while timeout(TICK, self.ended.cancelled()).await.is_err() {
+            // Relaxed: the flag only keeps ticks from piling up while the disk hangs.
+            if !self.is_tick_queued.swap(true, Ordering::Relaxed) {
+                self.tell(HomeEvent::Upkeep(Upkeep::Tick));
+            }
+        }
+        self.stop().await;
+    }
+
+    /// Publishes the generation of the database, and why its objects are suspended.
+    fn set_suspension(&self, generation: u64, message: Option<String>) {
+        if let Some(context) = self.context.upgrade() {
+            context.operators.set_objects(message.is_some());
+        }
+        self.owners.set_own_state(generation, message);
+    }
+
+    fn note_pending(&self, count: usize) {
+        // Relaxed: as in `pending`.
+        self.pending.store(count, Ordering::Relaxed);
+    }
+
+    /// Passes an event to the driver. Backups bypass the driver, which waits while one pauses it.
+    fn tell(&self, event: HomeEvent) {
+        use pb::maintenance::Request;
+        let HomeEvent::Asked(Question::Maintenance(request, who), reply) = event else {
+            // After the thread has ended, the connection ends soon too.
+            return drop(self.events.send(event));
+        };
+        let Some(home) = reply.caller.home.upgrade() else {
+            return;
+        };
+        match request.request {
+            Some(Request::Status(keys)) => DatabaseReader::spawn(home, who, Some(keys), reply),
+            Some(Request::BeginBackup(_)) => DatabaseReader::spawn(home, who, None, reply),
+            Some(Request::Backup(step)) => self.readers.forward(step, reply),
+            _ => {
+                let question = Question::Maintenance(request, who);
+                let _ = self.events.send(HomeEvent::Asked(question, reply));
+            }
+        }
+    }
+
+    fn start_job(&self, job: Job) {
+        let events = self.events.clone();
+        self.participants.start(job, &self.executor, events);
+    }
+
+    /// Learns the addresses of the cluster's members. Returns `false` if there is no view.
+    fn learn_members(&self) -> bool {
+        let domain = self.context.upgrade().and_then(|context| context.domain());
+        let Some(view) = domain.and_then(|domain| domain.view()) else {
+            return false;
+        };
+        let members = view.members().iter();
+        let members = members.filter(|member| member.name != self.node.as_bytes());
+        self.places.tell(members.map(|member| {
+            let name = String::from_utf8_lossy(&member.name).into_owned();
+            (name, member.address.clone())
+        }));
+        true
+    }
+
+    /// Another home says who it is. Returns that.
+    fn on_introduction(
+        &self,
+        introduction: &pb::Introduction,
+        outlet: &Outlet,
+    ) -> Result<HomeId, String> {
+        let home = wire::home_in(&introduction.home).map_err(|error| error.to_string())?;
+        let place = HomeAddress {
+            node: introduction.node.clone(),
+            address: introduction.address.clone(),
+        };
+        let introduced = if home == self.id {
+            Err(same_identity(&self.node, &place.node))
+        } else {
+            self.places.introduce(home, place, outlet)
+        };
+        for (home, place) in
+            introduced.inspect_err(|why| tracing::error!(target: LOG_TARGET, "{why}"))?
+        {
+            self.tell(HomeEvent::Place(home, place));
+        }
+        let expected = introduction.owners.iter().find(|it| it.node == self.node);
+        let expected = expected.and_then(|owner| {
+            Some(OwnerRecord {
+                home: wire::home_in(&owner.home).ok()?,
+                generation: owner.generation,
+                version: owner.version,
+            })
+        });
+        self.tell(HomeEvent::Upkeep(Upkeep::Introduced {
+            node: introduction.node.clone(),
+            home,
+            generation: introduction.generation,
+            expected,
+        }));
+        self.tell(HomeEvent::IsBack);
+        Ok(home)
+    }
+
+    /// The home of that name, if it is this one, or there is a connection to it.
+    fn home_named(&self, node: &str) -> Option<HomeId> {
+        if node == self.node {
+            return Some(self.id);
+        }
+        self.places.present(node)
+    }
+
+    /// Calls homes that a transaction needs, and tells the driver how that went. It ends with the handle.
+    fn call_for(
+        self: &Arc<Self>,
+        transaction: TransactionId,
+        nodes: Vec<String>,
+        until: Instant,
+    ) -> AbortOnDrop<()> {
+        let home = Arc::clone(self);
+        AbortOnDrop::new(self.executor.spawn(async move {
+            let reached = home.reach(nodes, until).await;
+            home.tell(HomeEvent::Reached(transaction, reached));
+        }))
+    }
+}

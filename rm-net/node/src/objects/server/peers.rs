@@ -1,0 +1,225 @@
+//! Connections between object servers: who may send messages, and how many may be queued.
+//!
+//! The other server needs the right `member`, whichever side dialed, for as long as the connection
+//! lasts. It introduces itself once, and all of its messages must carry the introduced identity.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use prost::Message as _;
+use rm_core::access::{Action, Forbidden, Identity, Target};
+use rm_txn::{HomeId, Input};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::ObjectHome;
+use super::budget::acquire;
+use super::driver::HomeEvent;
+use crate::objects::connection::{self, FrameReader};
+use crate::objects::send_queue::{Inlet, Outlet};
+use crate::objects::wire::frame::{self, ObjectFrame, weight};
+use crate::objects::wire::{self, Said, pb};
+
+const LOG_TARGET: &str = "rm_net::objects::home::peers";
+
+/// Timeout for connecting to another object server.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum length of a server's name or address.
+const TEXT_BYTES_MAX: usize = 1_024;
+/// Queue capacity is returned in batches of this weight, which saves an event for each message.
+const RELEASE_UNITS: u32 = 1_024;
+
+/// The receiving side of a connection to another object server.
+pub(super) struct PeerLink<'a> {
+    home: &'a Arc<ObjectHome>,
+    outlet: Outlet,
+    introduced: Option<HomeId>,
+    /// The connection's share of the driver's queue.
+    queue: Arc<Semaphore>,
+    /// Capacity that queued events hold, and that the driver has not been asked to return yet.
+    unreleased: Option<OwnedSemaphorePermit>,
+}
+
+impl<'a> PeerLink<'a> {
+    pub(super) fn new(home: &'a Arc<ObjectHome>, outlet: Outlet) -> Self {
+        let capacity = weight::CAPACITY + RELEASE_UNITS;
+        Self {
+            home,
+            outlet,
+            introduced: None,
+            queue: Arc::new(Semaphore::new(capacity as usize)),
+            unreleased: None,
+        }
+    }
+
+    pub(super) const fn is_introduced(&self) -> bool {
+        self.introduced.is_some()
+    }
+
+    pub(super) async fn on_introduction(
+        &mut self,
+        introduction: &pb::Introduction,
+    ) -> Result<HomeId, String> {
+        let id = wire::home_in(&introduction.home).map_err(|error| error.to_string())?;
+        if self.introduced.is_some_and(|introduced| introduced != id) {
+            return Err("the server introduced itself with a second identity".into());
+        }
+        if introduction.node.len().max(introduction.address.len()) > TEXT_BYTES_MAX {
+            return Err("the server's name or address is too long".into());
+        }
+        let units = weight::units(introduction.encoded_len());
+        let permit = acquire(Arc::clone(&self.queue), units).await;
+        self.home.on_introduction(introduction, &self.outlet)?;
+        self.introduced = Some(id);
+        self.release_later(permit);
+        Ok(id)
+    }
+
+    pub(super) async fn on_message(&mut self, message: pb::Message) -> Result<(), String> {
+        let home = self.home;
+        let from = wire::home_in(&message.from).map_err(|error| error.to_string())?;
+        if self.introduced != Some(from) {
+            return Err("the server sent a message in the name of another server".into());
+        }
+        let permit = acquire(Arc::clone(&self.queue), weight::of_message(&message)).await;
+        let refusal = wire::refusal_of(&message);
+        match wire::message_in(message) {
+            Ok(Some((to, message))) if to == home.id => {
+                home.tell(HomeEvent::Input(Input::Message { from, message }));
+            }
+            // A message of a later version, or for a former server at this address.
+            Ok(_) => {}
+            // A later version may ask for an unknown operation. Only that transaction fails.
+            Err(error) => {
+                let said = refusal(home.id, from, &error);
+                home.say_to(from, said.ok_or_else(|| error.to_string())?);
+            }
+        }
+        self.release_later(permit);
+        Ok(())
+    }
+
+    /// Returns capacity after the driver has handled the events that are already queued.
+    fn release_later(&mut self, mut permit: OwnedSemaphorePermit) {
+        if let Some(earlier) = self.unreleased.take() {
+            permit.merge(earlier);
+        }
+        if permit.num_permits() >= RELEASE_UNITS as usize {
+            self.home.tell(HomeEvent::Release(permit));
+        } else {
+            self.unreleased = Some(permit);
+        }
+    }
+}
+
+impl ObjectHome {
+    /// Completes when `check` fails, now or after a change of the rules, and returns the reason.
+    pub(super) async fn until_revoked(
+        &self,
+        who: &Identity,
+        check: impl Fn() -> Result<(), Forbidden>,
+    ) -> String {
+        let mut changes = self.callers.rules_changed.subscribe();
+        loop {
+            if let Err(why) = check() {
+                let why = format!("the rules have changed: {why}");
+                self.audit(who, &why);
+                return why;
+            }
+            // The sender lives as long as `self`.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Checks whether a dialed server is a member. If the rules admit anonymous members, the
+    /// server needs no rule of its own, since it could have connected without a certificate.
+    fn check_dialed(&self, who: &Identity) -> Result<(), Forbidden> {
+        let check = |who| self.check(who, Action::Member, Target::Node);
+        match check(who) {
+            Err(why) if why.deny.is_none() && check(&Identity::anonymous()).is_ok() => Ok(()),
+            checked => checked,
+        }
+    }
+
+    /// Dials an object server and exchanges messages until the connection ends. `is_expected`
+    /// receives the server's identity, and ends the connection by returning `false`.
+    pub(super) async fn call(
+        self: &Arc<Self>,
+        address: &str,
+        (outlet, inlet): (Outlet, Inlet),
+        is_expected: impl FnOnce(HomeId) -> bool,
+    ) {
+        let dialing = connection::dial(&self.transport, address);
+        let opened = match tokio::time::timeout(DIAL_TIMEOUT, dialing).await {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(error)) => {
+                return tracing::debug!(target: LOG_TARGET, address, %error, "cannot reach a home");
+            }
+            Err(_) => return tracing::debug!(target: LOG_TARGET, address, "a home does not answer"),
+        };
+        let who = opened.stream.server_identity();
+        if let Err(why) = self.check_dialed(&who) {
+            let node = &self.node;
+            let text = format!("'{node}' does not accept {address} as an object server: {why}");
+            self.audit(&who, &text);
+            let names = self.places.all().into_iter();
+            for (node, _) in names.filter(|(_, known)| known == address) {
+                self.places.note_refusal(node, text.clone());
+            }
+            return;
+        }
+        // The introduction must precede the messages that are already queued.
+        let mut bytes = BytesMut::new();
+        frame::append(Said::Introduction(self.introduction()), &mut bytes);
+        if opened.stream.write_all(&bytes).await.is_err() {
+            return;
+        }
+        let why = connection::converse(opened, inlet, |reader| async {
+            let link = PeerLink::new(self, outlet);
+            tokio::select! {
+                biased;
+                () = self.ended.cancelled() => Err("this home has stopped".into()),
+                why = self.until_revoked(&who, || self.check_dialed(&who)) => Err(why),
+                ended = self.read_dialed(reader, link, &who, is_expected) => ended,
+            }
+        });
+        let why = why.await;
+        tracing::debug!(target: LOG_TARGET, address, why, "connection to a home is over");
+    }
+
+    async fn read_dialed(
+        &self,
+        mut reader: FrameReader,
+        mut link: PeerLink<'_>,
+        who: &Identity,
+        is_expected: impl FnOnce(HomeId) -> bool,
+    ) -> Result<(), String> {
+        let (mut is_expected, mut node) = (Some(is_expected), String::new());
+        loop {
+            let frame = reader.next().await?;
+            let checked = reader.check_certificate(&self.transport);
+            checked.inspect_err(|why| self.audit(who, why))?;
+            self.check_dialed(who).map_err(|why| why.to_string())?;
+            match frame {
+                ObjectFrame::Said(Said::Introduction(introduction)) => {
+                    let id = link.on_introduction(&introduction).await?;
+                    node = introduction.node;
+                    if is_expected.take().is_some_and(|expects| !expects(id)) {
+                        return Err("another home is there by now".into());
+                    }
+                }
+                ObjectFrame::Said(Said::Message(message)) => link.on_message(message).await?,
+                ObjectFrame::Said(Said::Response(pb::Response {
+                    answer: Some(pb::response::Answer::Failure(refusal)),
+                    ..
+                })) => {
+                    let why = wire::cut(&refusal.text, TEXT_BYTES_MAX);
+                    tracing::warn!(target: LOG_TARGET, why, "another object server refuses this server");
+                    self.places.note_refusal(node, why.into());
+                    return Err("it refuses this home".into());
+                }
+                _ => {}
+            }
+        }
+    }
+}

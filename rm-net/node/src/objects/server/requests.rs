@@ -1,0 +1,410 @@
+//! Serves one accepted connection: admits and authorizes each request, and passes it to the driver.
+//!
+//! **Bounds.** Every event that a connection sends to the driver holds capacity of that connection,
+//! and large frames, requests and answers also count against the [server's budget](super::budget).
+//!
+//! **Order.** The connection never stops reading because transactions are waiting, since the
+//! withdrawals and confirmations that end them arrive on the same connection. A transaction that
+//! does not fit is refused, and a request that waits for memory for its answer waits in a task.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rm_core::access::{Action, Identity, Target};
+use rm_core::session::packet::{Body, RefuseCode, Welcome};
+use rm_txn::{KEY_BYTES_MAX, Operation, Part, Step};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, timeout_at};
+
+use super::ObjectHome;
+use super::budget::{PoolCharge, ServerBudget, SharedPool, acquire};
+use super::driver::{HomeEvent, Question, Submission};
+use super::peers::PeerLink;
+use super::responder::{ObjectCaller, RepeatableQuery, RequestPurpose, Responder};
+use super::rights::{Denial, not_allowed};
+use super::submitters::{ClientClaim, OwnedTransaction, OwnerEntry, TransactionOwners};
+use crate::objects::connection::{self, FrameReader, WelcomedConnection};
+use crate::objects::send_queue::{OUTLET_MAX, outlet};
+use crate::objects::wire::frame::weight::{self, RequestLane, RequestLanes, RequestWeight};
+use crate::objects::wire::frame::{ObjectFrame, SMALL_FRAME_BYTES};
+use crate::objects::wire::pb::failure::Code;
+use crate::objects::wire::pb::request::Question as WireQuestion;
+use crate::objects::wire::{self, Said, pb};
+use crate::peer::connection::PendingConnection;
+use crate::server::RefusalLog;
+
+const LOG_TARGET: &str = "rm_net::objects::home::requests";
+
+/// How long a large frame may take to arrive once memory is reserved for it.
+const LARGE_FRAME_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum length of the reason that an operator gives for a settlement.
+const REASON_BYTES_MAX: usize = 1_024;
+
+/// The state that all connections of one server share.
+#[derive(Debug, Default)]
+pub(super) struct ObjectCallers {
+    budget: ServerBudget,
+    pub(super) owners: TransactionOwners,
+    pub(super) rules_changed: watch::Sender<()>,
+    pub(super) refusals: RefusalLog,
+}
+
+/// The reading side of an accepted connection.
+struct RequestReader<'a> {
+    home: &'a Arc<ObjectHome>,
+    caller: Arc<ObjectCaller>,
+    lanes: RequestLanes,
+    /// The client number of the connection's first transaction.
+    claim: Option<ClientClaim>,
+    peer: PeerLink<'a>,
+    /// Set once the caller has introduced itself as an object server.
+    is_peer: &'a AtomicBool,
+    was_refused_as_peer: bool,
+    /// The generation of the rules before the current request was checked.
+    generation: u64,
+}
+
+impl ObjectHome {
+    /// Serves a connection whose hello was admitted, until it ends.
+    pub(super) async fn serve_connection(
+        self: Arc<Self>,
+        pending: PendingConnection,
+        welcome: Welcome,
+    ) {
+        let PendingConnection {
+            stream,
+            identity,
+            input,
+            room: _room,
+            ..
+        } = pending;
+        let account = self.callers.budget.account(&identity);
+        let Some(_place) = account.try_charge(SharedPool::Connections, 1) else {
+            let text = format!("{identity} has too many object connections: close some");
+            self.audit(&identity, &text);
+            let code = RefuseCode::Limit;
+            let _ = connection::say(&stream, Body::Refuse { code, text }).await;
+            return;
+        };
+        let welcomed = connection::say(&stream, Body::Welcome(welcome)).await;
+        if welcomed.is_err() {
+            return;
+        }
+        self.learn_members();
+        let (outlet, inlet) = outlet(OUTLET_MAX);
+        outlet.say(Said::Introduction(self.introduction()));
+        let is_peer = AtomicBool::new(false);
+        let requests = RequestReader {
+            home: &self,
+            peer: PeerLink::new(&self, outlet.clone()),
+            caller: Arc::new(ObjectCaller {
+                home: Arc::downgrade(&self),
+                identity: identity.clone(),
+                account,
+                outlet,
+                answers: Arc::new(Semaphore::new(weight::CAPACITY as usize)),
+            }),
+            lanes: RequestLanes::new(),
+            claim: None,
+            is_peer: &is_peer,
+            was_refused_as_peer: false,
+            generation: 0,
+        };
+        let revoked = self.until_revoked(&identity, || {
+            // Relaxed: this task also sets the flag.
+            match is_peer.load(Ordering::Relaxed) {
+                true => self.check(&identity, Action::Member, Target::Node),
+                false => self.check_admission(&identity),
+            }
+        });
+        let opened = WelcomedConnection { stream, input };
+        let why = connection::converse(opened, inlet, |reader| async {
+            tokio::select! {
+                biased;
+                why = revoked => Err(why),
+                ended = requests.run(reader) => ended,
+            }
+        });
+        let why = why.await;
+        tracing::debug!(target: LOG_TARGET, %identity, why, "connection for objects is over");
+    }
+}
+
+impl RequestReader<'_> {
+    async fn run(mut self, mut reader: FrameReader) -> Result<(), String> {
+        loop {
+            let (frame, _memory) = self.next_frame(&mut reader).await?;
+            let identity = &self.caller.identity;
+            let checked = reader.check_certificate(&self.home.transport);
+            checked.inspect_err(|why| self.home.audit(identity, why))?;
+            match frame {
+                ObjectFrame::Said(Said::Request(request)) => self.on_request(request).await,
+                ObjectFrame::Said(Said::Introduction(introduction)) => {
+                    self.on_introduction(&introduction).await?;
+                }
+                ObjectFrame::Said(Said::Message(message)) if self.peer.is_introduced() => {
+                    let checked = self.home.check(identity, Action::Member, Target::Node);
+                    checked.map_err(|why| why.to_string())?;
+                    self.peer.on_message(message).await?;
+                }
+                ObjectFrame::Oversized { number, why } => {
+                    self.refuse(number, (Code::Invalid, why)).await;
+                }
+                // A refused server may have sent messages before it received the refusal.
+                ObjectFrame::Said(Said::Message(_) | Said::Response(_)) | ObjectFrame::Empty => {}
+            }
+        }
+    }
+
+    /// Reads the next frame. A large frame of a client first waits for memory, which is returned
+    /// with the frame. Other servers do not wait, so that clients cannot delay a commit.
+    async fn next_frame(
+        &self,
+        reader: &mut FrameReader,
+    ) -> Result<(ObjectFrame, Option<PoolCharge>), String> {
+        loop {
+            if let Some(frame) = reader.try_next()? {
+                return Ok((frame, None));
+            }
+            match reader.announced() {
+                Some(bytes) if bytes > SMALL_FRAME_BYTES && !self.peer.is_introduced() => {
+                    let units = weight::units(bytes);
+                    let memory = self.caller.account.charge(SharedPool::Frames, units).await;
+                    let frame = timeout_at(Instant::now() + LARGE_FRAME_TIMEOUT, reader.next());
+                    let late = |_| format!("a frame took longer than {LARGE_FRAME_TIMEOUT:?}");
+                    return Ok((frame.await.map_err(late)??, Some(memory)));
+                }
+                _ => reader.fill().await?,
+            }
+        }
+    }
+
+    async fn on_introduction(&mut self, introduction: &pb::Introduction) -> Result<(), String> {
+        if introduction.home.is_empty() || self.was_refused_as_peer {
+            return Ok(());
+        }
+        let (home, identity) = (self.home, &self.caller.identity);
+        let Err(why) = home.check(identity, Action::Member, Target::Node) else {
+            // Relaxed: this task also reads the flag.
+            self.is_peer.store(true, Ordering::Relaxed);
+            return self.peer.on_introduction(introduction).await.map(drop);
+        };
+        let node = wire::cut(&introduction.node, KEY_BYTES_MAX).escape_debug();
+        let text = format!(
+            "'{}' does not take '{node}' for another home: {why}",
+            home.node
+        );
+        home.audit(identity, &text);
+        self.was_refused_as_peer = true;
+        self.refuse(0, (Code::NotAllowed, text)).await;
+        Ok(())
+    }
+
+    /// Refuses a request that has no capacity of its own.
+    async fn refuse(&self, number: u64, (code, text): Denial) {
+        let slot = acquire(self.lanes.of(RequestLane::Control), 1).await;
+        Responder::new(&self.caller, number, slot).fail(code, text);
+    }
+
+    async fn on_request(&mut self, pb::Request { number, question }: pb::Request) {
+        let Some(question) = question else {
+            let text = "this version of rmd does not know the question".into();
+            return self.refuse(number, (Code::Invalid, text)).await;
+        };
+        let weight = RequestWeight::of(&question);
+        let lane = self.lanes.of(weight.lane);
+        let slot = match weight.lane {
+            RequestLane::Transactions => lane.try_acquire_many_owned(weight.request).ok(),
+            RequestLane::Queries | RequestLane::Control => {
+                Some(acquire(lane, weight.request).await)
+            }
+        };
+        let Some(slot) = slot else {
+            let text = "this connection has too many pending transactions: wait for some of them";
+            return self.refuse(number, (Code::TooMany, text.into())).await;
+        };
+        let mut reply = Responder::new(&self.caller, number, slot);
+        match self.admit(question, weight, &mut reply) {
+            Ok(question) => self.submit(question, weight.answer, reply),
+            Err((code, text)) => reply.fail(code, text),
+        }
+    }
+
+    /// Validates and authorizes a request, and charges its memory to the server's budget.
+    fn admit(
+        &mut self,
+        question: WireQuestion,
+        weight: RequestWeight,
+        reply: &mut Responder,
+    ) -> Result<Question, Denial> {
+        self.generation = self.home.rules.generation();
+        let (question, purpose) = self.authorize(question)?;
+        if weight.lane != RequestLane::Control {
+            let account = &self.caller.account;
+            let charge = account.try_charge(SharedPool::Requests, weight.request);
+            let charge = charge.ok_or_else(|| too_busy(self.home))?;
+            match &purpose {
+                RequestPurpose::Run(entry) => add_charge(&entry.transaction, charge),
+                _ => reply.reserved.push(Box::new(charge)),
+            }
+        }
+        reply.purpose = purpose;
+        Ok(question)
+    }
+
+    fn authorize(&mut self, question: WireQuestion) -> Result<(Question, RequestPurpose), Denial> {
+        let (home, who) = (self.home, &self.caller.identity);
+        let on_node = |action| home.check(who, action, Target::Node).map_err(not_allowed);
+        let as_operator = || on_node(Action::Operate).inspect_err(|(_, why)| home.audit(who, why));
+        let query = |query: RepeatableQuery| (query.to_question(), RequestPurpose::Query(query));
+        Ok(match question {
+            WireQuestion::Run(run) => {
+                let run = home.run_in(who, run)?;
+                let entry = self.register(&run)?;
+                (Question::Run(run), RequestPurpose::Run(entry))
+            }
+            WireQuestion::Withdraw(id) => {
+                let id = wire::id_in(&id);
+                home.check_owner(who, id, Action::Operate)?;
+                (Question::Withdraw(id), RequestPurpose::Withdraw(id))
+            }
+            // The driver checks the ticket, which only the transaction's owner has received.
+            WireQuestion::Confirm(confirmation) => {
+                let id = wire::some_id(confirmation.id).map_err(invalid)?;
+                (Question::Confirm(confirmation), RequestPurpose::Confirm(id))
+            }
+            WireQuestion::Outcome(id) => {
+                let id = wire::id_in(&id);
+                home.check_owner(who, id, Action::Inspect)?;
+                (Question::Outcome(id), RequestPurpose::Other)
+            }
+            WireQuestion::Read(read) => query(RepeatableQuery::Read(keys_in(home, who, &read)?)),
+            WireQuestion::Find(find) => {
+                on_node(Action::Inspect)?;
+                query(RepeatableQuery::Find(find))
+            }
+            WireQuestion::Pending(_) => {
+                on_node(Action::Inspect)?;
+                query(RepeatableQuery::Pending)
+            }
+            WireQuestion::Marks(find) => {
+                on_node(Action::Inspect)?;
+                (Question::Marks(find, who.clone()), RequestPurpose::Other)
+            }
+            WireQuestion::Maintenance(request) => {
+                as_operator().and_then(|()| on_node(Action::Inspect))?;
+                let question = Question::Maintenance(request, who.clone());
+                (question, RequestPurpose::Other)
+            }
+            WireQuestion::Settle(mut settlement) => {
+                as_operator()?;
+                settlement.reason = wire::cut(&settlement.reason, REASON_BYTES_MAX).into();
+                (Question::Settle(settlement), RequestPurpose::Other)
+            }
+        })
+    }
+
+    /// Records the caller as the owner of a transaction.
+    fn register(&mut self, run: &Submission) -> Result<OwnerEntry, Denial> {
+        let (home, who) = (self.home, &self.caller.identity);
+        if let Some(node) = run.parts.keys().find(|node| node.len() > KEY_BYTES_MAX) {
+            let text = format!("a server name has {} bytes: check the name", node.len());
+            return Err((Code::Invalid, text));
+        }
+        // Rules are checked for each step, so a part without steps has passed no check.
+        let may_use_objects = || home.check_any_object(who).map_err(not_allowed);
+        if run.parts.values().any(|part| part.steps.is_empty()) {
+            may_use_objects()?;
+        }
+        let transaction = OwnedTransaction {
+            id: run.id,
+            owner: who.clone(),
+            parts: run.parts.clone(),
+            until: run.until,
+            charges: Mutex::default(),
+        };
+        let owners = &home.callers.owners;
+        let entry = owners.add(transaction, home.has_rules_for(who));
+        let entry = entry.ok_or_else(|| {
+            let text = format!("transaction {} belongs to another caller", run.id);
+            (Code::NotAllowed, text)
+        })?;
+        // Rules that changed since the first check have not seen this transaction in the table.
+        if home.rules.generation() != self.generation {
+            let checked = home.check_pending(&entry.transaction);
+            checked.map_err(|why| (Code::NotAllowed, why))?;
+        }
+        if self.claim.is_none() && may_use_objects().is_ok() {
+            self.claim = owners.claim(run.id.client, who);
+        }
+        Ok(entry)
+    }
+
+    /// Passes a request to the driver once memory is reserved for an answer of `units`.
+    fn submit(&self, question: Question, units: u32, mut reply: Responder) {
+        if units == 0 {
+            return self.home.tell(HomeEvent::Asked(question, reply));
+        }
+        let (home, caller) = (Arc::clone(self.home), Arc::clone(&self.caller));
+        // A transaction cannot be evaluated twice, so it reserves its largest answer in advance.
+        if let RequestPurpose::Run(entry) = &reply.purpose {
+            let transaction = Arc::clone(&entry.transaction);
+            self.home.executor.spawn(async move {
+                let charge = caller.account.charge(SharedPool::ReadSteps, units);
+                if let Ok(charge) = timeout_at(transaction.until, charge).await {
+                    add_charge(&transaction, charge);
+                    home.tell(HomeEvent::Asked(question, reply));
+                } else {
+                    let (code, text) = too_busy(&home);
+                    reply.fail(code, text);
+                }
+            });
+        } else if let Ok(permit) = Arc::clone(&caller.answers).try_acquire_many_owned(units) {
+            reply.reserved.push(Box::new(permit));
+            home.tell(HomeEvent::Asked(question, reply));
+        } else {
+            self.home.executor.spawn(async move {
+                let permit = acquire(Arc::clone(&caller.answers), units).await;
+                reply.reserved.push(Box::new(permit));
+                if !caller.outlet.is_closed() {
+                    home.tell(HomeEvent::Asked(question, reply));
+                }
+            });
+        }
+    }
+}
+
+/// Validates and authorizes the keys of a read.
+fn keys_in(home: &ObjectHome, who: &Identity, read: &pb::Keys) -> Result<Vec<rm_txn::Key>, Denial> {
+    let step = |key: &[u8]| {
+        let (key, operation) = (wire::key_in(key).map_err(invalid)?, Operation::Read);
+        Ok(Step { key, operation })
+    };
+    let steps = read.keys.iter().map(|key| step(key));
+    let part = Part {
+        steps: steps.collect::<Result<_, Denial>>()?,
+        label: Arc::default(),
+    };
+    if part.steps.is_empty() {
+        home.check_any_object(who).map_err(not_allowed)?;
+    }
+    let checked = home.check_part(who, &home.node, &part);
+    checked.map_err(|why| (Code::NotAllowed, why))?;
+    Ok(part.steps.into_iter().map(|step| step.key).collect())
+}
+
+fn add_charge(transaction: &OwnedTransaction, charge: PoolCharge) {
+    let charges = transaction.charges.lock();
+    charges.unwrap_or_else(PoisonError::into_inner).push(charge);
+}
+
+fn invalid(error: wire::BadFrame) -> Denial {
+    (Code::Invalid, error.to_string())
+}
+
+fn too_busy(home: &ObjectHome) -> Denial {
+    let node = &home.node;
+    let text = format!("'{node}' has no memory for more pending requests: try again later");
+    (Code::TooMany, text)
+}

@@ -1,0 +1,238 @@
+//! Answers a request: applies the current rules to the answer, and accounts for its memory.
+
+use std::sync::{Arc, Weak};
+
+use prost::Message as _;
+use rm_core::access::Identity;
+use rm_txn::{Key, TransactionId};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::ObjectHome;
+use super::budget::{IdentityAccount, PoolCharge, SharedPool};
+use super::driver::{HomeEvent, Question};
+use super::submitters::OwnerEntry;
+use crate::objects::send_queue::{Outlet, OutletItem, Reservation};
+use crate::objects::wire::frame;
+use crate::objects::wire::frame::weight::{self, PAGE_BYTES, UNIT_BYTES};
+use crate::objects::wire::pb::failure::Code;
+use crate::objects::wire::pb::response::Answer;
+use crate::objects::wire::{self, FRAME_BYTES_MAX, Said, pb};
+
+/// The state that all requests of one connection share.
+#[derive(Debug)]
+pub(super) struct ObjectCaller {
+    pub(super) home: Weak<ObjectHome>,
+    pub(super) identity: Identity,
+    pub(super) account: Arc<IdentityAccount>,
+    pub(super) outlet: Outlet,
+    /// The connection's capacity for the largest possible answers to its queries.
+    pub(super) answers: Arc<Semaphore>,
+}
+
+/// The handle through which one request is answered.
+#[derive(Debug)]
+pub(super) struct Responder {
+    pub(super) caller: Arc<ObjectCaller>,
+    number: u64,
+    /// The request's share of its lane.
+    slot: OwnedSemaphorePermit,
+    /// Memory that stays reserved until the answer is written.
+    pub(super) reserved: Vec<Reservation>,
+    /// Memory that a repeated query has waited for.
+    answer_charge: Option<PoolCharge>,
+    pub(super) purpose: RequestPurpose,
+}
+
+/// The kind of a request, as far as it affects the answer.
+#[derive(Debug)]
+pub(super) enum RequestPurpose {
+    Run(OwnerEntry),
+    Confirm(TransactionId),
+    Withdraw(TransactionId),
+    Query(RepeatableQuery),
+    Other,
+}
+
+/// A request without side effects, which the server may evaluate again.
+#[derive(Debug)]
+pub(super) enum RepeatableQuery {
+    Read(Vec<Key>),
+    Find(pb::Find),
+    Pending,
+}
+
+impl RepeatableQuery {
+    pub(super) fn to_question(&self) -> Question {
+        match self {
+            Self::Read(keys) => Question::Read(keys.clone()),
+            Self::Find(find) => Question::Find(find.clone()),
+            Self::Pending => Question::Pending,
+        }
+    }
+}
+
+impl Responder {
+    pub(super) fn new(caller: &Arc<ObjectCaller>, number: u64, slot: OwnedSemaphorePermit) -> Self {
+        Self {
+            caller: Arc::clone(caller),
+            number,
+            slot,
+            reserved: Vec::new(),
+            answer_charge: None,
+            purpose: RequestPurpose::Other,
+        }
+    }
+
+    pub(super) fn send(self, answer: Answer) {
+        self.put(answer).write();
+    }
+
+    pub(super) fn fail(self, code: Code, text: impl Into<String>) {
+        self.send(failure(code, text));
+    }
+
+    /// Queues the answer, and returns the send queue, which the caller must write or wake.
+    pub(super) fn put(mut self, answer: Answer) -> Outlet {
+        let outlet = self.caller.outlet.clone();
+        let Some(home) = self.caller.home.upgrade() else {
+            return outlet;
+        };
+        let Some(mut answer) = self.apply_rules(&home, answer) else {
+            self.repeat(&home);
+            return outlet;
+        };
+        let bytes = answer.encoded_len();
+        if !frame::fits(bytes) {
+            let text = format!(
+                "the answer has {bytes} bytes, and at most {FRAME_BYTES_MAX} are allowed: read fewer objects at once"
+            );
+            answer = failure(Code::Invalid, text);
+        } else if !self.charge_answer(bytes) {
+            self.repeat_with_memory(home, weight::units(bytes));
+            return outlet;
+        }
+        self.track_transaction(&home, &answer);
+        let response = pb::Response {
+            number: self.number,
+            answer: Some(answer),
+        };
+        // This fails only if the connection has ended.
+        outlet.put(OutletItem {
+            said: Said::Response(response),
+            slot: Some(self.slot),
+            reserved: self.reserved,
+        });
+        outlet
+    }
+
+    /// Returns the answer that the caller may see under the current rules. Returns `None` if a
+    /// whole page of a `Find` is hidden: the caller would take an empty page for the end of the list.
+    fn apply_rules(&mut self, home: &ObjectHome, mut answer: Answer) -> Option<Answer> {
+        let who = &self.caller.identity;
+        match (&mut self.purpose, &mut answer) {
+            (RequestPurpose::Query(RepeatableQuery::Find(find)), Answer::Values(found)) => {
+                let last = found.values.last().map(|seen| seen.key.clone());
+                home.filter_found(who, found);
+                if let Some(last) = last.filter(|_| found.values.is_empty()) {
+                    find.after = last;
+                    return None;
+                }
+            }
+            (RequestPurpose::Other, _) => {}
+            (_, Answer::Values(values)) => {
+                if let Err((code, text)) = home.check_values(who, values) {
+                    return Some(failure(code, text));
+                }
+            }
+            (_, Answer::Pending(pending)) => {
+                truncate_to_page(pending);
+                home.filter_pending(who, pending);
+            }
+            (RequestPurpose::Run(entry), Answer::Failure(refusal))
+                if refusal.code() == Code::Withdrawn =>
+            {
+                if let Err(why) = home.check_pending(&entry.transaction) {
+                    return Some(failure(Code::NotAllowed, why));
+                }
+            }
+            _ => {}
+        }
+        Some(answer)
+    }
+
+    /// Charges the answer to a query to the server's budget. Returns `false` if it does not fit.
+    fn charge_answer(&mut self, bytes: usize) -> bool {
+        let waited_for = self.answer_charge.take();
+        let is_covered = bytes <= self.slot.num_permits() * UNIT_BYTES;
+        if is_covered || !matches!(self.purpose, RequestPurpose::Query(_)) {
+            return true;
+        }
+        let (account, units) = (&self.caller.account, weight::units(bytes));
+        let charge = waited_for
+            .filter(|charge| charge.units() >= units as usize)
+            .or_else(|| account.try_charge(SharedPool::Answers, units));
+        let Some(charge) = charge else {
+            return false;
+        };
+        self.reserved.push(Box::new(charge));
+        true
+    }
+
+    /// Evaluates the query again once the server has memory for an answer of `units`.
+    fn repeat_with_memory(mut self, home: Arc<ObjectHome>, units: u32) {
+        home.executor.clone().spawn(async move {
+            let caller = Arc::clone(&self.caller);
+            tokio::select! {
+                charge = caller.account.charge(SharedPool::Answers, units) => {
+                    self.answer_charge = Some(charge);
+                    self.repeat(&home);
+                }
+                () = caller.outlet.closed() => {}
+            }
+        });
+    }
+
+    fn repeat(self, home: &ObjectHome) {
+        if let RequestPurpose::Query(query) = &self.purpose
+            && !self.caller.outlet.is_closed()
+        {
+            home.tell(HomeEvent::Asked(query.to_question(), self));
+        }
+    }
+
+    /// Updates the table of owners. A prepared transaction stays pending after its answer.
+    fn track_transaction(&mut self, home: &ObjectHome, answer: &Answer) {
+        let purpose = std::mem::replace(&mut self.purpose, RequestPurpose::Other);
+        let ended = match (purpose, answer) {
+            (RequestPurpose::Run(entry), Answer::Prepared(_)) => {
+                return entry.keep_until_confirmed(&home.executor);
+            }
+            (RequestPurpose::Run(entry), _) => {
+                return self.reserved.push(Box::new(Arc::clone(&entry.transaction)));
+            }
+            // A refusal does not prove that the transaction has ended.
+            (_, Answer::Failure(_) | Answer::Prepared(_)) => return,
+            (RequestPurpose::Confirm(id) | RequestPurpose::Withdraw(id), _) => id,
+            (RequestPurpose::Query(_) | RequestPurpose::Other, _) => return,
+        };
+        let owners = &home.callers.owners;
+        self.reserved.push(Box::new(owners.submission(ended)));
+        owners.on_ended(ended);
+    }
+}
+
+fn failure(code: Code, text: impl Into<String>) -> Answer {
+    Answer::Failure(wire::failure(code, text))
+}
+
+/// Omits the entries that do not fit into one page.
+fn truncate_to_page(pending: &mut pb::PendingList) {
+    let mut bytes = 0;
+    let fitting = pending.entries.iter().take_while(|entry| {
+        bytes += entry.encoded_len();
+        bytes <= PAGE_BYTES
+    });
+    let count = fitting.count();
+    pending.omitted += (pending.entries.len() - count) as u64;
+    pending.entries.truncate(count);
+}

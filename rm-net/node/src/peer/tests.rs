@@ -1,0 +1,128 @@
+//! Tests of a creditor's session over one connection after the other, with a debtor that the test plays.
+
+use std::time::Duration;
+
+use rm_core::id::Boot;
+use rm_core::session::packet::{Hello, WIRE_VERSION};
+use rm_core::session::{CreditorConfig, CreditorSession, LeaseTerms};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::*;
+use crate::context::NodeContext;
+use crate::sys::executor::{Executor, Threads};
+use crate::transport::Transport;
+
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// A handler that tells each connection its number, as the part of an acknowledgement.
+struct Greeter {
+    peer: Arc<Peer>,
+    connections: u32,
+}
+
+impl Handler for Greeter {
+    fn on_connection(&mut self) {
+        self.connections += 1;
+        self.peer.say(Body::ReportAck {
+            epoch: 1,
+            reg: 1,
+            part: self.connections,
+            is_active: false,
+            borrowers: None,
+        });
+    }
+
+    fn on_head(&mut self, _: Time, _: &Packet) {}
+
+    fn on_aside(&mut self, _: Body) -> Conduct {
+        Ok(())
+    }
+
+    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> Conduct {
+        fx.drain().for_each(drop);
+        Ok(())
+    }
+
+    fn on_broken(&mut self, _: &io::Error) {}
+}
+
+/// A connection that began with that hello, and the debtor's end of it.
+async fn connect(context: &NodeContext, hello: &Hello) -> (PendingConnection, TcpStream) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let stream = Transport::default()
+        .dial(&address)
+        .await
+        .expect("it listens");
+    let mut pending = PendingConnection::dialled(&context.self_connections, stream);
+    pending.hello = Some(hello.clone());
+    (pending, listener.accept().await.expect("accepted").0)
+}
+
+/// Reads a welcome and a greeting. Returns the number in the greeting.
+async fn greeting(debtor: &mut TcpStream) -> u32 {
+    let (mut codec, mut input, mut heard) = (PacketCodec::new(), BytesMut::new(), Vec::new());
+    while heard.len() < 2 {
+        match codec.decode(&mut input).expect("a packet") {
+            Some(packet) => heard.push(packet.body),
+            None => {
+                let read = tokio::time::timeout(PATIENCE, debtor.read_buf(&mut input)).await;
+                assert!(matches!(read, Ok(Ok(1..))), "{read:?} after {heard:?}");
+            }
+        }
+    }
+    let [Body::Welcome(_), Body::ReportAck { part, .. }] = heard[..] else {
+        panic!("{heard:?}");
+    };
+    part
+}
+
+#[tokio::test]
+async fn a_handler_can_speak_over_the_first_connection_and_over_each_later_one() {
+    let executor = Executor::for_client(Threads::Present).expect("a runtime");
+    let context = NodeContext::new("server", executor);
+    let hello = Hello {
+        version: WIRE_VERSION,
+        name: b"debtor".to_vec(),
+        boot: Boot(2),
+        ticket: context.ticket,
+        session: 1,
+        reg: 0,
+        next_expected: 1,
+        capitals: Vec::new(),
+    };
+    let config = CreditorConfig {
+        name: b"server".to_vec(),
+        boot: Boot(1),
+        reg: 1,
+        terms: LeaseTerms::new(3 * PATIENCE).expect("a lease"),
+        claimed: Duration::ZERO,
+        window: WINDOW,
+    };
+    let session = CreditorSession::accept(look_at_clock(), &config, &hello);
+    let (id, party) = (context.peers.fresh_id(), session.party());
+    let known = ("debtor".to_owned(), Identity::anonymous());
+    let peer = Peer::new(
+        &context.standing,
+        id,
+        party,
+        known,
+        Session::Creditor(session),
+    );
+    let mut greeter = Greeter {
+        peer: Arc::clone(&peer),
+        connections: 0,
+    };
+    let (first, mut debtor) = connect(&context, &hello).await;
+    let debtor = async {
+        assert_eq!(greeting(&mut debtor).await, 1);
+        let (second, mut debtor) = connect(&context, &hello).await;
+        peer.offer(second);
+        assert_eq!(greeting(&mut debtor).await, 2);
+    };
+    tokio::select! {
+        () = peer.run(first, &mut greeter) => panic!("the session is over"),
+        () = debtor => {}
+    }
+}

@@ -1,0 +1,361 @@
+//! Admission: which connections get a session with this server, and which go on with one that there is.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use rm_core::access::Identity;
+use rm_core::id::{NodeId, Party, PeerId};
+use rm_core::runtime::Host as _;
+use rm_core::session::packet::{Body, Hello, Packet, RefuseCode};
+#[cfg(feature = "objects")]
+use rm_core::session::packet::{WIRE_VERSION, Welcome};
+use rm_core::session::{Admission, Membership, Refusal, check_stamp, check_ticket, check_version};
+use rm_core::stamp::STAMP_AHEAD_MAX;
+use rm_wire::frame::PacketCodec;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::codec::Decoder as _;
+
+use super::Server;
+use super::accept::why_no_member;
+use crate::peer::Peer;
+use crate::peer::connection::{PendingConnection, say_and_close};
+use crate::peer::connection_limiter::ConnectionPermit;
+use crate::peer::role::is_operator;
+use crate::sys::clock::stamp_now;
+use crate::transport::{Caller, Unopened};
+
+const LOG_TARGET: &str = "rm_net::server::admission";
+
+/// What a TLS connection starts with, and no hello.
+const TLS_HANDSHAKE: &[u8] = &[22, 3];
+
+/// The result of a hello.
+enum Admitted {
+    /// A session of that name.
+    New(Hello, PeerId),
+    /// It goes on with a session that there is.
+    Resumes(Hello, Arc<Peer>),
+}
+
+impl Server {
+    /// One connection, from its first byte: to the end of the session that it opens, or until the session that it
+    /// goes on with has taken it.
+    pub(super) async fn serve(self: Arc<Self>, caller: Caller, permit: ConnectionPermit) {
+        let from = caller.from();
+        let until = Instant::now() + self.hello_patience;
+        let (stream, identity) = match timeout_at(until, caller.open()).await {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(Unopened { why, stream })) => {
+                if let Some(suppressed) = self.refusals.note(self.context.now()) {
+                    tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "no connection");
+                }
+                if let Some(stream) = stream {
+                    say_and_close(stream, self.packet(protocol(why))).await;
+                }
+                return;
+            }
+            Err(_) => {
+                tracing::debug!(target: LOG_TARGET, %from, "no handshake in time");
+                return;
+            }
+        };
+        let mut pending = PendingConnection {
+            stream,
+            identity,
+            codec: PacketCodec::new(),
+            input: BytesMut::new(),
+            hello: None,
+            room: None,
+            call: None,
+        };
+        let answer = match timeout_at(until, first_packet(&mut pending)).await {
+            Ok(Ok(packet)) => {
+                // Now: whoever calls says hello after it has noted that it called.
+                if self.context.self_connections.has(&pending.stream) {
+                    pending.identity = Identity::own_process();
+                }
+                #[cfg(feature = "objects")]
+                if let Body::Hello(hello) = &packet.body
+                    && crate::peer::role::is_for_objects(&hello.name)
+                {
+                    return self.serve_objects(packet, pending, permit).await;
+                }
+                let open_files = pending.stream.open_files();
+                match self.admit(packet, &pending.identity, open_files).await {
+                    Ok(Admitted::New(hello, id)) => {
+                        pending.room = Some(permit.for_session());
+                        return self.run(pending, hello, id).await;
+                    }
+                    Ok(Admitted::Resumes(hello, peer)) => {
+                        pending.hello = Some(hello);
+                        pending.room = Some(permit.for_session());
+                        return peer.offer(pending);
+                    }
+                    Err(answer) => answer,
+                }
+            }
+            Ok(Err(text)) => protocol(text),
+            Err(_) => protocol("no hello came: close connections that are not used".into()),
+        };
+        tracing::debug!(target: LOG_TARGET, %from, ?answer, "no session");
+        pending.turn_away(self.packet(answer)).await;
+        drop(permit);
+    }
+
+    /// A connection for the objects that this node keeps: it needs no session.
+    #[cfg(feature = "objects")]
+    async fn serve_objects(
+        self: &Arc<Self>,
+        packet: Packet,
+        mut pending: PendingConnection,
+        permit: ConnectionPermit,
+    ) {
+        let (identity, open_files) = (&pending.identity, pending.stream.open_files());
+        let admitted = match self.check_hello(packet, identity).await {
+            Ok(hello) => self
+                .check_files(&hello, identity, open_files)
+                .map_err(refuse),
+            Err(refusal) => Err(refusal),
+        };
+        let answer = match (admitted, self.context.objects.get()) {
+            (Ok(()), Some(home)) => {
+                let welcome = Welcome {
+                    version: WIRE_VERSION,
+                    name: self.config.name.clone(),
+                    boot: self.config.boot,
+                    reg: self.config.reg,
+                    next_expected: 1,
+                    lease: self.config.terms.length(),
+                };
+                pending.room = Some(permit.for_session());
+                return Arc::clone(home).serve(pending, welcome).await;
+            }
+            (Ok(()), None) => Body::Refuse {
+                code: RefuseCode::Denied,
+                text: "this server keeps no objects: name one that does with --endpoints or RM_ENDPOINTS, or start this one with --objects".into(),
+            },
+            (Err(answer), _) => answer,
+        };
+        pending.turn_away(self.packet(answer)).await;
+    }
+
+    /// Returns what is said where there is no session.
+    fn packet(&self, body: Body) -> Packet {
+        Packet {
+            epoch: self.context.standing.epoch(),
+            stamp: self.context.standing.highest_stamp(),
+            wall_nanos: 0,
+            body,
+        }
+    }
+
+    /// Decides about the first packet of a connection.
+    async fn admit(
+        self: &Arc<Self>,
+        packet: Packet,
+        identity: &Identity,
+        open_files: u64,
+    ) -> Result<Admitted, Body> {
+        let hello = self.check_hello(packet, identity).await?;
+        // Of a session that there is, something is on disk already.
+        if let Some(peer) = self.sessions().resumes(&hello, identity) {
+            let peer = self.context.peers.get(peer).ok_or_else(gone)?;
+            return Ok(Admitted::Resumes(hello, peer));
+        }
+        self.check_files(&hello, identity, open_files)
+            .map_err(refuse)?;
+        let party = Party {
+            node: NodeId::of_name(&hello.name),
+            boot: hello.boot,
+        };
+        // Operators are on no list of borrowers: they are lent nothing, and a successor would wait in vain for their claims.
+        let borrows = !is_operator(&hello.name);
+        if borrows && !self.announce(party).await {
+            self.on_no_session(party);
+            return Err(stopping(
+                "this server reaches no other member of its cluster: try another one, or later",
+            ));
+        }
+        let id = self.context.peers.fresh_id();
+        let (hello, admission) = self.register(hello, identity, (party, id)).await?;
+        match &admission {
+            _ if !borrows => {}
+            Ok(Admission::New | Admission::Succeeds { .. }) => self.on_session(party),
+            _ => self.on_no_session(party),
+        }
+        match admission {
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory");
+                let text = format!("the server cannot write to its data directory: {error}");
+                Err(Body::Refuse {
+                    code: RefuseCode::Limit,
+                    text,
+                })
+            }
+            Ok(Admission::Gone { reason }) => Err(Body::Gone { reason }),
+            Ok(Admission::Refused(refusal)) => {
+                if refusal.code == RefuseCode::Denied
+                    && let Some(suppressed) = self.denied.note(self.context.now())
+                {
+                    let why = &*refusal.text;
+                    tracing::warn!(target: "rm::audit", caller = %identity, why, suppressed, unsaid = suppressed, "no session");
+                }
+                Err(refuse(refusal))
+            }
+            Ok(Admission::New) => Ok(Admitted::New(hello, id)),
+            Ok(Admission::Resumes { peer }) => {
+                let peer = self.context.peers.get(peer).ok_or_else(gone)?;
+                Ok(Admitted::Resumes(hello, peer))
+            }
+            Ok(Admission::Succeeds { ends }) => {
+                // One that is not there yet finds out by itself, before it does anything.
+                if let Some(former) = self.context.peers.get(ends) {
+                    former.supersede();
+                    former.over.cancelled().await;
+                }
+                Ok(Admitted::New(hello, id))
+            }
+        }
+    }
+
+    /// Checks whether the first packet of a connection is a hello that may have a session, whatever sessions there are.
+    async fn check_hello(&self, packet: Packet, identity: &Identity) -> Result<Hello, Body> {
+        let Packet {
+            epoch, stamp, body, ..
+        } = packet;
+        let Body::Hello(hello) = body else {
+            return Err(protocol(
+                "the first packet of a connection is a hello".into(),
+            ));
+        };
+        check_version(&hello).map_err(refuse)?;
+        let Some(domain) = self
+            .context
+            .domain()
+            .filter(|_| !self.context.stopping.is_cancelled())
+        else {
+            return Err(stopping(
+                "the server is stopping: try another one, or later",
+            ));
+        };
+        if self.lender.is_some() && self.view().is_none() {
+            return Err(stopping(&why_no_member(&self.context)));
+        }
+        check_ticket(&hello).map_err(refuse)?;
+        self.check_access(&hello, identity).map_err(refuse)?;
+        let is_another = hello.reg != 0 && hello.reg != self.config.reg;
+        if hello.session == 0 && self.context.standing.membership() == Membership::Suspended {
+            // An evicted member's view may share no member with the current one, and the caller
+            // would conclude that its endpoints belong to different clusters.
+            return Err(gone());
+        }
+        if hello.session == 0 || (is_another && self.lender.is_some()) {
+            // It asks who the members are, or has to know.
+            return Err(self
+                .context
+                .standing
+                .view_after(0)
+                .map_or_else(gone, Body::View));
+        }
+        // It may say that an earlier session was dropped: what moved in between must not be taken back for that.
+        if self.context.standing.has_to_adopt(epoch) {
+            let adopted = self.context.standing.adopted(epoch);
+            if tokio::time::timeout(self.hello_patience, adopted)
+                .await
+                .is_err()
+            {
+                return Err(stopping(
+                    "this server does not know the newest view yet: try another one, or later",
+                ));
+            }
+        }
+        let poison = check_stamp(&domain.stamps(), stamp_now(), stamp, STAMP_AHEAD_MAX);
+        poison.map_err(refuse)?;
+        domain.observe_stamp(stamp);
+        Ok(hello)
+    }
+
+    /// Admits a session, unless another one is in its way, and notes it on disk before anybody may trust anything.
+    async fn register(
+        self: &Arc<Self>,
+        hello: Hello,
+        identity: &Identity,
+        (party, id): (Party, PeerId),
+    ) -> Result<(Hello, std::io::Result<Admission>), Body> {
+        let server = Arc::clone(self);
+        let caller = identity.clone();
+        self.context
+            .executor
+            .spawn_blocking(move || {
+                let mut notes = server.notes();
+                let noted = notes.set_lent();
+                let admission = noted.and_then(|()| {
+                    let admission = server.sessions().admit(&hello, &caller, id);
+                    if let Admission::New | Admission::Succeeds { .. } = admission
+                        && !is_operator(&hello.name)
+                    {
+                        let listed = notes.add_borrower(party);
+                        listed.inspect_err(|_| server.sessions().remove(party, id))?;
+                    }
+                    Ok(admission)
+                });
+                drop(notes);
+                (hello, admission)
+            })
+            .await
+            .map_err(|error| protocol(error.to_string()))
+    }
+}
+
+/// The first packet of a connection.
+async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String> {
+    let PendingConnection {
+        stream,
+        codec,
+        input,
+        ..
+    } = pending;
+    loop {
+        let is_tls = input.starts_with(TLS_HANDSHAKE);
+        match codec.decode(input) {
+            Ok(Some(packet)) => return Ok(packet),
+            Ok(None) => {}
+            Err(_) if is_tls => return Err("this port does not speak TLS: connect without, or give the server a certificate with --tls-cert and --tls-key".into()),
+            Err(error) => return Err(error.to_string()),
+        }
+        match stream.read_buf(input).await {
+            Ok(0) => return Err("the connection ended before a hello".into()),
+            Ok(_) => {}
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+}
+
+/// The session ended just now.
+fn gone() -> Body {
+    Body::Gone {
+        reason: "the session is over: open a new one".into(),
+    }
+}
+
+/// The refusal of a server that takes no session at the moment.
+fn stopping(text: &str) -> Body {
+    Body::Refuse {
+        code: RefuseCode::Stopping,
+        text: text.into(),
+    }
+}
+
+const fn protocol(text: String) -> Body {
+    Body::Refuse {
+        code: RefuseCode::Protocol,
+        text,
+    }
+}
+
+fn refuse(refusal: Refusal) -> Body {
+    Body::Refuse {
+        code: refusal.code,
+        text: refusal.text,
+    }
+}

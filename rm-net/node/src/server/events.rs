@@ -1,0 +1,138 @@
+//! The events of one session with a debtor, and what they do to the server.
+
+use std::io;
+use std::sync::Arc;
+
+use rm_core::id::Party;
+use rm_core::runtime::{Domain, Host as _};
+use rm_core::session::packet::{Body, Packet};
+use rm_core::session::{SessionEffect, SessionEffects, VoidReason};
+use rm_core::time::Time;
+
+use super::Server;
+use crate::peer::role::is_operator;
+use crate::peer::{Conduct, Handler, Peer};
+use crate::sys::clock::stamp_now;
+
+const LOG_TARGET: &str = "rm_net::server::events";
+
+/// The handler of one session at a server.
+pub(super) struct ServerHandler<'a> {
+    pub(super) server: &'a Arc<Server>,
+    pub(super) peer: &'a Arc<Peer>,
+}
+
+impl Handler for ServerHandler<'_> {
+    fn on_connection(&mut self) {
+        self.server.on_debtor_connected(self.peer);
+    }
+
+    fn on_head(&mut self, now: Time, packet: &Packet) {
+        let Self { server, peer } = *self;
+        server.context.standing.observe(packet.stamp);
+        if packet.wall_nanos != 0 {
+            let walls = (Time::from_nanos(packet.wall_nanos), stamp_now());
+            if let Some(off) = server.wrong_clocks.note(now, &peer.name, walls) {
+                let (name, off) = (&*peer.name, off.to_string());
+                tracing::warn!(target: LOG_TARGET, name, off, "its wall clock is wrong: let NTP set it");
+            }
+        }
+    }
+
+    fn on_aside(&mut self, body: Body) -> Conduct {
+        let Self { server, peer } = *self;
+        let Some(domain) = server.context.domain() else {
+            return Ok(());
+        };
+        match body {
+            Body::Command { id, command } => server.on_command(peer, id, command),
+            Body::CheckHold { id, query } => server.on_hold_check(peer, id, query),
+            Body::Inspect { id, query } => server.on_question(peer, id, query),
+            Body::Inspected { id, answer } => {
+                server.context.inquiries.on_answer(peer.id, id, answer);
+            }
+            Body::Look(look) => domain.on_look(peer.id, *look),
+            _ => return Err("says what only a creditor says".into()),
+        }
+        Ok(())
+    }
+
+    fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> Conduct {
+        let Self { server, peer } = *self;
+        let _gathering = server.context.gather();
+        let effects = fx.drain();
+        let mut conduct = Ok(());
+        if let Some(domain) = server.context.domain() {
+            for effect in effects {
+                conduct = server.on_effect(now, peer, &domain, effect).and(conduct);
+            }
+        }
+        conduct
+    }
+
+    fn on_broken(&mut self, error: &io::Error) {
+        let peer = self.peer;
+        tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, %error, "connection broke");
+    }
+}
+
+impl Server {
+    fn on_effect(
+        self: &Arc<Self>,
+        now: Time,
+        peer: &Arc<Peer>,
+        domain: &Domain,
+        effect: SessionEffect,
+    ) -> Conduct {
+        match effect {
+            SessionEffect::Deliver(item) if !self.has_room_for(peer, domain, &item) => {
+                domain.refuse(peer.id, item);
+            }
+            SessionEffect::Deliver(item) => {
+                return domain
+                    .deliver_at(Some(now), peer.id, item)
+                    .map_err(|violation| violation.to_string());
+            }
+            SessionEffect::ClaimsSaid { epoch } => self.on_claims_said(peer.party, epoch),
+            SessionEffect::Heard => domain.on_debtor_heard(peer.id),
+            SessionEffect::Silent => domain.on_debtor_silent(peer.id),
+            // Until it is heard over another connection, or its lease ends.
+            SessionEffect::Disconnected(why) | SessionEffect::Ended(why) => {
+                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "connection over");
+                domain.on_debtor_silent(peer.id);
+            }
+            SessionEffect::Void(why) => {
+                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "session over");
+                let had = domain.take_back(peer.id);
+                if had > 0 && why == VoidReason::TakenBack {
+                    self.context.operators.count_lease_lost();
+                }
+                self.sessions().remove(peer.party, peer.id);
+                if !is_operator(peer.name.as_bytes()) {
+                    let party = peer.party;
+                    self.on_session_over(party);
+                    self.note(move |notes| notes.remove_borrower(party));
+                }
+                peer.over.cancel();
+            }
+            // Those of a debtor's side.
+            SessionEffect::Established(_)
+            | SessionEffect::Extended { .. }
+            | SessionEffect::JeopardyCleared
+            | SessionEffect::JeopardyStarted { .. }
+            | SessionEffect::Resumed => {}
+        }
+        Ok(())
+    }
+
+    /// A debtor has claimed all that it had of this server's resources by that view.
+    fn on_claims_said(self: &Arc<Self>, party: Party, epoch: u32) {
+        let now = self.context.now();
+        let is_recent =
+            (self.lender()).is_some_and(|mut lender| lender.on_claims_said(now, party, epoch));
+        if is_recent {
+            self.lender_changed.notify_one();
+            self.note(move |notes| notes.on_claims_said(party));
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The files that the process may have open: most are for sessions, and some are kept for operators, who find out why there
+//! are no more.
+
+use rm_core::access::Identity;
+use rm_core::inspect::HealthView;
+use rm_core::runtime::Host as _;
+use rm_core::session::Refusal;
+use rm_core::session::packet::{Hello, RefuseCode};
+use rustix::process::{Resource, getrlimit};
+
+use super::Server;
+use super::access::CallerRole;
+use crate::peer::role::is_operator;
+
+const LOG_TARGET: &str = "rm_net::server::files";
+
+/// Files that no client gets; where few may be open, a quarter of them.
+const KEPT: u64 = 64;
+
+/// Returns with how many files open a server that may open `most` takes no new clients.
+pub fn for_clients(most: u64) -> u64 {
+    most - KEPT.min(most / 4)
+}
+
+/// Returns whether a server has so many open. Where the system does not tell how many there are, nobody knows.
+pub fn is_short(health: &HealthView) -> bool {
+    health.files > 0 && health.files >= for_clients(health.files_max)
+}
+
+impl Server {
+    /// Refuses a caller for which too few file descriptors are left. `open` is a lower bound for
+    /// the number of open files without this connection.
+    pub(super) fn check_files(
+        &self,
+        hello: &Hello,
+        identity: &Identity,
+        open: u64,
+    ) -> Result<(), Refusal> {
+        let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let left = most.saturating_sub(open);
+        if open < for_clients(most) || has_reserve(&hello.name, self.role_of(identity), left) {
+            return Ok(());
+        }
+        if let Some(suppressed) = self.crowded.note(self.context.now()) {
+            let name = String::from_utf8_lossy(&hello.name);
+            tracing::warn!(target: LOG_TARGET, %name, most, suppressed, "no session: too few files may be open; raise the limit (ulimit -n, or LimitNOFILE of the unit)");
+        }
+        Err(Refusal {
+            code: RefuseCode::Limit,
+            text: format!(
+                "the server may open {most} files, and has no room for another client: raise its limit (ulimit -n, or LimitNOFILE \
+                 of its unit)"
+            ),
+        })
+    }
+}
+
+/// Returns `true` if a caller may take one of the `left` file descriptors of the reserve.
+#[cfg_attr(
+    not(feature = "objects"),
+    expect(unused_variables, reason = "only object connections need `left`")
+)]
+fn has_reserve(name: &[u8], role: CallerRole, left: u64) -> bool {
+    match role {
+        CallerRole::Client => false,
+        CallerRole::Unrestricted => is_operator(name),
+        // Object connections of operators and programs have the same name, so they get only the
+        // first half of the reserve.
+        #[cfg(feature = "objects")]
+        CallerRole::Operator if crate::peer::role::is_for_objects(name) => left > KEPT / 2,
+        CallerRole::Operator => is_operator(name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_kept_from_clients_is_there_for_operators() {
+        for (most, clients) in [(64, 48), (1_024, 960), (u64::MAX, u64::MAX - KEPT)] {
+            assert_eq!(for_clients(most), clients);
+        }
+        for role in [CallerRole::Unrestricted, CallerRole::Operator] {
+            assert!(!has_reserve(b"web-1/7", role, KEPT));
+            assert!(has_reserve(b"operator@web-1/7", role, 1));
+        }
+    }
+
+    #[test]
+    fn an_operators_name_does_not_open_the_reserve_without_an_operators_rights() {
+        assert!(!has_reserve(b"operator@web-1/7", CallerRole::Client, KEPT));
+    }
+
+    #[test]
+    #[cfg(feature = "objects")]
+    fn object_connections_leave_operators_at_least_half_of_the_reserve() {
+        let name = b"objects@web-1/7";
+        assert!(!has_reserve(name, CallerRole::Unrestricted, KEPT));
+        assert!(has_reserve(name, CallerRole::Operator, KEPT));
+        assert!(!has_reserve(name, CallerRole::Operator, KEPT / 2));
+    }
+}

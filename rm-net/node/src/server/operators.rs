@@ -1,0 +1,127 @@
+//! The reports of a server to operators about its cluster and its machine.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::cluster::Lender;
+use rm_core::inspect::{
+    CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
+};
+use rm_core::runtime::Host as _;
+use rm_core::session::packet::WIRE_VERSION;
+use rm_core::time::Time;
+use rm_core::view::{MemberState, RootId, View};
+use rustix::process::{Resource, getrlimit};
+
+use super::{SESSIONS_MAX, Server};
+use crate::context::NodeContext;
+use crate::sys::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
+
+impl Server {
+    /// The cluster as this node sees it.
+    pub(super) fn members(&self) -> MembersView {
+        let now = self.context.now();
+        let coordinator = self.context.operators.coordinator();
+        let mut members = MembersView {
+            node: self.context.name.clone(),
+            reg: self.config.reg,
+            role: self.role,
+            creditor: self.creditor.clone().unwrap_or_default(),
+            coordinator: coordinator.unwrap_or_else(|| CoordinatorView {
+                kind: self.coordinator.clone(),
+                is_connected: true,
+                ..CoordinatorView::default()
+            }),
+            ..MembersView::default()
+        };
+        let warnings = &mut members.coordinator.warnings;
+        warnings.extend(self.wrong_clocks.warnings(now));
+        warnings.truncate(WARNINGS_MAX);
+        match self.lender() {
+            Some(lender) => {
+                members.standing = standing(&lender, now);
+                members.view = lender.view().cloned();
+                let view = members.view.as_deref();
+                let missing = lender.missing();
+                members.missing = missing.map(|id| name_in(view, id)).collect();
+                let good_for = Some(lender.good_until().since(now));
+                members.good_for = good_for.filter(|_| self.role == NodeRole::Member);
+                members.grace = lender.grace(now);
+            }
+            None => {
+                let domain = self.context.domain();
+                members.good_for = domain.and_then(|domain| domain.trusted_for());
+                members.coordinator.is_connected = members.good_for != Some(Duration::ZERO);
+                if !members.coordinator.is_connected {
+                    members.standing = Standing::Suspended;
+                }
+            }
+        }
+        if self.context.operators.is_draining() || self.context.stopping.is_cancelled() {
+            members.standing = Standing::Leaving;
+        }
+        members
+    }
+
+    /// Looks at the health of this node's own machine. The disk may be slow, so a blocking task looks.
+    pub(super) async fn health(&self) -> HealthView {
+        let context = Arc::clone(&self.context);
+        let looked = (self.context.executor)
+            .spawn_blocking(move || (check_data_dir(&context), open_files()));
+        let (data_dir, files) = looked.await.unwrap_or_default();
+        let (rules, anonymous) = self.rules_in_words();
+        HealthView {
+            node: self.context.name.clone(),
+            software: env!("CARGO_PKG_VERSION").into(),
+            wire: WIRE_VERSION,
+            wall_nanos: stamp_now().as_nanos(),
+            clock_nanos: BootClock::new().now().as_nanos(),
+            clock: CLOCK_NAME.into(),
+            counts_suspend: COUNTS_SUSPEND,
+            is_secured: self.context.rules.knows_callers(),
+            rules,
+            anonymous,
+            files,
+            files_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+            sessions_max: u32::try_from(SESSIONS_MAX).unwrap_or(u32::MAX),
+            data_dir,
+        }
+    }
+}
+
+fn standing(lender: &Lender, now: Time) -> Standing {
+    let member = lender.view().map(|view| view.member(lender.id()));
+    match member.map(|member| member.map(|member| member.state)) {
+        None | Some(None) => Standing::Outside,
+        Some(Some(_)) if now >= lender.good_until() => Standing::Suspended,
+        Some(Some(_)) if !lender.is_active() => Standing::Gathering,
+        Some(Some(MemberState::Leaving)) => Standing::Leaving,
+        Some(Some(MemberState::Full)) => Standing::Active,
+    }
+}
+
+fn name_in(view: Option<&View>, id: RootId) -> String {
+    let member = view.and_then(|view| view.member(id));
+    member.map_or_else(
+        || id.to_string(),
+        |member| String::from_utf8_lossy(&member.name).into_owned(),
+    )
+}
+
+/// Checks the data directory and the object database, if the node has them. Blocks.
+fn check_data_dir(context: &NodeContext) -> Option<DataDirView> {
+    let view = context.operators.data_dir.get()?.check();
+    #[cfg(feature = "objects")]
+    if view.error.is_empty()
+        && let Some(error) = context.objects.get().and_then(|it| it.disk_fault())
+    {
+        return Some(DataDirView { error, ..view });
+    }
+    Some(view)
+}
+
+/// The number of files and connections that this process has open; 0 where the system does not tell.
+fn open_files() -> u64 {
+    let open = std::fs::read_dir("/proc/self/fd").map(Iterator::count);
+    open.map_or(0, |count| count as u64)
+}

@@ -1,0 +1,145 @@
+//! File locks and synced file replacement, shared by the data directory and fenced files.
+//!
+//! A failed sync may drop the data that it was meant to write, and syncing again then succeeds
+//! without writing anything. A caller therefore never repeats only the sync: it stages the file
+//! again and renames it again.
+
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use rm_process::Process;
+use rustix::fs::{FlockOperation, flock};
+
+const LOG_TARGET: &str = "rm_net::durable";
+
+/// The mode of a file that only its owner can use.
+pub(crate) const PRIVATE_MODE: u32 = 0o600;
+
+/// An exclusive `flock`, held until it is dropped in the process that took it.
+#[derive(Debug)]
+pub(crate) struct ExclusiveFlock {
+    file: File,
+    owner: Process,
+}
+
+impl ExclusiveFlock {
+    /// Locks the file at `path`, creating it if necessary. Returns `None` if it is already locked.
+    pub(crate) fn try_take(path: &Path) -> io::Result<Option<Self>> {
+        let mut options = OpenOptions::new();
+        let file = options
+            .create(true)
+            .truncate(false)
+            .write(true)
+            .open(path)?;
+        let owner = Process::current();
+        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(Some(Self { file, owner })),
+            Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
+    /// Returns the metadata of the locked file, even if its path now names another file.
+    pub(crate) fn metadata(&self) -> io::Result<Metadata> {
+        self.file.metadata()
+    }
+}
+
+impl Drop for ExclusiveFlock {
+    fn drop(&mut self) {
+        // Closing the file does not unlock it while a forked child has a copy of the descriptor.
+        // Conversely, an explicit unlock in that child would release the parent's lock.
+        if self.owner.is_current() {
+            let _ = flock(&self.file, FlockOperation::Unlock);
+        }
+    }
+}
+
+/// Writes and syncs `bytes` under the [`staged`] name of `path`. Leaves `path` itself unchanged.
+pub(crate) fn stage(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_synced(File::create(staged(path))?, bytes)
+}
+
+/// Like [`stage`], for a file that only its owner can use.
+pub(crate) fn stage_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_synced(create_private(&staged(path))?, bytes)
+}
+
+fn write_synced(mut file: File, bytes: &[u8]) -> io::Result<()> {
+    file.write_all(bytes)?;
+    file.sync_all()
+}
+
+/// Creates or truncates a file. Only its owner can use a new one.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true);
+    options.mode(PRIVATE_MODE).open(path)
+}
+
+/// Creates a directory that only its owner can use, unless the directory exists. Missing parents
+/// get the default permissions.
+pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
+    dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
+/// Removes the permissions of other users from a file, if it exists. A failure is only logged,
+/// because the file may belong to another user, or be on a file system without permissions.
+pub(crate) fn make_private(path: &Path) {
+    let Ok(mode) = fs::metadata(path).map(|file| file.permissions().mode()) else {
+        return;
+    };
+    if mode & 0o077 != 0
+        && let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & 0o700))
+    {
+        tracing::warn!(target: LOG_TARGET, %error, "cannot make {} private", path.display());
+    }
+}
+
+/// Returns the name under which the next content of `path` is prepared.
+pub(crate) fn staged(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".new");
+    name.into()
+}
+
+/// Renames the staged file to `path` and syncs the directory.
+///
+/// After an error, `path` has the old or the new content, and a crash may change which.
+pub(crate) fn publish(path: &Path) -> io::Result<()> {
+    fs::rename(staged(path), path)?;
+    path.parent().map_or(Ok(()), sync_dir)
+}
+
+/// Syncs the entries of a directory.
+pub fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+/// Converts the error for a missing file into `None`.
+pub(crate) fn found<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropping_a_lock_releases_it_although_a_child_has_a_copy_of_the_descriptor() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let take = || ExclusiveFlock::try_take(&dir.path().join("lock")).expect("usable");
+        let first = take().expect("free");
+        let _copy = first.file.try_clone().expect("a descriptor");
+        assert!(take().is_none());
+        drop(first);
+        assert!(take().is_some());
+    }
+}

@@ -1,0 +1,10 @@
+//! Services of the operating system: clocks, threads, timers and durable files.
+
+pub(crate) mod backoff;
+pub(crate) mod busy_poll;
+#[doc(hidden)]
+pub mod clock;
+pub(crate) mod durable;
+pub(crate) mod executor;
+pub(crate) mod process_identity;
+pub(crate) mod suspend;

@@ -1,0 +1,69 @@
+//! Addresses of a host, as the system resolves its name.
+//!
+//! The system's resolver blocks, so it is asked on a thread of its own; where none can be started, on the present one. (The
+//! runtime's own lookup would panic there.)
+
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::{io, thread};
+
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+
+use super::HostPort;
+
+/// All addresses of a host. Cancel safe.
+pub(super) async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(socket) = address.as_str().parse() {
+        return Ok(vec![socket]);
+    }
+    let text = address.as_str().to_owned();
+    let (tell, told) = oneshot::channel();
+    let thread = thread::Builder::new().name("rm-resolve".into());
+    let asked = thread.spawn(move || {
+        // Whoever asked may have given up.
+        let _ = tell.send(look_up(&text));
+    });
+    if asked.is_err() {
+        return look_up(address.as_str());
+    }
+    let gone = |_| io::Error::other("the lookup of the host has failed");
+    told.await.map_err(gone)?
+}
+
+fn look_up(text: &str) -> io::Result<Vec<SocketAddr>> {
+    text.to_socket_addrs().map(Vec::from_iter)
+}
+
+/// Connects to a host, at the first of its addresses that answers. Cancel safe.
+pub(super) async fn connect(address: &HostPort) -> io::Result<TcpStream> {
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
+    for socket in resolve(address).await? {
+        match TcpStream::connect(socket).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Address;
+
+    fn host(text: &str) -> HostPort {
+        match text.parse() {
+            Ok(Address::Tcp(address)) => address,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn numbers_are_addresses_and_names_are_looked_up() {
+        let resolved = resolve(&host("[::1]:7")).await.expect("an address");
+        assert_eq!(resolved, ["[::1]:7".parse().expect("an address")]);
+        let resolved = resolve(&host("localhost:7")).await.expect("a name");
+        assert!(resolved.iter().all(|one| one.ip().is_loopback()));
+        assert!(!resolved.is_empty());
+    }
+}

@@ -1,0 +1,235 @@
+//! Tests of certificates: whom one names, and what is wrong with files.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use rm_test_support::pki::SelfSigned;
+use rustls::pki_types::CertificateDer;
+use tempfile::TempDir;
+
+use super::files::identity;
+use super::{CertificateRole, TlsConfig, TlsError, TlsFiles};
+
+/// A certificate of X.509 version 1, as `openssl x509 -req` makes it where no extension is asked for.
+const OF_VERSION_1: &str = "\
+-----BEGIN CERTIFICATE-----
+MIIBFzCBvwIUOoAchc8zNZKtXM9uyBRdj3QAbUQwCgYIKoZIzj0EAwIwDjEMMAoG
+A1UEAwwDb2xkMCAXDTI2MTIyNDA1MTcyN1oYDzIxMjYxMTMwMDUxNzI3WjAOMQww
+CgYDVQQDDANvbGQwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAATGGYH21ICka/RG
+xAQ4PqTtsMSxhkCm3hIIdswdqIdl4GYL9vPldMSslJTk+HSeeQhuNwEPO1vLKHzy
+AbqkjLRmMAoGCCqGSM49BAMCA0cAMEQCIDMjP4syI5QjBK6l9u5DFSu79lRcHmsR
+2Ck9J2G5ObujAiBu5Hzomr+UaN9PEw0t3jPEjQnHFrzQXu2xRkm0qTkEUA==
+-----END CERTIFICATE-----
+";
+
+fn named(alternatives: &[&str], common: Option<&str>) -> Result<String, String> {
+    let der = CertificateDer::from(SelfSigned::new(alternatives, common).der);
+    identity(&der).map(|identity| identity.to_string())
+}
+
+fn files() -> (TempDir, PathBuf, PathBuf) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (cert, key) = (dir.path().join("a.pem"), dir.path().join("a.key"));
+    let certificate = SelfSigned::new(&[], Some("a"));
+    std::fs::write(&cert, certificate.pem).expect("written");
+    std::fs::write(&key, certificate.key).expect("written");
+    (dir, cert, key)
+}
+
+#[test]
+fn a_uri_names_before_a_host_and_a_host_before_the_common_name() {
+    let uri = "spiffe://prod/web";
+    let host = "web.example.org";
+    let both = [host, uri];
+    assert_eq!(named(&both, Some("cn")).as_deref(), Ok("spiffe://prod/web"));
+    assert_eq!(named(&[host], Some("cn")).as_deref(), Ok("web.example.org"));
+    assert_eq!(named(&[], Some("cn")).as_deref(), Ok("cn"));
+}
+
+#[test]
+fn a_certificate_that_names_nobody_or_somebody_else_is_nobody() {
+    let error = named(&[], None).expect_err("nobody");
+    assert!(error.contains("names nobody"), "{error}");
+    assert!(named(&[], Some("unix:uid=0")).is_err());
+    assert!(named(&[], Some("anonymous")).is_err());
+}
+
+#[test]
+fn files_that_do_not_suffice_are_told_what_is_missing() {
+    let (dir, cert, key) = files();
+    let error = |files: TlsFiles| TlsConfig::load(files).expect_err("refused").to_string();
+    let missing = dir.path().join("missing.pem");
+    assert!(error(TlsFiles::default()).contains("no file was given"));
+    assert!(error(TlsFiles::default().ca(&missing)).contains("missing.pem"));
+    assert!(error(TlsFiles::default().ca(&key)).contains("no certificate in PEM form"));
+    let swapped = TlsFiles::default().identity(&key, &cert);
+    assert!(error(swapped).contains("no certificate in PEM form"));
+    let twice = TlsFiles::default().identity(&cert, &cert);
+    assert!(error(twice).contains("no private key"));
+    assert!(error(TlsFiles::default().client_ca(&cert)).contains("--tls-cert"));
+    let named = TlsFiles::default().identity(&cert, &key).server_name("a b");
+    assert!(matches!(
+        TlsConfig::load(named),
+        Err(TlsError::BadServerName { .. })
+    ));
+}
+
+/// The reason for which a certificate and a key with these texts are refused.
+fn refused(cert: &str, key: &str) -> String {
+    let dir = tempfile::tempdir().expect("a directory");
+    let files = (dir.path().join("a.pem"), dir.path().join("a.key"));
+    std::fs::write(&files.0, cert).expect("written");
+    std::fs::write(&files.1, key).expect("written");
+    let error = TlsConfig::load(TlsFiles::default().identity(&files.0, &files.1));
+    let error = error.expect_err("refused").to_string();
+    assert!(!error.contains('\n'), "one line: {error}");
+    error
+}
+
+#[test]
+fn a_certificate_of_version_1_is_told_with_the_command_that_signs_it_again() {
+    let key = SelfSigned::new(&[], Some("a")).key;
+    let error = refused(OF_VERSION_1, &key);
+    assert!(error.contains("a.pem is no use"), "{error}");
+    assert!(error.contains("old in it is of X.509 version 1"), "{error}");
+    assert!(error.contains("openssl x509 -req -extfile"), "{error}");
+}
+
+#[test]
+fn an_encrypted_key_is_told_with_the_command_that_decrypts_it() {
+    let certificate = SelfSigned::new(&[], Some("a"));
+    let today =
+        "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
+    let of_old = "-----BEGIN RSA PRIVATE KEY-----\r\nProc-Type: 4,ENCRYPTED\r\nDEK-Info: AES-256-CBC,77\r\n\r\nAAAA\r\n-----END RSA PRIVATE KEY-----\r\n";
+    for key in [today, of_old] {
+        let error = refused(&certificate.pem, key);
+        assert!(
+            error.contains("a.key is no use: its private key is encrypted"),
+            "{error}"
+        );
+        assert!(error.contains("openssl pkey -in"), "{error}");
+    }
+}
+
+#[test]
+fn a_chain_whose_first_certificate_is_not_that_of_the_key_is_told_from_another_key() {
+    let own = SelfSigned::new(&[], Some("own"));
+    let above = SelfSigned::new(&[], Some("above"));
+    let (right, wrong) = (own.pem.clone() + &above.pem, above.pem + &own.pem);
+    let error = refused(&wrong, &own.key);
+    assert!(
+        error.contains("the wrong order: the one of the key, own, is number 2"),
+        "{error}"
+    );
+    let stranger = SelfSigned::new(&[], Some("stranger"));
+    let error = refused(&right, &stranger.key);
+    assert!(error.contains("is not that of the certificate"), "{error}");
+}
+
+#[test]
+fn what_is_in_a_file_instead_is_told_with_what_to_do() {
+    let certificate = SelfSigned::new(&[], Some("a"));
+    let (cert, key) = (certificate.pem, certificate.key);
+    let part = |label: &str| format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
+    for (text, told) in [
+        (String::new(), "begins with -----BEGIN CERTIFICATE-----"),
+        (key.clone(), "but a private key"),
+        (part("CERTIFICATE REQUEST"), "but a request for one"),
+        (part("TRUSTED CERTIFICATE"), "openssl x509 -in"),
+        (part("PKCS7"), "openssl pkcs7 -print_certs"),
+        ("0\u{1}".into(), "openssl x509 -inform der"),
+    ] {
+        let error = refused(&text, &key);
+        assert!(error.contains("a.pem") && error.contains(told), "{error}");
+    }
+    for (text, told) in [
+        (String::new(), "begins with -----BEGIN PRIVATE KEY-----"),
+        (cert.clone(), "but a certificate"),
+        (part("PUBLIC KEY"), "but a public one"),
+        (part("OPENSSH PRIVATE KEY"), "but one of OpenSSH"),
+        (key[..key.len() / 2].into(), "is damaged"),
+        (part("PRIVATE KEY"), "of a kind that is not used here"),
+        ("0\u{1}".into(), "openssl pkey -inform der"),
+    ] {
+        let error = refused(&cert, &text);
+        assert!(error.contains("a.key") && error.contains(told), "{error}");
+    }
+}
+
+#[test]
+fn what_is_no_error_and_has_to_change_is_told_with_whether_others_refuse_it() {
+    let (_dir, cert, key) = files();
+    let load = || {
+        let config = TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
+        config.loaded()
+    };
+    let set_mode = |mode| std::fs::set_permissions(&key, Permissions::from_mode(mode));
+    set_mode(0o640).expect("its mode");
+    let now = SystemTime::now();
+    assert_eq!(load().remarks(now), []);
+    set_mode(0o644).expect("its mode");
+    let remarks = load().remarks(now);
+    assert!(
+        !remarks[0].0 && remarks[0].1.contains("chmod 600"),
+        "{remarks:?}"
+    );
+    set_mode(0o600).expect("its mode");
+    // The library makes them good from 1975 to 4096.
+    let remarks = load().remarks(SystemTime::UNIX_EPOCH);
+    assert!(
+        remarks[0].0 && remarks[0].1.contains("is good from 1975-01-01"),
+        "{remarks:?}"
+    );
+    let remarks = load().remarks(now + Duration::from_secs(3_000 * 366 * 24 * 60 * 60));
+    assert!(
+        remarks[0].0 && remarks[0].1.contains("expired on 4096-01-01"),
+        "{remarks:?}"
+    );
+}
+
+#[test]
+fn a_file_beyond_the_limit_is_not_read_into_memory() {
+    let (dir, ..) = files();
+    let huge = dir.path().join("huge.pem");
+    let file = std::fs::File::create(&huge).expect("created");
+    file.set_len(1 << 30).expect("a hole");
+    let error = TlsConfig::load(TlsFiles::default().ca(&huge)).expect_err("refused");
+    assert!(
+        error.to_string().contains("more than 1048576 bytes"),
+        "{error}"
+    );
+}
+
+#[test]
+fn certificates_in_use_are_told_and_keys_are_not() {
+    let (_dir, cert, key) = files();
+    let secret = std::fs::read_to_string(&key).expect("read");
+    let config = TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
+    let views = config.certificates();
+    assert_eq!((views.len(), views[0].role), (1, CertificateRole::Own));
+    assert_eq!(
+        (&views[0].subject, &views[0].file),
+        (&"a".to_owned(), &cert)
+    );
+    let line = secret.lines().nth(1).expect("a key");
+    assert!(!format!("{config:?}").contains(line));
+}
+
+#[test]
+fn files_that_changed_are_read_again_once() {
+    let (_dir, cert, key) = files();
+    let config = TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
+    let certificate = SelfSigned::new(&[], Some("b"));
+    std::fs::write(&cert, certificate.pem).expect("written");
+    config.look();
+    assert_eq!(
+        config.certificates()[0].subject,
+        "a",
+        "the key is another's"
+    );
+    std::fs::write(&key, certificate.key).expect("written");
+    config.look();
+    assert_eq!(config.certificates()[0].subject, "b");
+}

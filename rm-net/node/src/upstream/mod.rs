@@ -1,0 +1,8 @@
+//! The borrowing side of a node: its sessions with the servers above it.
+//!
+//! Clients, relays and cluster members all borrow. [`cluster_sessions`] keeps one session with each
+//! member of the view, and a [`supervisor`] keeps each session connected.
+
+pub(crate) mod cluster_sessions;
+pub(crate) mod renewal_hold;
+pub(crate) mod supervisor;

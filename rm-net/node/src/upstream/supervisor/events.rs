@@ -1,0 +1,344 @@
+//! The events of one session with a creditor, and what they do to the client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::error::LostReason;
+use rm_core::id::{Boot, NodeId};
+use rm_core::runtime::Domain;
+use rm_core::session::packet::{Body, Packet, Welcome};
+use rm_core::session::{EndReason, Refusal, SessionEffect, SessionEffects, VoidReason};
+use rm_core::time::Time;
+use rm_core::view::{RootId, View};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::connectivity::Connectivity;
+use super::{ClientPhase, SessionOutcome, SupervisedMember, Supervisor, own_phase, set};
+use crate::context::NodeContext;
+use crate::error::ConnectError;
+use crate::peer::{Conduct, Extended, Handler, Peer};
+use crate::server::{Server, commands};
+use crate::transport;
+use crate::upstream::cluster_sessions::ClusterSessions;
+use crate::upstream::renewal_hold::RenewalHold;
+
+const LOG_TARGET: &str = "rm_net::supervisor::events";
+
+/// The effects of one session's packets and ticks on the client.
+pub(super) struct ClientHandler {
+    pub(super) connectivity: watch::Sender<Connectivity>,
+    context: Arc<NodeContext>,
+    peer: Arc<Peer>,
+    pub(super) phase: watch::Sender<ClientPhase>,
+    endpoint: String,
+    lease: Duration,
+    /// Who answers there, and with which registration.
+    welcomed: Option<(Vec<u8>, u64)>,
+    pub(super) outcome: SessionOutcome,
+    /// Why the server refused, if it did.
+    pub(super) refused: Option<ConnectError>,
+    /// How the server broke the rules, if it did: then that is the reason for all that follows.
+    offence: Option<String>,
+    /// How the connection broke, if it did.
+    broke: Option<String>,
+    /// The creditor of the last session that had one, and its run.
+    pub(super) creditor: Option<(Vec<u8>, Boot)>,
+    server: Option<Arc<Server>>,
+    cluster: Arc<ClusterSessions>,
+    renewals: RenewalHold,
+    pub(super) member: Option<SupervisedMember>,
+    /// What says that the member has left, once it is known who it is.
+    pub(super) left: watch::Sender<Option<CancellationToken>>,
+}
+
+impl ClientHandler {
+    /// The handler of a session that is about to begin.
+    pub(super) fn new(supervisor: &mut Supervisor, peer: &Arc<Peer>, endpoint: &str) -> Self {
+        let left = (supervisor.member.as_ref()).map(|member| member.left.clone());
+        Self {
+            context: Arc::clone(&supervisor.context),
+            connectivity: watch::Sender::new(Connectivity::Connected),
+            peer: Arc::clone(peer),
+            phase: supervisor.phase.clone(),
+            endpoint: endpoint.to_owned(),
+            lease: Duration::ZERO,
+            welcomed: None,
+            outcome: SessionOutcome::NeverEstablished,
+            refused: None,
+            offence: None,
+            broke: None,
+            creditor: supervisor.creditor.take(),
+            server: supervisor.server.clone(),
+            cluster: Arc::clone(&supervisor.cluster),
+            renewals: supervisor.renewals.clone(),
+            member: supervisor.member.clone(),
+            left: watch::Sender::new(left),
+        }
+    }
+
+    fn on_extended(&mut self, domain: &Domain, deadline: Time) {
+        match self.peer.extend_lease(deadline) {
+            Extended::First(lease) => {
+                self.outcome = SessionOutcome::Established;
+                match &self.member {
+                    None => domain.on_creditor_up(self.peer.id, lease),
+                    Some(member) => domain.on_root_up(member.root, self.peer.id, lease),
+                }
+                self.renewals.allow();
+                self.on_connected();
+            }
+            Extended::Further => {}
+            // Resources have let go of this session, and would wait for ever for another one.
+            Extended::TooLate => Arc::clone(&self.peer).lapse(self),
+        }
+    }
+
+    fn on_effect(&mut self, domain: &Domain, effect: SessionEffect) -> Conduct {
+        match effect {
+            SessionEffect::Deliver(item) => {
+                return domain
+                    .deliver(self.peer.id, item)
+                    .map_err(|violation| violation.to_string());
+            }
+            SessionEffect::Established(welcome) => return self.on_welcome(domain, welcome),
+            SessionEffect::Extended { deadline } => self.on_extended(domain, deadline),
+            SessionEffect::Disconnected(why) => {
+                let why = self.reason(&why);
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, why, "connecting again");
+                self.cluster.stay_until_settled();
+                self.set(ClientPhase::Connecting {
+                    last: self.reason(&why),
+                    refused: None,
+                });
+            }
+            SessionEffect::Resumed => {
+                self.broke = None;
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the session goes on");
+                self.on_connected();
+            }
+            SessionEffect::Ended(why) => {
+                tracing::info!(
+                    target: LOG_TARGET,
+                    endpoint = self.endpoint,
+                    why = why.to_string(),
+                    "the session cannot go on"
+                );
+                self.withhold_renewals();
+                self.set(ClientPhase::Connecting {
+                    last: self.reason(&why),
+                    refused: None,
+                });
+            }
+            SessionEffect::JeopardyStarted { .. } => {
+                self.context.operators.count_jeopardy();
+                tracing::warn!(
+                    target: "rm::lock",
+                    endpoint = self.endpoint,
+                    "jeopardy: no answer, and the lease is about to run out"
+                );
+            }
+            SessionEffect::JeopardyCleared => {
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the lease is good again");
+            }
+            SessionEffect::Void(why) => {
+                let lost = if why == VoidReason::Expired {
+                    self.outcome = SessionOutcome::Expired;
+                    LostReason::LeaseExpired
+                } else {
+                    LostReason::SessionEnded
+                };
+                self.withhold_renewals();
+                domain.on_creditor_down(self.peer.id, lost);
+                tracing::debug!(
+                    target: LOG_TARGET,
+                    endpoint = self.endpoint,
+                    why = why.to_string(),
+                    "the session is over"
+                );
+                self.refused = self.refusal(&why).or(self.refused.take());
+                // What is for good is told when the other endpoints were asked, too.
+                let refused = self.refused.clone().filter(ConnectError::may_pass);
+                self.set(ClientPhase::Connecting {
+                    last: self.reason(&why),
+                    refused,
+                });
+            }
+            SessionEffect::ClaimsSaid { .. } | SessionEffect::Heard | SessionEffect::Silent => {}
+        }
+        Ok(())
+    }
+
+    /// Stops renewing the leases of a relay's clients if they may hold credit from this session.
+    fn withhold_renewals(&self) {
+        if self.outcome != SessionOutcome::NeverEstablished {
+            self.renewals.withhold();
+        }
+    }
+
+    fn on_welcome(&mut self, domain: &Domain, welcome: Welcome) -> Conduct {
+        // A member's borrower borrows from its own lender, too.
+        if welcome.boot == self.context.party.boot && self.member.is_none() {
+            return Err("it is this node itself, which cannot borrow from itself".into());
+        }
+        self.lease = welcome.lease;
+        self.welcomed = Some((welcome.name.clone(), welcome.reg));
+        let creditor = (welcome.name, welcome.boot);
+        let former = self.creditor.replace(creditor);
+        if former.is_some() && former != self.creditor && self.member.is_none() {
+            domain.on_creditor_replaced();
+        }
+        Ok(())
+    }
+
+    fn reason(&self, why: &impl ToString) -> String {
+        let known = self.offence.as_ref().or(self.broke.as_ref());
+        known.cloned().unwrap_or_else(|| why.to_string())
+    }
+
+    fn refusal(&self, why: &VoidReason) -> Option<ConnectError> {
+        let VoidReason::Ended(EndReason::Refused(Refusal { code, text })) = why else {
+            return None;
+        };
+        let endpoint = self.endpoint.clone();
+        Some(ConnectError::Refused {
+            endpoint,
+            code: *code,
+            text: text.clone(),
+        })
+    }
+
+    fn on_connected(&self) {
+        self.set(ClientPhase::Connected {
+            peer: self.peer.id,
+            lease: self.lease,
+        });
+    }
+
+    /// A view came. Before anything is borrowed over the first session, it tells that this is one with a member.
+    fn on_view(&mut self, view: Arc<View>) {
+        let is_first = self.member.is_none() && self.outcome == SessionOutcome::NeverEstablished;
+        if let Some((name, reg)) = self.welcomed.as_ref().filter(|_| is_first) {
+            let root = RootId {
+                node: NodeId::of_name(name),
+                reg: *reg,
+            };
+            if view.has(root) {
+                let left = self.cluster.enlist(root);
+                self.left.send_replace(Some(left.clone()));
+                self.member = Some(SupervisedMember { root, left });
+                self.phase = own_phase();
+            }
+        }
+        if self.member.is_some() {
+            self.cluster.on_view(view);
+        }
+    }
+
+    fn set(&self, phase: ClientPhase) {
+        set(&self.phase, &self.cluster, self.member.as_ref(), phase);
+    }
+}
+
+impl Handler for ClientHandler {
+    fn on_head(&mut self, _: Time, packet: &Packet) {
+        if self.member.is_none() {
+            self.context.standing.set_epoch(packet.epoch);
+        }
+        self.context.standing.observe(packet.stamp);
+    }
+
+    fn on_aside(&mut self, body: Body) -> Conduct {
+        let Some(domain) = self.context.domain() else {
+            return Ok(());
+        };
+        match body {
+            Body::Command { id, command } => {
+                let outcome = commands::turn_away(&command);
+                self.peer.say(Body::Commanded { id, outcome });
+            }
+            Body::View(view) => self.on_view(view),
+            Body::ReportAck {
+                epoch,
+                part,
+                is_active,
+                borrowers,
+                ..
+            } => {
+                if let Some(member) = &self.member
+                    && let Some(lender) = self.cluster.lender()
+                {
+                    lender.on_report_ack(member.root, (epoch, part, is_active), borrowers);
+                }
+            }
+            Body::Report(report) => {
+                // It is that member's word: this side has called it where the view says that it is.
+                if let Some(member) = self.member.as_ref().filter(|m| m.root.reg == report.reg)
+                    && let Some(lender) = self.cluster.lender()
+                {
+                    lender.on_report(member.root, report);
+                }
+            }
+            Body::Inspect { id, query } => match &self.server {
+                Some(server) => server.on_question(&self.peer, id, query),
+                None => {
+                    let node = NodeId::of_name(self.endpoint.as_bytes());
+                    let answer =
+                        domain.inspect(&query, &|_| (self.endpoint.clone(), node), &|_, _| true);
+                    self.peer.say(Body::Inspected { id, answer });
+                }
+            },
+            Body::CheckHold { id, query } => match &self.server {
+                Some(server) => server.on_hold_check(&self.peer, id, query),
+                None => {
+                    let (state, _) = domain.check_hold(&query);
+                    self.peer
+                        .say(crate::context::hold_checks::reply(id, query, state));
+                }
+            },
+            Body::Inspected { id, answer } => {
+                self.context.inquiries.on_answer(self.peer.id, id, answer);
+            }
+            Body::Look(look) => domain.on_look(self.peer.id, *look),
+            // The session's own.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> Conduct {
+        let context = Arc::clone(&self.context);
+        let _gathering = context.gather();
+        let domain = context.domain();
+        let mut conduct = Ok(());
+        for effect in fx.drain() {
+            self.connectivity
+                .send_if_modified(|now| now.on_effect(&effect));
+            if matches!(effect, SessionEffect::Silent) {
+                tracing::info!(
+                    target: LOG_TARGET,
+                    endpoint = self.endpoint,
+                    "nothing is heard: connecting again"
+                );
+                self.peer.hang_up();
+            }
+            if let Some(domain) = &domain {
+                conduct = self.on_effect(domain, effect).and(conduct);
+            }
+        }
+        conduct
+    }
+
+    fn on_broken(&mut self, error: &std::io::Error) {
+        self.broke = Some(error.to_string());
+        // A client learns after the handshake what the server has against its certificate.
+        if let Some(why) = transport::problem(error) {
+            let endpoint = self.endpoint.clone();
+            self.refused = Some(ConnectError::Tls { endpoint, why });
+        }
+    }
+
+    fn on_offence(&mut self, why: &str) {
+        self.offence = Some(format!("what answers there breaks the protocol: {why}"));
+    }
+}

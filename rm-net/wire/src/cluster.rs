@@ -1,0 +1,302 @@
+//! Views and reports as bytes, both ways.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message as _;
+use rm_core::book::{Book, BookLoan, Lessee};
+use rm_core::cluster::{
+    BorrowerChange, BorrowerChanges, DOUBTED_TYPES_MAX, KeptBorrowers, Report, ReportedBook,
+    ReportedPast,
+};
+use rm_core::credit::{Colour, Opaque};
+use rm_core::id::{Boot, NodeId, Party, TypeId};
+use rm_core::view::{Member, MemberState, RootId, View};
+
+use super::limits::{self, CREDIT_BYTES_MAX};
+use super::{WireError, generated as pb, message_in, message_out};
+
+pub(super) fn view_out(view: &View) -> pb::View {
+    let member = |member: &Member| pb::Member {
+        name: Bytes::copy_from_slice(&member.name),
+        reg: member.reg,
+        address: member.address.clone(),
+        leaving: member.state == MemberState::Leaving,
+        weight: member.weight,
+    };
+    pb::View {
+        epoch: view.epoch(),
+        founded: view.founded(),
+        lease_nanos: message_out::nanos(view.lease().length()),
+        members: view.members().iter().map(member).collect(),
+    }
+}
+
+pub(super) fn view_in(view: pb::View) -> Result<Arc<View>, WireError> {
+    let member = |member: pb::Member| Member {
+        name: member.name.to_vec(),
+        reg: member.reg,
+        address: member.address,
+        state: if member.leaving {
+            MemberState::Leaving
+        } else {
+            MemberState::Full
+        },
+        weight: member.weight,
+    };
+    let members = view.members.into_iter().map(member).collect();
+    let lease = Duration::from_nanos(view.lease_nanos);
+    let bad = |bad: rm_core::view::BadView| WireError::Malformed {
+        detail: format!("it carries a view that cannot be: {bad}"),
+    };
+    let made = View::new(view.epoch, lease, members).map_err(bad)?;
+    Ok(Arc::new(made.founded_in(view.founded)))
+}
+
+pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
+    limits::count("Report.past", report.past.len(), limits::PAST_MAX)?;
+    limits::count("Report.books", report.books.len(), limits::PART_BOOKS_MAX)?;
+    let past = |past: &ReportedPast| pb::Past {
+        view: Some(view_out(&past.view)),
+        remaining_nanos: past.remaining.map(message_out::nanos),
+        doubted_types: (past.doubted_types.iter())
+            .flat_map(|id| id.0.to_le_bytes())
+            .collect(),
+    };
+    Ok(pb::Report {
+        epoch: report.epoch,
+        reg: report.reg,
+        part: report.part,
+        is_last: report.is_last,
+        past: report.past.iter().map(past).collect(),
+        books: report
+            .books
+            .iter()
+            .map(book_out)
+            .collect::<Result<_, _>>()?,
+        keeps_borrowers: report.keeps_borrowers,
+        kept: report.kept.iter().map(kept_out).collect::<Result<_, _>>()?,
+        borrowers: report.borrowers.as_ref().map(changes_out).transpose()?,
+    })
+}
+
+const fn run_out(party: Party) -> pb::Run {
+    pb::Run {
+        node: party.node.0,
+        boot: party.boot.0,
+    }
+}
+
+const fn run_in(run: pb::Run) -> Party {
+    Party {
+        node: NodeId(run.node),
+        boot: Boot(run.boot),
+    }
+}
+
+fn kept_out(kept: &KeptBorrowers) -> Result<pb::KeptBorrowers, WireError> {
+    limits::count("KeptBorrowers.runs", kept.parties.len(), limits::RUNS_MAX)?;
+    Ok(pb::KeptBorrowers {
+        of: Some(pb::Root {
+            node: kept.of.node.0,
+            reg: kept.of.reg,
+        }),
+        complete: kept.is_complete,
+        runs: kept.parties.iter().copied().map(run_out).collect(),
+    })
+}
+
+fn kept_in(kept: pb::KeptBorrowers) -> Result<KeptBorrowers, WireError> {
+    let of = message_in::required("KeptBorrowers.of", kept.of)?;
+    Ok(KeptBorrowers {
+        of: RootId {
+            node: NodeId(of.node),
+            reg: of.reg,
+        },
+        is_complete: kept.complete,
+        parties: kept.runs.into_iter().map(run_in).collect(),
+    })
+}
+
+fn changes_out(told: &BorrowerChanges) -> Result<pb::BorrowerChanges, WireError> {
+    limits::count(
+        "BorrowerChanges.changes",
+        told.changes.len(),
+        limits::RUNS_MAX,
+    )?;
+    limits::sequence(told.first.saturating_add(1), told.changes.len())?;
+    let change = |change: &BorrowerChange| pb::BorrowerChange {
+        run: Some(run_out(change.party)),
+        gone: change.is_gone,
+    };
+    Ok(pb::BorrowerChanges {
+        first: told.first,
+        initial: told.initial,
+        changes: told.changes.iter().map(change).collect(),
+    })
+}
+
+fn changes_in(told: pb::BorrowerChanges) -> Result<BorrowerChanges, WireError> {
+    limits::sequence(told.first.saturating_add(1), told.changes.len())?;
+    let change = |change: pb::BorrowerChange| {
+        Ok(BorrowerChange {
+            party: run_in(message_in::required("BorrowerChange.run", change.run)?),
+            is_gone: change.gone,
+        })
+    };
+    Ok(BorrowerChanges {
+        first: told.first,
+        initial: told.initial,
+        changes: told
+            .changes
+            .into_iter()
+            .map(change)
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
+    let past = |past: pb::Past| {
+        let (types, rest) = past.doubted_types.as_chunks();
+        limits::count("Past.doubted_types", types.len(), DOUBTED_TYPES_MAX)?;
+        limits::length("Past.doubted_types", rest.len(), 0, 0)?;
+        Ok(ReportedPast {
+            doubted_types: (types.iter())
+                .map(|&id| TypeId(u32::from_le_bytes(id)))
+                .collect(),
+            view: view_in(message_in::required("Past.view", past.view)?)?,
+            remaining: past
+                .remaining_nanos
+                .map(|nanos| message_in::span("Past.remaining", nanos))
+                .transpose()?,
+        })
+    };
+    Ok(Report {
+        epoch: report.epoch,
+        reg: report.reg,
+        part: report.part,
+        is_last: report.is_last,
+        past: report
+            .past
+            .into_iter()
+            .map(past)
+            .collect::<Result<_, _>>()?,
+        books: report
+            .books
+            .into_iter()
+            .map(book_in)
+            .collect::<Result<_, _>>()?,
+        keeps_borrowers: report.keeps_borrowers,
+        kept: report
+            .kept
+            .into_iter()
+            .map(kept_in)
+            .collect::<Result<_, _>>()?,
+        borrowers: report.borrowers.map(changes_in).transpose()?,
+    })
+}
+
+/// Appends a book to `out`, preceded by its length.
+pub fn append_book(book: &ReportedBook, out: &mut Vec<u8>) -> Result<(), WireError> {
+    out.extend(book_out(book)?.encode_length_delimited_to_vec());
+    Ok(())
+}
+
+/// Removes a book that [`append_book`] wrote from the front of `bytes`.
+pub fn take_book(bytes: &mut &[u8]) -> Result<ReportedBook, WireError> {
+    let book = pb::Book::decode_length_delimited(bytes);
+    book_in(book.map_err(|error| WireError::Malformed {
+        detail: error.to_string(),
+    })?)
+}
+
+fn book_out(reported: &ReportedBook) -> Result<pb::Book, WireError> {
+    let book = &reported.book;
+    limits::count("Book.given", reported.given.len(), limits::MEMBERS_MAX)?;
+    limits::count("Book.loans", book.loans.len(), limits::BOOK_LOANS_MAX)?;
+    limits::count("Book.waiting", book.waiting.len(), limits::BOOK_WAITING_MAX)?;
+    let root = |root: &RootId| pb::Root {
+        node: root.node.0,
+        reg: root.reg,
+    };
+    let loan = |(loan, remaining): (&BookLoan<Opaque>, &Duration)| {
+        let credit = &loan.credit.0;
+        limits::length("BookLoan.credit", credit.len(), 0, CREDIT_BYTES_MAX)?;
+        let party = match loan.lessee {
+            Lessee::Party(party) => party,
+            Lessee::Unknown => Party::default(),
+        };
+        Ok(pb::BookLoan {
+            is_unknown: loan.lessee == Lessee::Unknown,
+            node: party.node.0,
+            boot: party.boot.0,
+            credit: Bytes::copy_from_slice(credit),
+            loan: message_out::loan(loan.id),
+            limit: loan.limit,
+            remaining_nanos: message_out::nanos(*remaining),
+        })
+    };
+    let loans = book.loans.iter().zip(&reported.remaining).map(loan);
+    Ok(pb::Book {
+        type_id: reported.type_id.0,
+        key: Bytes::copy_from_slice(reported.key.as_bytes()),
+        version: reported.version,
+        given: reported.given.iter().map(root).collect(),
+        loans: loans.collect::<Result<_, _>>()?,
+        fence: book.fence,
+        last_loan: message_out::loan(book.last_loan),
+        value: message_out::value(book.value.as_deref())?,
+        colour: book.colour.map(|colour| u32::from(colour.0)),
+        waiting: book.waiting.iter().filter_map(message_out::order).collect(),
+    })
+}
+
+fn book_in(book: pb::Book) -> Result<ReportedBook, WireError> {
+    let root = |root: pb::Root| RootId {
+        node: NodeId(root.node),
+        reg: root.reg,
+    };
+    let mut remaining = Vec::with_capacity(book.loans.len());
+    let loan = |loan: pb::BookLoan| {
+        remaining.push(message_in::span(
+            "BookLoan.remaining",
+            loan.remaining_nanos,
+        )?);
+        let party = Party {
+            node: NodeId(loan.node),
+            boot: Boot(loan.boot),
+        };
+        Ok(BookLoan {
+            lessee: if loan.is_unknown {
+                Lessee::Unknown
+            } else {
+                Lessee::Party(party)
+            },
+            credit: message_in::credit("BookLoan.credit", &loan.credit)?,
+            id: message_in::loan("BookLoan.loan", loan.loan)?,
+            limit: loan.limit,
+        })
+    };
+    let loans = book.loans.into_iter().map(loan).collect::<Result<_, _>>()?;
+    let waiting = book.waiting.into_iter();
+    let waiting = waiting.map(|order| message_in::order("Book.waiting", Some(order)));
+    Ok(ReportedBook {
+        type_id: TypeId(book.type_id),
+        key: message_in::key("Book.key", &book.key)?,
+        version: book.version,
+        given: book.given.into_iter().map(root).collect(),
+        book: Book {
+            loans,
+            fence: book.fence,
+            last_loan: message_in::loan("Book.last_loan", book.last_loan)?,
+            value: message_in::value(book.value)?,
+            colour: book
+                .colour
+                .and_then(|number| u8::try_from(number).ok())
+                .map(Colour),
+            waiting: waiting.collect::<Result<_, _>>()?,
+        },
+        remaining,
+    })
+}

@@ -1,0 +1,314 @@
+//! A decoder of credit messages and renewals, straight into the core's types.
+//!
+//! It reads what [`data_out`](super::fast_encode) writes: fields in their order, each once, and all within the limits. Of anything
+//! else it says nothing, and the schema's structs read it: so what is unknown, or wrong, is told in one place.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use rm_core::credit::{Colour, Opaque};
+use rm_core::id::{
+    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+};
+use rm_core::message::{Grant, Message, Step, Steps, Want};
+use rm_core::session::packet::{Body, Item, Packet};
+use smallvec::SmallVec;
+
+use super::fast_encode::WALL_KEY;
+use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
+
+/// A note and its bytes.
+type KnownNote = (Box<[u8]>, Arc<Note>);
+
+thread_local! {
+    /// The last note that was read on this thread: most requests of a client have the same.
+    static LAST_NOTE: RefCell<Option<KnownNote>> = const { RefCell::new(None) };
+}
+
+/// The bytes of a message that are still to be read. Each method takes the field of that number, if it is the next one.
+#[derive(Clone, Copy)]
+struct FieldReader<'a>(&'a [u8]);
+
+/// The packet that all of `bytes` say, if it is a usual one.
+pub(super) fn packet(bytes: &[u8]) -> Option<Packet> {
+    let mut fields = FieldReader(bytes);
+    let epoch = fields.number(1)?;
+    let stamp = fields.fixed(2)?;
+    let field = *fields.0.first()? >> 3;
+    let mut it = fields.message(field)??;
+    let body = match field {
+        3 => data(&mut it)?,
+        4 => Body::Renew {
+            sent: it.number(1)?,
+            heard: it.number(2)?,
+        },
+        5 => {
+            let sent = it.number(1)?;
+            let length = core::time::Duration::from_nanos(it.number(2)?);
+            (length <= LEASE_MAX).then_some(Body::RenewAck { sent, length })?
+        }
+        _ => return None,
+    };
+    it.end()?;
+    let wall_nanos = match fields.0 {
+        [] => 0,
+        rest => u64::from_le_bytes(rest.strip_prefix(&WALL_KEY)?.try_into().ok()?),
+    };
+    Some(Packet {
+        epoch: epoch.try_into().ok()?,
+        stamp: Stamp(stamp),
+        wall_nanos,
+        body,
+    })
+}
+
+fn data(data: &mut FieldReader<'_>) -> Option<Body> {
+    let (ack, first) = (data.number(1)?, data.number(2)?);
+    let mut items = Vec::new();
+    while let Some(one) = data.message(3)? {
+        if items.is_empty() {
+            // As many as there are, if all are as long as the first: most packets have one.
+            let more = data.0.len() / (one.0.len() + 2);
+            items.reserve_exact((more + 1).min(ITEMS_MAX));
+        }
+        items.push(item(one)?);
+    }
+    first.checked_add(items.len() as u64)?;
+    (items.len() <= ITEMS_MAX).then_some(Body::Data { ack, first, items })
+}
+
+fn item(mut fields: FieldReader<'_>) -> Option<Item> {
+    let type_id = TypeId(fields.number(1)?.try_into().ok()?);
+    let key = ResourceKey::new(fields.bytes(2)?).ok()?;
+    let message = match *fields.0.first()? >> 3 {
+        3 => Message::Want(want(fields.message(3)??)?),
+        4 => Message::Grant(grant(fields.message(4)??)?),
+        5 => {
+            let mut it = fields.message(5)??;
+            let loan = loan(&mut it, 1)?;
+            let delta = credit(&mut it, 2)?;
+            let fence = it.number(3)?;
+            let colour = colour(&mut it, 5)?;
+            it.end()?;
+            Message::Return {
+                loan,
+                delta,
+                fence,
+                value: None,
+                colour,
+            }
+        }
+        6 => {
+            let mut it = fields.message(6)??;
+            let loan = loan(&mut it, 1)?;
+            let steps = steps(&mut it, 2)?;
+            it.end()?;
+            Message::Recall { loan, steps }
+        }
+        _ => return None,
+    };
+    fields.end()?;
+    Some(Item {
+        type_id,
+        key,
+        message,
+        let_go: None,
+        capital: None,
+    })
+}
+
+fn want(mut it: FieldReader<'_>) -> Option<Want<Opaque>> {
+    let want = Want {
+        order: order(&mut it, 1)?,
+        version: Version(it.number(2)?),
+        level: credit(&mut it, 3)?,
+        try_only: it.flag(4)?,
+        deadline: match it.optional(5)? {
+            Some(nanos) => {
+                let span = core::time::Duration::from_nanos(nanos);
+                Some(Some(span).filter(|&span| span <= SPAN_MAX)?)
+            }
+            None => None,
+        },
+        note: note(&mut it, 6)?,
+    };
+    it.end()?;
+    Some(want)
+}
+
+fn grant(mut it: FieldReader<'_>) -> Option<Grant<Opaque>> {
+    let grant = Grant {
+        loan: loan(&mut it, 1)?,
+        order: order(&mut it, 2)?,
+        version: Version(it.number(3)?),
+        delta: credit(&mut it, 4)?,
+        steps: steps(&mut it, 5)?,
+        fence: it.number(6)?,
+        limit: it.number(7)?,
+        value: None,
+        colour: colour(&mut it, 9)?,
+    };
+    it.end()?;
+    Some(grant)
+}
+
+fn steps(fields: &mut FieldReader<'_>, field: u8) -> Option<Steps<Opaque>> {
+    let mut steps = Steps::new();
+    while let Some(mut it) = fields.message(field)? {
+        let step = Step {
+            order: order(&mut it, 1)?,
+            keep: credit(&mut it, 2)?,
+            try_only: it.flag(3)?,
+            whole: it.flag(4)?,
+            note: note(&mut it, 5)?,
+        };
+        it.end()?;
+        (steps.len() < STEPS_MAX).then(|| steps.push(step))?;
+    }
+    Some(steps)
+}
+
+fn order(fields: &mut FieldReader<'_>, field: u8) -> Option<Order> {
+    let mut it = fields.message(field)??;
+    let order = Order {
+        class: if it.flag(1)? {
+            Class::Convert
+        } else {
+            Class::New
+        },
+        stamp: Stamp(it.fixed(2)?),
+        party: Party {
+            node: NodeId(it.fixed(3)?),
+            boot: Boot(it.fixed(4)?),
+        },
+        seq: it.number(5)?,
+    };
+    it.end()?;
+    Some(order)
+}
+
+fn loan(fields: &mut FieldReader<'_>, field: u8) -> Option<LoanId> {
+    let mut it = fields.message(field)??;
+    let loan = LoanId {
+        epoch: it.number(1)?.try_into().ok()?,
+        counter: it.number(2)?.try_into().ok()?,
+    };
+    it.end()?;
+    Some(loan)
+}
+
+fn note(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Arc<Note>>> {
+    let Some(mut it) = fields.message(field)? else {
+        return Some(None);
+    };
+    let bytes = it.0;
+    let known = LAST_NOTE.with_borrow(|last| {
+        let last = last.as_ref().filter(|(known, _)| known[..] == *bytes);
+        last.map(|(_, note)| Arc::clone(note))
+    });
+    if known.is_some() {
+        return Some(known);
+    }
+    let mut text = |field| {
+        let bytes = it.bytes(field)?;
+        let text = core::str::from_utf8(bytes).ok()?;
+        (text.len() <= NOTE_BYTES_MAX).then(|| text.to_owned())
+    };
+    let (label, mode, node) = (text(1)?, text(2)?, text(3)?);
+    it.end()?;
+    let note = Note::of(mode, label, node, None);
+    LAST_NOTE.set(Some((bytes.into(), Arc::clone(&note))));
+    Some(Some(note))
+}
+
+fn credit(fields: &mut FieldReader<'_>, field: u8) -> Option<Opaque> {
+    let bytes = fields.bytes(field)?;
+    (bytes.len() <= CREDIT_BYTES_MAX).then(|| Opaque(SmallVec::from_slice(bytes)))
+}
+
+/// A number that is no colour is left to the schema's structs.
+fn colour(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Colour>> {
+    Some(match fields.optional(field)? {
+        Some(number) => Some(Colour(number.try_into().ok()?)),
+        None => None,
+    })
+}
+
+impl<'a> FieldReader<'a> {
+    /// Returns whether the next field is that one, of that kind. Takes its key.
+    fn is_next(&mut self, field: u8, kind: u8) -> bool {
+        match self.0 {
+            [key, rest @ ..] if *key == field << 3 | kind => {
+                self.0 = rest;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn varint(&mut self) -> Option<u64> {
+        let mut value = 0;
+        for shift in (0..63).step_by(7) {
+            let byte = *self.0.split_off_first()?;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(value);
+            }
+        }
+        // The tenth byte has one bit.
+        let byte = *self.0.split_off_first()?;
+        (byte <= 1).then(|| value | u64::from(byte) << 63)
+    }
+
+    /// A number that may be absent.
+    fn optional(&mut self, field: u8) -> Option<Option<u64>> {
+        if self.is_next(field, 0) {
+            self.varint().map(Some)
+        } else {
+            Some(None)
+        }
+    }
+
+    /// A number; 0 where it is absent.
+    fn number(&mut self, field: u8) -> Option<u64> {
+        self.optional(field).map(Option::unwrap_or_default)
+    }
+
+    fn flag(&mut self, field: u8) -> Option<bool> {
+        let number = self.number(field)?;
+        (number <= 1).then_some(number == 1)
+    }
+
+    fn fixed(&mut self, field: u8) -> Option<u64> {
+        if !self.is_next(field, 1) {
+            return Some(0);
+        }
+        let (bytes, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(u64::from_le_bytes(*bytes))
+    }
+
+    /// Bytes; none where they are absent.
+    fn bytes(&mut self, field: u8) -> Option<&'a [u8]> {
+        if !self.is_next(field, 2) {
+            return Some(&[]);
+        }
+        let length = usize::try_from(self.varint()?).ok()?;
+        self.0.split_off(..length)
+    }
+
+    /// A message, if it is the next field.
+    fn message(&mut self, field: u8) -> Option<Option<Self>> {
+        let is_there = self.0.first() == Some(&(field << 3 | 2));
+        if is_there {
+            self.bytes(field).map(|bytes| Some(Self(bytes)))
+        } else {
+            Some(None)
+        }
+    }
+
+    /// Nothing follows that is not known here.
+    fn end(self) -> Option<()> {
+        self.0.is_empty().then_some(())
+    }
+}

@@ -1,0 +1,332 @@
+//! Questions and answers about a node's state, in both directions.
+//!
+//! A question of a later version is no error: it is answered by [`Answer::Unknown`], which on the wire is an
+//! `Inspected` without an answer.
+
+use rm_core::id::{NodeId, Order, TypeId};
+use rm_core::inspect::{
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, Query, ResourceView, StatusView,
+    Summary,
+};
+use rm_core::runtime::HoldQuery;
+use rm_core::session::packet::Body;
+
+use super::limits::{self, COUNTERS_MAX, NAME_BYTES_MAX};
+use super::{WireError, generated as pb, members, message_in, message_out, top};
+
+pub(super) fn query_out(id: u64, query: &Query) -> Result<pb::Inspect, WireError> {
+    use pb::inspect::Query as Out;
+    let query = match query {
+        Query::List {
+            prefix,
+            after,
+            limit,
+        } => {
+            limits::length("ListQuery.prefix", prefix.len(), 0, NAME_BYTES_MAX)?;
+            Some(Out::List(pb::ListQuery {
+                prefix: message_out::bytes(prefix),
+                after: after.as_ref().map(|(type_id, key)| pb::ShowQuery {
+                    type_id: type_id.0,
+                    key: message_out::bytes(key.as_bytes()),
+                }),
+                limit: *limit,
+            }))
+        }
+        Query::Show { type_id, key } => Some(Out::Show(pb::ShowQuery {
+            type_id: type_id.0,
+            key: message_out::bytes(key.as_bytes()),
+        })),
+        Query::Status => Some(Out::Status(pb::StatusQuery {})),
+        Query::Members => Some(Out::Members(pb::MembersQuery {})),
+        Query::Health => Some(Out::Health(pb::HealthQuery {})),
+        Query::Top { prefix, limit } => Some(Out::Top(top::query_out(prefix, *limit)?)),
+        Query::Unknown => None,
+    };
+    Ok(pb::Inspect {
+        id,
+        hold: None,
+        query,
+    })
+}
+
+pub(super) fn hold_query_out(id: u64, query: &HoldQuery) -> Result<pb::Inspect, WireError> {
+    let (type_id, key) = (query.type_id, query.key.clone());
+    Ok(pb::Inspect {
+        hold: Some(query.token),
+        ..query_out(id, &Query::Show { type_id, key })?
+    })
+}
+
+pub(super) fn question_in(question: pb::Inspect) -> Result<Body, WireError> {
+    let id = question.id;
+    Ok(match (query_in(question.query)?, question.hold) {
+        (Query::Show { type_id, key }, Some(token)) => {
+            let query = HoldQuery {
+                type_id,
+                key,
+                token,
+            };
+            Body::CheckHold { id, query }
+        }
+        (query, _) => Body::Inspect { id, query },
+    })
+}
+
+fn query_in(query: Option<pb::inspect::Query>) -> Result<Query, WireError> {
+    use pb::inspect::Query as In;
+    Ok(match query {
+        Some(In::List(list)) => {
+            limits::length("ListQuery.prefix", list.prefix.len(), 0, NAME_BYTES_MAX)?;
+            let after = match list.after {
+                Some(after) => Some((
+                    TypeId(after.type_id),
+                    message_in::key("ListQuery.after", &after.key)?,
+                )),
+                None => None,
+            };
+            Query::List {
+                prefix: list.prefix.to_vec(),
+                after,
+                limit: list.limit,
+            }
+        }
+        Some(In::Show(show)) => Query::Show {
+            type_id: TypeId(show.type_id),
+            key: message_in::key("ShowQuery.key", &show.key)?,
+        },
+        Some(In::Status(_)) => Query::Status,
+        Some(In::Members(_)) => Query::Members,
+        Some(In::Health(_)) => Query::Health,
+        Some(In::Top(query)) => top::query_in(&query)?,
+        None => Query::Unknown,
+    })
+}
+
+pub(super) fn answer_out(id: u64, answer: &Answer) -> Result<pb::Inspected, WireError> {
+    use pb::inspected::Answer as Out;
+    let answer = match answer {
+        Answer::Unknown => None,
+        Answer::NotAllowed { text } => Some(Out::NotAllowed(pb::NotAllowedAnswer {
+            text: message_out::text(text),
+        })),
+        Answer::List { resources, more } => {
+            limits::count("ListAnswer.resources", resources.len(), LIST_MAX as usize)?;
+            Some(Out::List(pb::ListAnswer {
+                resources: resources.iter().map(summary_out).collect(),
+                more: *more,
+            }))
+        }
+        Answer::Show(view) => Some(Out::Show(pb::ShowAnswer {
+            view: view.as_ref().map(view_out).transpose()?,
+        })),
+        Answer::Status(status) => Some(Out::Status(status_out(status)?)),
+        Answer::Members(view) => Some(Out::Members(members::members_out(view)?)),
+        Answer::Health(view) => Some(Out::Health(members::health_out(view))),
+        Answer::Top(view) => Some(Out::Top(top::top_out(view)?)),
+    };
+    Ok(pb::Inspected { id, answer })
+}
+
+pub(super) fn answer_in(answer: Option<pb::inspected::Answer>) -> Result<Answer, WireError> {
+    use pb::inspected::Answer as In;
+    Ok(match answer {
+        None => Answer::Unknown,
+        Some(In::NotAllowed(it)) => Answer::NotAllowed {
+            text: message_in::text("NotAllowedAnswer.text", it.text)?,
+        },
+        Some(In::List(list)) => Answer::List {
+            resources: list
+                .resources
+                .into_iter()
+                .map(summary_in)
+                .collect::<Result<_, _>>()?,
+            more: list.more,
+        },
+        Some(In::Show(show)) => Answer::Show(show.view.map(view_in).transpose()?),
+        Some(In::Status(status)) => Answer::Status(status_in(status)?),
+        Some(In::Members(view)) => Answer::Members(Box::new(members::members_in(view)?)),
+        Some(In::Health(view)) => Answer::Health(Box::new(members::health_in(view)?)),
+        Some(In::Top(view)) => Answer::Top(Box::new(top::top_in(view)?)),
+    })
+}
+
+fn summary_out(summary: &Summary) -> pb::Summary {
+    pb::Summary {
+        type_id: summary.type_id.0,
+        type_name: message_out::text(&summary.type_name),
+        key: message_out::bytes(summary.key.as_bytes()),
+        holds: summary.holds,
+        debtors: summary.debtors,
+        waiting: summary.waiting,
+    }
+}
+
+fn summary_in(summary: pb::Summary) -> Result<Summary, WireError> {
+    Ok(Summary {
+        type_id: TypeId(summary.type_id),
+        type_name: message_in::text("Summary.type_name", summary.type_name)?,
+        key: message_in::key("Summary.key", &summary.key)?,
+        holds: summary.holds,
+        debtors: summary.debtors,
+        waiting: summary.waiting,
+    })
+}
+
+fn view_out(view: &ResourceView) -> Result<pb::ResourceView, WireError> {
+    limits::count("ResourceView.entries", view.entries.len(), ENTRIES_MAX)?;
+    Ok(pb::ResourceView {
+        type_id: view.type_id.0,
+        type_name: message_out::text(&view.type_name),
+        key: message_out::bytes(view.key.as_bytes()),
+        entries: (view.entries.iter())
+            .map(entry_out)
+            .collect::<Result<_, _>>()?,
+        omitted: view.omitted,
+        fence: view.fence,
+    })
+}
+
+fn view_in(view: pb::ResourceView) -> Result<ResourceView, WireError> {
+    Ok(ResourceView {
+        type_id: TypeId(view.type_id),
+        type_name: message_in::text("ResourceView.type_name", view.type_name)?,
+        key: message_in::key("ResourceView.key", &view.key)?,
+        entries: view
+            .entries
+            .into_iter()
+            .map(entry_in)
+            .collect::<Result<_, _>>()?,
+        omitted: view.omitted,
+        fence: view.fence,
+    })
+}
+
+fn entry_out(entry: &Entry) -> Result<pb::Entry, WireError> {
+    let kind = match entry.kind {
+        EntryKind::Caches => pb::EntryKind::Caches,
+        EntryKind::Holds => pb::EntryKind::Holds,
+        EntryKind::Silent => pb::EntryKind::Silent,
+        EntryKind::Waits => pb::EntryKind::Waits,
+    };
+    Ok(pb::Entry {
+        kind: kind.into(),
+        node: message_out::text(&entry.node),
+        node_id: entry.node_id.0,
+        mode: message_out::text(&entry.mode),
+        label: message_out::text(&entry.label),
+        age_nanos: message_out::span(entry.age),
+        order: entry.order.as_ref().and_then(message_out::order),
+        fence: entry.fence,
+        loan: entry.loan.and_then(message_out::loan),
+        guards: entry.guards,
+        via: message_out::text(&entry.via),
+        behind: orders_out("Entry.behind", &entry.behind)?,
+        wanted_by: orders_out("Entry.wanted_by", &entry.wanted_by)?,
+        lease_left_nanos: entry.lease_left.map(message_out::span),
+    })
+}
+
+fn orders_out(field: &'static str, orders: &[Order]) -> Result<Vec<pb::Order>, WireError> {
+    limits::count(field, orders.len(), EDGES_MAX)?;
+    Ok(orders.iter().filter_map(message_out::order).collect())
+}
+
+fn orders_in(field: &'static str, orders: Vec<pb::Order>) -> Result<Vec<Order>, WireError> {
+    let orders = orders.into_iter().map(Some);
+    orders
+        .map(|order| message_in::order(field, order))
+        .collect()
+}
+
+fn entry_in(entry: pb::Entry) -> Result<Entry, WireError> {
+    let kind = match pb::EntryKind::try_from(entry.kind) {
+        Ok(pb::EntryKind::Caches) => EntryKind::Caches,
+        Ok(pb::EntryKind::Holds) => EntryKind::Holds,
+        Ok(pb::EntryKind::Silent) => EntryKind::Silent,
+        Ok(pb::EntryKind::Waits) => EntryKind::Waits,
+        Ok(pb::EntryKind::Unspecified) | Err(_) => {
+            return Err(message_in::unknown("Entry.kind", entry.kind));
+        }
+    };
+    let order = match entry.order {
+        Some(order) => Some(message_in::order("Entry.order", Some(order))?),
+        None => None,
+    };
+    let loan = match entry.loan {
+        Some(loan) => Some(message_in::loan("Entry.loan", Some(loan))?),
+        None => None,
+    };
+    let lease_left = entry.lease_left_nanos;
+    let lease_left = lease_left.map(|nanos| message_in::span("Entry.lease_left", nanos));
+    Ok(Entry {
+        kind,
+        node: message_in::text("Entry.node", entry.node)?,
+        node_id: NodeId(entry.node_id),
+        mode: message_in::text("Entry.mode", entry.mode)?,
+        label: message_in::text("Entry.label", entry.label)?,
+        age: message_in::span("Entry.age", entry.age_nanos)?,
+        order,
+        fence: entry.fence,
+        loan,
+        guards: entry.guards,
+        via: message_in::text("Entry.via", entry.via)?,
+        behind: orders_in("Entry.behind", entry.behind)?,
+        wanted_by: orders_in("Entry.wanted_by", entry.wanted_by)?,
+        lease_left: lease_left.transpose()?,
+    })
+}
+
+fn status_out(status: &StatusView) -> Result<pb::StatusAnswer, WireError> {
+    limits::count("StatusAnswer.counters", status.counters.len(), COUNTERS_MAX)?;
+    let counter = |(name, value): &(String, u64)| pb::Counter {
+        name: message_out::text(name),
+        value: *value,
+    };
+    Ok(pb::StatusAnswer {
+        name: message_out::text(&status.name),
+        software: message_out::text(&status.software),
+        coordinator: message_out::text(&status.coordinator),
+        epoch: status.epoch,
+        lease_nanos: message_out::span(status.lease),
+        uptime_nanos: message_out::span(status.uptime),
+        grace_nanos: message_out::span(status.grace),
+        sessions: status.sessions,
+        resources: status.resources,
+        counters: status.counters.iter().map(counter).collect(),
+        role: members::role_out(status.role),
+        standing: members::standing_out(status.standing),
+        view_epoch: status.view_epoch,
+        members: status.members,
+        coordinator_connected: status.is_coordinator_connected,
+    })
+}
+
+fn status_in(status: pb::StatusAnswer) -> Result<StatusView, WireError> {
+    let counter = |counter: pb::Counter| {
+        Ok((
+            message_in::text("Counter.name", counter.name)?,
+            counter.value,
+        ))
+    };
+    Ok(StatusView {
+        name: message_in::text("StatusAnswer.name", status.name)?,
+        software: message_in::text("StatusAnswer.software", status.software)?,
+        coordinator: message_in::text("StatusAnswer.coordinator", status.coordinator)?,
+        epoch: status.epoch,
+        lease: message_in::span("StatusAnswer.lease", status.lease_nanos)?,
+        uptime: message_in::span("StatusAnswer.uptime", status.uptime_nanos)?,
+        grace: message_in::span("StatusAnswer.grace", status.grace_nanos)?,
+        sessions: status.sessions,
+        resources: status.resources,
+        counters: status
+            .counters
+            .into_iter()
+            .map(counter)
+            .collect::<Result<_, _>>()?,
+        role: members::role_in("StatusAnswer.role", status.role)?,
+        standing: members::standing_in("StatusAnswer.standing", status.standing)?,
+        view_epoch: status.view_epoch,
+        members: status.members,
+        is_coordinator_connected: status.coordinator_connected,
+    })
+}

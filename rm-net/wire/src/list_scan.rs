@@ -1,0 +1,165 @@
+//! Counts the entries of the lists in an encoded message, before the message is decoded.
+//!
+//! A list entry of two bytes can occupy hundreds of bytes once it is decoded, so a limit on the
+//! frame's length does not bound memory. The scan allocates nothing. It descends only into the
+//! fields of a table, so its depth does not depend on the input. A field that leads to a list may
+//! occur once, because the decoder would merge repeated occurrences.
+
+use crate::WireError;
+
+/// A field that is a list, or leads to one.
+#[derive(Debug)]
+pub struct Field {
+    name: &'static str,
+    number: u32,
+    max: usize,
+    inside: &'static [Self],
+}
+
+impl Field {
+    /// Describes a field that may occur `max` times and whose messages contain the fields `inside`.
+    pub const fn new(name: &'static str, number: u32, max: usize, inside: &'static [Self]) -> Self {
+        assert!(inside.len() <= FIELDS_MAX);
+        Self {
+            name,
+            number,
+            max,
+            inside,
+        }
+    }
+}
+
+/// Maximum number of fields on one level of a table.
+pub const FIELDS_MAX: usize = 8;
+
+/// A field as it stands in the bytes.
+#[derive(Debug)]
+pub struct RawField<'a> {
+    /// The field number in the schema.
+    pub number: u32,
+    /// Its bytes, where it has a length.
+    bytes: Option<&'a [u8]>,
+}
+
+/// Checks the lists in `message` against the limits in `fields`.
+pub fn walk(message: &[u8], fields: &[Field]) -> Result<(), WireError> {
+    let mut counts = [0; FIELDS_MAX];
+    let mut rest = message;
+    while let Some(raw) = next_field(&mut rest)? {
+        // What has no length where it should have one is left to the decoder.
+        if let Some(bytes) = raw.bytes
+            && let Some(index) = fields.iter().position(|field| field.number == raw.number)
+        {
+            let field = &fields[index];
+            counts[index] += 1;
+            if counts[index] > field.max {
+                let (field, max) = (field.name, field.max);
+                return Err(WireError::Count { field, max });
+            }
+            if !field.inside.is_empty() {
+                walk(bytes, field.inside)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Takes the next field off the front of `rest`.
+pub fn next_field<'a>(rest: &mut &'a [u8]) -> Result<Option<RawField<'a>>, WireError> {
+    if rest.is_empty() {
+        return Ok(None);
+    }
+    let key = u32::try_from(varint(rest)?).map_err(|_| malformed("a key does not fit"))?;
+    let bytes = match key & 7 {
+        0 => varint(rest).map(|_| None)?,
+        1 => take(rest, 8).map(|_| None)?,
+        2 => {
+            let length = varint(rest)?;
+            Some(take(rest, length)?)
+        }
+        5 => take(rest, 4).map(|_| None)?,
+        _ => return Err(malformed("a field is of a type that is not used here")),
+    };
+    let number = key >> 3;
+    Ok(Some(RawField { number, bytes }))
+}
+
+fn take<'a>(rest: &mut &'a [u8], length: u64) -> Result<&'a [u8], WireError> {
+    usize::try_from(length)
+        .ok()
+        .and_then(|length| rest.split_off(..length))
+        .ok_or_else(|| malformed("a field is longer than what holds it"))
+}
+
+/// Takes a number off the front of `rest`: seven bits in each byte, the lowest first.
+#[inline]
+fn varint(rest: &mut &[u8]) -> Result<u64, WireError> {
+    // Nearly all keys and lengths.
+    if let [byte @ ..0x80, after @ ..] = *rest {
+        *rest = after;
+        return Ok((*byte).into());
+    }
+    long_varint(rest)
+}
+
+fn long_varint(rest: &mut &[u8]) -> Result<u64, WireError> {
+    let mut value = 0_u64;
+    for shift in (0..64).step_by(7) {
+        let byte = *rest
+            .split_off_first()
+            .ok_or_else(|| malformed("a number is cut off"))?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(value);
+        }
+    }
+    Err(malformed("a number has too many bytes"))
+}
+
+fn malformed(detail: &str) -> WireError {
+    WireError::Malformed {
+        detail: detail.into(),
+    }
+}
+
+/// Compares a table with its schema. Tests use this to find lists that have no limit.
+pub mod schema {
+    use std::collections::BTreeSet;
+
+    use super::Field;
+
+    /// Returns the name and number of each list in a table.
+    pub fn counted_lists(table: &[Field]) -> BTreeSet<(String, u32)> {
+        let mut counted = BTreeSet::new();
+        let mut left = vec![table];
+        while let Some(fields) = left.pop() {
+            for field in fields {
+                left.push(field.inside);
+                if field.max > 1 {
+                    counted.insert((field.name.to_owned(), field.number));
+                }
+            }
+        }
+        counted
+    }
+
+    /// Returns the name and number of each repeated field in a schema.
+    pub fn declared_lists(schema: &str) -> BTreeSet<(String, u32)> {
+        let mut lists = BTreeSet::new();
+        let mut message = "";
+        for line in schema.lines() {
+            match *line.split_whitespace().collect::<Vec<_>>() {
+                ["message", name, ..] => message = name,
+                ["repeated", _, name, "=", number] => {
+                    let number = number
+                        .trim_end_matches(';')
+                        .parse()
+                        .expect("a field number");
+                    lists.insert((format!("{message}.{name}"), number));
+                }
+                _ => {}
+            }
+        }
+        lists
+    }
+}

@@ -1,0 +1,185 @@
+//! The reports of a node about its cluster and its machine, in both directions.
+
+use rm_core::inspect::{
+    CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
+};
+use rm_core::view::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
+
+use super::{WireError, cluster, generated as pb, limits, message_in, message_out};
+
+pub(super) fn members_out(view: &MembersView) -> Result<pb::MembersAnswer, WireError> {
+    limits::count("MembersAnswer.missing", view.missing.len(), MEMBERS_MAX)?;
+    Ok(pb::MembersAnswer {
+        node: message_out::text(&view.node),
+        reg: view.reg,
+        role: role_out(view.role),
+        standing: standing_out(view.standing),
+        view: view.view.as_deref().map(cluster::view_out),
+        missing: view
+            .missing
+            .iter()
+            .map(|name| message_out::text(name))
+            .collect(),
+        good_for_nanos: view.good_for.map(message_out::span),
+        coordinator: Some(coordinator_out(&view.coordinator)?),
+        grace_nanos: message_out::span(view.grace),
+        creditor: message_out::text(&view.creditor),
+    })
+}
+
+pub(super) fn members_in(view: pb::MembersAnswer) -> Result<MembersView, WireError> {
+    let missing = |name| message_in::text("MembersAnswer.missing", name);
+    let span = |nanos| message_in::span("MembersAnswer.good_for", nanos);
+    Ok(MembersView {
+        node: message_in::text("MembersAnswer.node", view.node)?,
+        reg: view.reg,
+        role: role_in("MembersAnswer.role", view.role)?,
+        standing: standing_in("MembersAnswer.standing", view.standing)?,
+        view: view.view.map(cluster::view_in).transpose()?,
+        missing: view
+            .missing
+            .into_iter()
+            .map(missing)
+            .collect::<Result<_, _>>()?,
+        good_for: view.good_for_nanos.map(span).transpose()?,
+        coordinator: coordinator_in(message_in::required(
+            "MembersAnswer.coordinator",
+            view.coordinator,
+        )?)?,
+        grace: message_in::span("MembersAnswer.grace", view.grace_nanos)?,
+        creditor: message_in::text("MembersAnswer.creditor", view.creditor)?,
+    })
+}
+
+/// Checks the address of a node: 1 to 255 bytes.
+pub(super) const fn address(field: &'static str, address: &str) -> Result<(), WireError> {
+    limits::length(field, address.len(), 1, ADDRESS_BYTES_MAX)
+}
+
+fn coordinator_out(view: &CoordinatorView) -> Result<pb::CoordinatorState, WireError> {
+    limits::count(
+        "CoordinatorState.warnings",
+        view.warnings.len(),
+        WARNINGS_MAX,
+    )?;
+    Ok(pb::CoordinatorState {
+        kind: message_out::text(&view.kind),
+        connected: view.is_connected,
+        last_error: message_out::text(&view.last_error),
+        version: message_out::text(&view.version),
+        latency_nanos: message_out::span(view.latency),
+        warnings: view
+            .warnings
+            .iter()
+            .map(|it| message_out::text(it))
+            .collect(),
+    })
+}
+
+fn coordinator_in(state: pb::CoordinatorState) -> Result<CoordinatorView, WireError> {
+    let warning = |text| message_in::text("CoordinatorState.warnings", text);
+    Ok(CoordinatorView {
+        kind: message_in::text("CoordinatorState.kind", state.kind)?,
+        is_connected: state.connected,
+        last_error: message_in::text("CoordinatorState.last_error", state.last_error)?,
+        version: message_in::text("CoordinatorState.version", state.version)?,
+        latency: message_in::span("CoordinatorState.latency", state.latency_nanos)?,
+        warnings: state
+            .warnings
+            .into_iter()
+            .map(warning)
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+pub(super) fn health_out(view: &HealthView) -> pb::HealthAnswer {
+    let data_dir = |dir: &DataDirView| pb::DataDirState {
+        path: message_out::text(&dir.path),
+        free_bytes: dir.free_bytes,
+        error: message_out::text(&dir.error),
+    };
+    pb::HealthAnswer {
+        node: message_out::text(&view.node),
+        software: message_out::text(&view.software),
+        wire: view.wire,
+        wall_nanos: view.wall_nanos,
+        clock_nanos: view.clock_nanos,
+        clock: message_out::text(&view.clock),
+        counts_suspend: view.counts_suspend,
+        secured: view.is_secured,
+        rules: view.rules,
+        anonymous: message_out::text(&view.anonymous),
+        files: view.files,
+        files_max: view.files_max,
+        sessions_max: view.sessions_max,
+        data_dir: view.data_dir.as_ref().map(data_dir),
+    }
+}
+
+pub(super) fn health_in(answer: pb::HealthAnswer) -> Result<HealthView, WireError> {
+    let data_dir = |dir: pb::DataDirState| {
+        Ok(DataDirView {
+            path: message_in::text("DataDirState.path", dir.path)?,
+            free_bytes: dir.free_bytes,
+            error: message_in::text("DataDirState.error", dir.error)?,
+        })
+    };
+    Ok(HealthView {
+        node: message_in::text("HealthAnswer.node", answer.node)?,
+        software: message_in::text("HealthAnswer.software", answer.software)?,
+        wire: answer.wire,
+        wall_nanos: answer.wall_nanos,
+        clock_nanos: answer.clock_nanos,
+        clock: message_in::text("HealthAnswer.clock", answer.clock)?,
+        counts_suspend: answer.counts_suspend,
+        is_secured: answer.secured,
+        rules: answer.rules,
+        anonymous: message_in::text("HealthAnswer.anonymous", answer.anonymous)?,
+        files: answer.files,
+        files_max: answer.files_max,
+        sessions_max: answer.sessions_max,
+        data_dir: answer.data_dir.map(data_dir).transpose()?,
+    })
+}
+
+pub(super) fn role_out(role: NodeRole) -> i32 {
+    let role = match role {
+        NodeRole::Standalone => pb::NodeRole::Standalone,
+        NodeRole::Member => pb::NodeRole::Member,
+        NodeRole::Relay => pb::NodeRole::Relay,
+    };
+    role.into()
+}
+
+pub(super) fn role_in(field: &'static str, value: i32) -> Result<NodeRole, WireError> {
+    match pb::NodeRole::try_from(value) {
+        // What there was before there were clusters.
+        Ok(pb::NodeRole::Standalone | pb::NodeRole::Unspecified) => Ok(NodeRole::Standalone),
+        Ok(pb::NodeRole::Member) => Ok(NodeRole::Member),
+        Ok(pb::NodeRole::Relay) => Ok(NodeRole::Relay),
+        Err(_) => Err(message_in::unknown(field, value)),
+    }
+}
+
+pub(super) fn standing_out(standing: Standing) -> i32 {
+    let standing = match standing {
+        Standing::Active => pb::Standing::Active,
+        Standing::Gathering => pb::Standing::Gathering,
+        Standing::Suspended => pb::Standing::Suspended,
+        Standing::Leaving => pb::Standing::Leaving,
+        Standing::Outside => pb::Standing::Outside,
+    };
+    standing.into()
+}
+
+pub(super) fn standing_in(field: &'static str, value: i32) -> Result<Standing, WireError> {
+    match pb::Standing::try_from(value) {
+        // What there was before there were clusters.
+        Ok(pb::Standing::Active | pb::Standing::Unspecified) => Ok(Standing::Active),
+        Ok(pb::Standing::Gathering) => Ok(Standing::Gathering),
+        Ok(pb::Standing::Suspended) => Ok(Standing::Suspended),
+        Ok(pb::Standing::Leaving) => Ok(Standing::Leaving),
+        Ok(pb::Standing::Outside) => Ok(Standing::Outside),
+        Err(_) => Err(message_in::unknown(field, value)),
+    }
+}

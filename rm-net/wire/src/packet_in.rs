@@ -1,0 +1,174 @@
+//! The conversion from the structs of the schema to the core's packets.
+//!
+//! The number of elements in lists has been checked by then. Everything else is checked here.
+
+use core::time::Duration;
+
+use rm_core::credit::Opaque;
+use rm_core::id::{Boot, Stamp, TypeId};
+use rm_core::session::packet::{Body, Capital, Hello, Packet, RefuseCode, WIRE_VERSION, Welcome};
+use rm_core::session::{TICKET_BYTES, Ticket};
+
+use super::limits::{self, LEASE_MAX};
+use super::message_in::{item, text, unknown};
+use super::{WireError, cluster, command, generated as pb, inspect, probe};
+
+/// `later_body` is the number of a field that must be a body of a later version if there is none known here.
+pub(super) fn packet(packet: pb::Packet, later_body: Option<u32>) -> Result<Packet, WireError> {
+    let Some(it) = packet.body else {
+        return Err(match later_body {
+            Some(field) => WireError::UnknownBody { field },
+            None => WireError::Missing {
+                field: "Packet.body",
+            },
+        });
+    };
+    Ok(Packet {
+        epoch: packet.epoch,
+        stamp: Stamp(packet.stamp),
+        wall_nanos: packet.wall_nanos,
+        body: body(it)?,
+    })
+}
+
+fn body(body: pb::packet::Body) -> Result<Body, WireError> {
+    use pb::packet::Body as In;
+    Ok(match body {
+        In::Data(data) => {
+            limits::sequence(data.first, data.items.len())?;
+            Body::Data {
+                ack: data.ack,
+                first: data.first,
+                items: data.items.into_iter().map(item).collect::<Result<_, _>>()?,
+            }
+        }
+        In::Renew(renew) => Body::Renew {
+            sent: renew.sent,
+            heard: renew.heard,
+        },
+        In::ClaimsSaid(said) => Body::ClaimsSaid { epoch: said.epoch },
+        In::RenewAck(ack) => {
+            let length = Duration::from_nanos(ack.length_nanos);
+            limits::span("RenewAck.length", length, Duration::ZERO, LEASE_MAX)?;
+            Body::RenewAck {
+                sent: ack.sent,
+                length,
+            }
+        }
+        In::Hello(it) => Body::Hello(hello(&it)?),
+        In::Welcome(it) => Body::Welcome(welcome(&it)?),
+        In::Gone(gone) => Body::Gone {
+            reason: text("Gone.reason", gone.reason)?,
+        },
+        In::Bye(bye) => Body::Bye {
+            reason: text("Bye.reason", bye.reason)?,
+        },
+        In::Refuse(refuse) => Body::Refuse {
+            code: refuse_code(refuse.code)?,
+            text: text("Refuse.text", refuse.text)?,
+        },
+        In::Command(it) => Body::Command {
+            id: it.id,
+            command: command::command_in(it)?,
+        },
+        In::Commanded(it) => Body::Commanded {
+            id: it.id,
+            outcome: command::outcome_in(it.outcome)?,
+        },
+        In::Inspect(it) => inspect::question_in(it)?,
+        In::Look(it) => Body::Look(Box::new(probe::look_in(it)?)),
+        In::View(view) => Body::View(cluster::view_in(view)?),
+        In::Report(report) => Body::Report(cluster::report_in(report)?),
+        In::ReportAck(ack) => Body::ReportAck {
+            epoch: ack.epoch,
+            reg: ack.reg,
+            part: ack.part,
+            is_active: ack.is_active,
+            borrowers: ack.borrowers,
+        },
+        In::Inspected(it) => Body::Inspected {
+            id: it.id,
+            answer: inspect::answer_in(it.answer)?,
+        },
+    })
+}
+
+fn hello(hello: &pb::Hello) -> Result<Hello, WireError> {
+    limits::name("Hello.name", &hello.name)?;
+    Ok(Hello {
+        version: hello.version,
+        name: hello.name.to_vec(),
+        boot: Boot(hello.boot),
+        ticket: ticket(hello)?,
+        session: hello.session,
+        reg: hello.reg,
+        next_expected: hello.next_expected,
+        capitals: hello
+            .capitals
+            .iter()
+            .map(capital)
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+fn capital(capital: &pb::Capital) -> Result<Capital, WireError> {
+    limits::credit("Capital.amount", &capital.amount)?;
+    Ok(Capital {
+        type_id: TypeId(capital.type_id),
+        amount: Opaque(capital.amount[..].into()),
+    })
+}
+
+/// One of another version need not have any: it is refused for its version, which says what to do.
+fn ticket(hello: &pb::Hello) -> Result<Ticket, WireError> {
+    let bytes = &hello.ticket;
+    if hello.version != WIRE_VERSION && bytes.len() != TICKET_BYTES {
+        return Ok(Ticket::default());
+    }
+    limits::length("Hello.ticket", bytes.len(), TICKET_BYTES, TICKET_BYTES)?;
+    let mut ticket = Ticket::default();
+    ticket.0.copy_from_slice(bytes);
+    Ok(ticket)
+}
+
+fn welcome(welcome: &pb::Welcome) -> Result<Welcome, WireError> {
+    let lease = Duration::from_nanos(welcome.lease_nanos);
+    limits::name("Welcome.name", &welcome.name)?;
+    limits::lease("Welcome.lease", lease)?;
+    Ok(Welcome {
+        version: welcome.version,
+        name: welcome.name.to_vec(),
+        boot: Boot(welcome.boot),
+        reg: welcome.reg,
+        next_expected: welcome.next_expected,
+        lease,
+    })
+}
+
+fn refuse_code(value: i32) -> Result<RefuseCode, WireError> {
+    match pb::RefuseCode::try_from(value) {
+        Ok(pb::RefuseCode::Version) => Ok(RefuseCode::Version),
+        Ok(pb::RefuseCode::Protocol) => Ok(RefuseCode::Protocol),
+        Ok(pb::RefuseCode::Limit) => Ok(RefuseCode::Limit),
+        Ok(pb::RefuseCode::Stamp) => Ok(RefuseCode::Stamp),
+        Ok(pb::RefuseCode::Denied) => Ok(RefuseCode::Denied),
+        Ok(pb::RefuseCode::Stopping) => Ok(RefuseCode::Stopping),
+        Ok(pb::RefuseCode::Unspecified) | Err(_) => Err(unknown("Refuse.code", value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_hello_of_this_version_needs_a_ticket() {
+        let said = |version| pb::Hello {
+            version,
+            name: b"web-1".to_vec().into(),
+            ..pb::Hello::default()
+        };
+        assert_eq!(hello(&said(2)).map(|hello| hello.version).ok(), Some(2));
+        assert!(hello(&said(WIRE_VERSION)).is_err());
+    }
+}

@@ -1,0 +1,128 @@
+//! The conversion from the core's packets to the structs of the schema.
+
+use core::time::Duration;
+
+use rm_core::session::packet::{Body, Capital, Hello, Packet, RefuseCode, Welcome};
+
+use super::limits::{self, LEASE_MAX};
+use super::message_out::{bytes, item, nanos, text};
+use super::{WireError, cluster, command, generated as pb, inspect, probe};
+
+/// Checks every limit but the number of items.
+pub(super) fn packet(packet: &Packet) -> Result<pb::Packet, WireError> {
+    Ok(pb::Packet {
+        epoch: packet.epoch,
+        stamp: packet.stamp.0,
+        wall_nanos: packet.wall_nanos,
+        body: Some(body(&packet.body)?),
+    })
+}
+
+fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
+    use pb::packet::Body as Out;
+    Ok(match body {
+        Body::Bye { reason } => Out::Bye(pb::Bye {
+            reason: text(reason),
+        }),
+        Body::ClaimsSaid { epoch } => Out::ClaimsSaid(pb::ClaimsSaid { epoch: *epoch }),
+        Body::Command { id, command } => Out::Command(command::command_out(*id, command)),
+        Body::Commanded { id, outcome } => Out::Commanded(command::outcome_out(*id, outcome)?),
+        Body::Data { ack, first, items } => {
+            limits::sequence(*first, items.len())?;
+            Out::Data(pb::Data {
+                ack: *ack,
+                first: *first,
+                items: items.iter().map(item).collect::<Result<_, _>>()?,
+            })
+        }
+        Body::Gone { reason } => Out::Gone(pb::Gone {
+            reason: text(reason),
+        }),
+        Body::Hello(it) => Out::Hello(hello(it)?),
+        Body::CheckHold { id, query } => Out::Inspect(inspect::hold_query_out(*id, query)?),
+        Body::Inspect { id, query } => Out::Inspect(inspect::query_out(*id, query)?),
+        Body::Inspected { id, answer } => Out::Inspected(inspect::answer_out(*id, answer)?),
+        Body::Look(it) => Out::Look(probe::look_out(it)?),
+        Body::Refuse { code, text: why } => Out::Refuse(pb::Refuse {
+            code: refuse_code(*code).into(),
+            text: text(why),
+        }),
+        Body::Renew { sent, heard } => Out::Renew(pb::Renew {
+            sent: *sent,
+            heard: *heard,
+        }),
+        Body::RenewAck { sent, length } => {
+            limits::span("RenewAck.length", *length, Duration::ZERO, LEASE_MAX)?;
+            Out::RenewAck(pb::RenewAck {
+                sent: *sent,
+                length_nanos: nanos(*length),
+            })
+        }
+        Body::Report(it) => Out::Report(cluster::report_out(it)?),
+        Body::ReportAck {
+            epoch,
+            reg,
+            part,
+            is_active,
+            borrowers,
+        } => Out::ReportAck(pb::ReportAck {
+            epoch: *epoch,
+            reg: *reg,
+            part: *part,
+            is_active: *is_active,
+            borrowers: *borrowers,
+        }),
+        Body::View(it) => Out::View(cluster::view_out(it)),
+        Body::Welcome(it) => Out::Welcome(welcome(it)?),
+    })
+}
+
+fn hello(hello: &Hello) -> Result<pb::Hello, WireError> {
+    limits::name("Hello.name", &hello.name)?;
+    Ok(pb::Hello {
+        version: hello.version,
+        name: bytes(&hello.name),
+        boot: hello.boot.0,
+        ticket: bytes(&hello.ticket.0),
+        session: hello.session,
+        reg: hello.reg,
+        next_expected: hello.next_expected,
+        capitals: hello
+            .capitals
+            .iter()
+            .map(capital)
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+fn capital(capital: &Capital) -> Result<pb::Capital, WireError> {
+    limits::credit("Capital.amount", &capital.amount.0)?;
+    Ok(pb::Capital {
+        type_id: capital.type_id.0,
+        amount: bytes(&capital.amount.0),
+    })
+}
+
+fn welcome(welcome: &Welcome) -> Result<pb::Welcome, WireError> {
+    limits::name("Welcome.name", &welcome.name)?;
+    limits::lease("Welcome.lease", welcome.lease)?;
+    Ok(pb::Welcome {
+        version: welcome.version,
+        name: bytes(&welcome.name),
+        boot: welcome.boot.0,
+        reg: welcome.reg,
+        next_expected: welcome.next_expected,
+        lease_nanos: nanos(welcome.lease),
+    })
+}
+
+const fn refuse_code(code: RefuseCode) -> pb::RefuseCode {
+    match code {
+        RefuseCode::Version => pb::RefuseCode::Version,
+        RefuseCode::Protocol => pb::RefuseCode::Protocol,
+        RefuseCode::Limit => pb::RefuseCode::Limit,
+        RefuseCode::Stamp => pb::RefuseCode::Stamp,
+        RefuseCode::Denied => pb::RefuseCode::Denied,
+        RefuseCode::Stopping => pb::RefuseCode::Stopping,
+    }
+}

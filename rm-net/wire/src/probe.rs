@@ -1,0 +1,70 @@
+//! The conversion of looks for deadlocks, between the core's packets and the structs of the schema.
+
+use rm_core::circle::{Link, Look, PATH_MAX};
+use rm_core::credit::Opaque;
+use rm_core::id::TypeId;
+
+use super::{WireError, generated as pb, limits, message_in, message_out};
+
+pub(super) fn look_out(look: &Look) -> Result<pb::Look, WireError> {
+    limits::length("Look.path", look.path.len(), 1, PATH_MAX)?;
+    Ok(pb::Look {
+        number: look.number,
+        path: look.path.iter().map(link_out).collect::<Result<_, _>>()?,
+        again: look.again,
+        level: level_out(&look.level)?,
+        want: message_out::order(&look.want),
+        behind: look.behind.as_ref().and_then(message_out::order),
+    })
+}
+
+fn level_out(level: &Opaque) -> Result<bytes::Bytes, WireError> {
+    limits::credit("Look.level", &level.0)?;
+    Ok(message_out::bytes(&level.0))
+}
+
+fn link_out(link: &Link) -> Result<pb::Link, WireError> {
+    Ok(pb::Link {
+        transaction: link.transaction.as_ref().and_then(message_out::order),
+        given_back: link.given_back,
+        request: message_out::order(&link.request),
+        is_older: link.is_older,
+        type_id: link.type_id.0,
+        key: message_out::bytes(link.key.as_bytes()),
+        note: message_out::note(link.note.as_ref())?,
+    })
+}
+
+pub(super) fn look_in(look: pb::Look) -> Result<Look, WireError> {
+    limits::length("Look.path", look.path.len(), 1, PATH_MAX)?;
+    let behind = look
+        .behind
+        .map(|order| message_in::order("Look.behind", Some(order)));
+    Ok(Look {
+        number: look.number,
+        path: look
+            .path
+            .into_iter()
+            .map(link_in)
+            .collect::<Result<_, _>>()?,
+        again: look.again,
+        level: message_in::credit("Look.level", &look.level)?,
+        want: message_in::order("Look.want", look.want)?,
+        behind: behind.transpose()?,
+    })
+}
+
+fn link_in(link: pb::Link) -> Result<Link, WireError> {
+    let transaction = link
+        .transaction
+        .map(|order| message_in::order("Link.transaction", Some(order)));
+    Ok(Link {
+        transaction: transaction.transpose()?,
+        given_back: link.given_back,
+        request: message_in::order("Link.request", link.request)?,
+        is_older: link.is_older,
+        type_id: TypeId(link.type_id),
+        key: message_in::key("Link.key", &link.key)?,
+        note: message_in::note(link.note)?,
+    })
+}
