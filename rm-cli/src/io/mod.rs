@@ -3,6 +3,7 @@
 pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod output;
+pub(crate) mod runtime;
 pub(crate) mod signals;
 pub(crate) mod stdin;
 pub(crate) mod text_file;

@@ -7,4 +7,5 @@ pub(crate) mod merge;
 pub(crate) mod old_servers;
 pub(crate) mod pages;
 pub(crate) mod servers;
+pub(crate) mod similar_names;
 pub(crate) mod target;

@@ -1,7 +1,4 @@
-//! `rmctl members`: the cluster, as the first server that answers sees it.
-//!
-//! JSON shape, stable: one [`MembersLine`]. A name is there twice: readable, and exactly, in hexadecimal. Times are in
-//! milliseconds.
+//! The members of a cluster, as text and as a [`MembersLine`] in JSON.
 
 use std::fmt::Write as _;
 
@@ -11,10 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::status::{OUT_OF_USE, role, standing, standing_in_words};
-use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, hex, millis, readable, span, tame};
-use crate::remote::contact;
-use crate::remote::endpoints::addresses;
+use crate::io::output::{self, hex, millis, readable, span, tame};
 
 /// The result of `members`.
 #[derive(JsonSchema, Serialize)]
@@ -79,17 +73,7 @@ pub(crate) struct CoordinatorLine {
     warnings: Vec<String>,
 }
 
-pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Failure> {
-    let addresses = addresses(endpoints)?;
-    let (address, mut operator) = contact::open_first(&addresses).await?;
-    let view = contact::members(&mut operator).await;
-    operator.close().await;
-    let view = view?;
-    output.print(&MembersLine::new(&address, &view), || in_words(&view))?;
-    Ok(Exit::OK)
-}
-
-fn in_words(view: &MembersView) -> String {
+pub(crate) fn in_words(view: &MembersView) -> String {
     let node = tame(&view.node);
     let mut text = match (&view.view, view.role) {
         (_, NodeRole::Relay) => format!("{node} is in the middle of a tree, and no member"),

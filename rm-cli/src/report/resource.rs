@@ -1,25 +1,13 @@
-//! `rmctl ls` and `show`: what servers tell of their locks.
-//!
-//! JSON shapes, stable: `ls` prints a [`SummaryLine`] a lock, `show` a [`ShowLine`] for each type that has the name.
-//! A name is there twice: readable, and exactly, in hexadecimal. Times are in milliseconds.
+//! One resource as text, and in JSON as a [`SummaryLine`] or a [`ShowLine`].
 
 use std::fmt::Write as _;
-use std::os::unix::ffi::OsStringExt as _;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Entry, EntryKind, ResourceView, Summary};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::args::{LsArgs, ShowArgs};
-use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Columns, Output, hex, millis, mode_in_words, readable, span, tame};
-use crate::remote::merge::Merge;
-use crate::remote::pages::Pages;
-use crate::remote::servers::Servers;
-
-/// What stands above the columns of `ls`.
-const HEADER: [&str; 5] = ["NAME", "TYPE", "CLIENTS", "WAITING", "HELD BY SERVER"];
+use crate::io::output::{hex, millis, mode_in_words, readable, span, tame};
 
 /// A line of `ls`.
 #[derive(JsonSchema, Serialize)]
@@ -84,96 +72,6 @@ pub(crate) struct EntryLine {
     lease_left_ms: Option<u64>,
 }
 
-pub(crate) async fn ls(
-    endpoints: &[String],
-    args: LsArgs,
-    output: Output,
-) -> Result<Exit, Failure> {
-    let prefix = args.prefix.unwrap_or_default().into_vec();
-    let mut servers = Servers::open(endpoints, output).await?;
-    let done = list(&mut servers, &prefix, output).await;
-    servers.warn_of_caveats(output).await;
-    servers.close().await;
-    done
-}
-
-async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Exit, Failure> {
-    let mut merge = Merge::new(servers.each().map(|server| &mut server.asked), prefix);
-    let mut page = merge.next().await?;
-    if page.is_empty() && !output.is_json() {
-        output.notice("rmctl", "no such lock is held, cached or waited for");
-    }
-    let mut table = vec![HEADER.map(String::from).to_vec()];
-    let mut columns = Columns::default();
-    while !page.is_empty() {
-        if output.is_json() {
-            for summary in &page {
-                output::line(&output::json(&SummaryLine::from(summary)))?;
-            }
-        } else {
-            table.extend(rows(&page));
-            columns.fit(&table);
-            // So that they seldom grow under way.
-            columns.fit(&rows(merge.ahead()));
-            output::line(&columns.table(&table))?;
-            table.clear();
-        }
-        page = merge.next().await?;
-    }
-    Ok(Exit::OK)
-}
-
-pub(crate) async fn show(
-    endpoints: &[String],
-    args: &ShowArgs,
-    output: Output,
-) -> Result<Exit, Failure> {
-    let mut servers = Servers::open(endpoints, output).await?;
-    let views = servers.views(&args.name).await;
-    if views.as_ref().is_ok_and(Vec::is_empty) {
-        notice_similar(&mut servers, &args.name, output).await;
-    }
-    servers.warn_of_caveats(output).await;
-    servers.close().await;
-    let mut views = views?;
-    if views.is_empty() {
-        views.push(unknown(&args.name));
-    }
-    for view in views {
-        output.print(&ShowLine::from(&view), || in_words(&view))?;
-    }
-    Ok(Exit::OK)
-}
-
-/// Says which name may have been meant, where nothing is called `name`.
-pub(crate) async fn notice_similar(servers: &mut Servers, name: &ResourceKey, output: Output) {
-    // Without an answer there is no guess: what was asked for has been answered.
-    if let Ok(Some(similar)) = similar(servers, name).await {
-        output.notice("rmctl", &format!("did you mean {similar}?"));
-    }
-}
-
-/// The name in use that is most like `name`, if one is.
-async fn similar(servers: &mut Servers, name: &ResourceKey) -> Result<Option<String>, Failure> {
-    let wanted = readable(name.as_bytes());
-    let most = (wanted.chars().count() / 4).clamp(1, 4);
-    // Who mistypes the first letter gets no guess: the server lists by what names begin with.
-    let prefix = name.as_bytes()[..1].to_vec();
-    let mut best: Option<(usize, String)> = None;
-    for server in servers.each() {
-        let page = Pages::new(prefix.clone()).next(&mut server.asked).await?;
-        for summary in page.unwrap_or_default() {
-            let other = readable(summary.key.as_bytes());
-            let distance = strsim::damerau_levenshtein(&wanted, &other);
-            if (1..=most).contains(&distance) && best.as_ref().is_none_or(|best| distance < best.0)
-            {
-                best = Some((distance, other));
-            }
-        }
-    }
-    Ok(best.map(|(_, name)| name))
-}
-
 /// Nothing is called so, whatever its type.
 pub(crate) fn unknown(name: &ResourceKey) -> ResourceView {
     ResourceView {
@@ -186,21 +84,8 @@ pub(crate) fn unknown(name: &ResourceKey) -> ResourceView {
     }
 }
 
-fn rows<'a>(page: impl IntoIterator<Item = &'a Summary>) -> Vec<Vec<String>> {
-    let rows = page.into_iter().map(|summary| {
-        vec![
-            readable(summary.key.as_bytes()),
-            tame(&summary.type_name),
-            summary.debtors.to_string(),
-            summary.waiting.to_string(),
-            summary.holds.to_string(),
-        ]
-    });
-    rows.collect()
-}
-
 /// Returns who holds, who caches, who waits, in sentences.
-fn in_words(view: &ResourceView) -> String {
+pub(crate) fn in_words(view: &ResourceView) -> String {
     let name = readable(view.key.as_bytes());
     if view.entries.is_empty() {
         return format!("{name}: nobody holds it, nobody waits");
@@ -318,6 +203,7 @@ mod tests {
     use rm_core::id::NodeId;
 
     use super::*;
+    use crate::io::output;
 
     fn view(entries: Vec<Entry>) -> ResourceView {
         ResourceView {

@@ -1,17 +1,12 @@
-//! `rmctl status`: the state of each server.
-//!
-//! JSON shape, stable: a [`StatusLine`] for each address that was asked and answered. Times are in milliseconds.
+//! The status of a server, as text and as a [`StatusLine`] in JSON.
 
 use std::collections::BTreeMap;
 
-use rm_core::inspect::{Answer, NodeRole, Query, Standing, StatusView};
+use rm_core::inspect::{NodeRole, Standing, StatusView};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, millis, span, tame};
-use crate::remote::contact;
-use crate::remote::endpoints::addresses;
+use crate::io::output::{self, millis, span, tame};
 
 /// A line of `status`.
 #[derive(JsonSchema, Serialize)]
@@ -56,42 +51,6 @@ pub(crate) fn is_set(status: &StatusView, name: &str) -> bool {
     counters.any(|(counter, value)| counter == name && *value > 0)
 }
 
-/// Asks all of them. One that does not answer is complained of, and makes the exit code 75.
-pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Failure> {
-    let addresses = addresses(endpoints)?;
-    let mut failed = None;
-    let mut is_first = true;
-    for address in &addresses {
-        match ask(address).await {
-            Ok(status) => {
-                let gap = if std::mem::take(&mut is_first) {
-                    ""
-                } else {
-                    "\n"
-                };
-                let line = StatusLine::new(address, &status);
-                output.print(&line, || format!("{gap}{}", in_words(&status)))?;
-            }
-            Err(failure) if addresses.len() == 1 => return Err(failure),
-            Err(failure) => {
-                output.fail("rmctl", &failure);
-                failed = Some(failure.exit);
-            }
-        }
-    }
-    Ok(failed.unwrap_or(Exit::OK))
-}
-
-async fn ask(address: &str) -> Result<StatusView, Failure> {
-    let mut operator = contact::open(address).await?;
-    let answer = operator.ask(Query::Status).await;
-    operator.close().await;
-    match answer? {
-        Answer::Status(status) => Ok(status),
-        _ => Err(contact::not_understood()),
-    }
-}
-
 /// Returns what programs call a role.
 pub(crate) const fn role(role: NodeRole) -> &'static str {
     match role {
@@ -130,7 +89,7 @@ pub(crate) const fn standing_in_words(standing: Standing) -> &'static str {
     }
 }
 
-fn in_words(status: &StatusView) -> String {
+pub(crate) fn in_words(status: &StatusView) -> String {
     let mut coordinator = tame(&status.coordinator);
     if !status.is_coordinator_connected {
         coordinator.push_str(OUT_OF_USE);

@@ -1,23 +1,115 @@
 //! `rmctl`, the command-line tool. Each command has a module of the same name.
 
-pub(crate) mod backup;
-pub(crate) mod bench;
-pub(crate) mod counter;
-pub(crate) mod demo;
-pub(crate) mod dlm;
-pub(crate) mod doctor;
-pub(crate) mod drain;
-pub(crate) mod hold;
-pub(crate) mod increment;
-pub(crate) mod lock;
-pub(crate) mod man;
-pub(crate) mod objects;
-pub(crate) mod op;
-pub(crate) mod poller;
-pub(crate) mod release;
-pub(crate) mod schema;
-pub(crate) mod top;
-pub(crate) mod tree;
-pub(crate) mod txn;
-pub(crate) mod wait;
-pub(crate) mod watch;
+use std::process::ExitCode;
+
+use crate::args::{self, Rmctl, RmctlCommand};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::Output;
+use crate::io::runtime::{one_thread, threads};
+use crate::remote::{endpoints, old_servers};
+
+mod backup;
+mod bench;
+mod counter;
+mod demo;
+#[cfg(target_os = "linux")]
+mod dlm;
+mod doctor;
+mod drain;
+mod hold;
+mod increment;
+mod lock;
+mod ls;
+mod man;
+mod members;
+mod objects;
+mod op;
+mod poller;
+mod release;
+mod schema;
+mod show;
+mod status;
+mod top;
+mod tree;
+mod txn;
+mod wait;
+mod watch;
+mod why;
+
+/// Runs `rmctl` with the arguments of the process.
+#[must_use]
+pub fn rmctl() -> ExitCode {
+    if let Some(exit) = lock::started_anew() {
+        return exit;
+    }
+    let args: Rmctl = match args::parse() {
+        Ok(args) => args,
+        Err(exit) => return exit.into(),
+    };
+    let output = Output::new(args.json);
+    output.finish("rmctl", run(args, output))
+}
+
+fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
+    let endpoints = &args.endpoints;
+    // The demonstration brings its own server, which speaks plain text on this machine.
+    if !matches!(
+        args.command,
+        RmctlCommand::Demo(_) | RmctlCommand::DemoClient(_)
+    ) {
+        #[cfg(feature = "tls")]
+        endpoints::set_transport(args.tls.transport(None)?);
+        #[cfg(not(feature = "tls"))]
+        endpoints::set_transport(args.tls.transport()?);
+    }
+    match args.command {
+        RmctlCommand::Completions(completions) => man::completions(&completions),
+        RmctlCommand::Man(man) => man::pages(&man),
+        RmctlCommand::Bench(bench) => threads()?.block_on(bench::run(endpoints, &bench, output)),
+        RmctlCommand::Counter(args) => {
+            let command = counter::run(endpoints, &args, output);
+            one_thread()?.block_on(old_servers::explain(endpoints, Some("counters"), command))
+        }
+        RmctlCommand::Demo(demo) => one_thread()?.block_on(demo::run(&demo, output)),
+        #[cfg(target_os = "linux")]
+        RmctlCommand::Dlm(dlm) => dlm::run(dlm, output),
+        RmctlCommand::Doctor(doctor) => {
+            one_thread()?.block_on(doctor::run(endpoints, &doctor, output))
+        }
+        RmctlCommand::Drain(drain) => one_thread()?.block_on(drain::run(endpoints, &drain, output)),
+        RmctlCommand::DemoClient(client) => threads()?.block_on(demo::client::run(&client)),
+        RmctlCommand::DemoServer(server) => one_thread()?.block_on(demo::server::run(&server)),
+        RmctlCommand::Hold(hold) => {
+            let command = hold::run(endpoints, &hold, output);
+            let feature = hold.wanted.mode.map(|_| "--mode");
+            one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
+        }
+        RmctlCommand::Increment(increment) => increment::run(&increment.file),
+        RmctlCommand::Lock(lock) => {
+            let command = lock::run(endpoints, &lock, output);
+            let feature = lock.wanted.mode.map(|_| "--mode");
+            one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
+        }
+        RmctlCommand::Ls(ls) => one_thread()?.block_on(ls::run(endpoints, ls, output)),
+        RmctlCommand::Members => one_thread()?.block_on(members::run(endpoints, output)),
+        RmctlCommand::Release(release) => {
+            one_thread()?.block_on(release::run(endpoints, &release, output))
+        }
+        RmctlCommand::Schema(schema) => schema::run(&schema),
+        RmctlCommand::Show(show) => one_thread()?.block_on(show::run(endpoints, &show, output)),
+        RmctlCommand::Top(top) => one_thread()?.block_on(top::run(endpoints, top, output)),
+        RmctlCommand::Tree(tree) => one_thread()?.block_on(tree::run(endpoints, tree, output)),
+        RmctlCommand::Backup(args) => one_thread()?.block_on(backup::run(endpoints, &args, output)),
+        #[cfg(feature = "objects")]
+        RmctlCommand::Restore(args) => backup::restore::run(&args, output),
+        RmctlCommand::Objects(args) => {
+            one_thread()?.block_on(objects::run(endpoints, args, output))
+        }
+        RmctlCommand::Op(op) => one_thread()?.block_on(op::run(endpoints, op, output)),
+        RmctlCommand::Txn(txn) => one_thread()?.block_on(txn::run(endpoints, txn, output)),
+        RmctlCommand::Wait(wait) => one_thread()?.block_on(wait::run(endpoints, &wait, output)),
+        RmctlCommand::Watch(watch) => one_thread()?.block_on(watch::run(endpoints, &watch, output)),
+        RmctlCommand::Why(why) => one_thread()?.block_on(why::run(endpoints, &why, output)),
+        RmctlCommand::Status => one_thread()?.block_on(status::run(endpoints, output)),
+    }
+}

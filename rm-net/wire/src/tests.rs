@@ -7,18 +7,14 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use rm_core::circle::{Link, Look};
 use rm_core::credit::{Colour, Opaque};
-use rm_core::id::{
-    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
-};
+use rm_core::id::{Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version};
 use rm_core::inspect::{Answer, Query};
 use rm_core::message::{Message, Want};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Hello, Item, Packet, Welcome};
 use rm_core::value::{Value, ValueState};
 
-use super::limits::{
-    CREDIT_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, SPAN_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
-};
+use super::limits::{CREDIT_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, SPAN_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX};
 use super::*;
 
 mod fast_codec;

@@ -1,9 +1,4 @@
-//! `rmctl why`: who waits for whom, and what can be done about it.
-//!
-//! It asks the servers and, by them, the holders' nodes; so the answer is of a moment, put together from several. It works
-//! as well where nobody waits: then it says who holds.
-//!
-//! JSON shape, stable: a [`WhyLine`] for each type that has the name. Times are in milliseconds.
+//! The wait-for graph of a lock, as text and as a [`WhyLine`] in JSON.
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
@@ -13,10 +8,8 @@ use rm_types::{ByteRangeType, IdRangeType, SemaphoreType, SequenceType};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::resource::notice_similar;
-use crate::args::WhyArgs;
-use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, hex, millis, readable};
+use crate::io::exit::Failure;
+use crate::io::output::{hex, millis, readable};
 use crate::remote::servers::Servers;
 
 pub(crate) mod graph;
@@ -24,7 +17,7 @@ pub(crate) mod paths;
 pub(crate) mod render;
 
 use self::graph::{Graph, GraphHolder, GraphWait, Has};
-use self::paths::{Path, follow};
+use self::paths::Path;
 
 /// The types that every server knows: what nobody tells of may be of each.
 const TYPES: [TypeId; 7] = [
@@ -148,33 +141,6 @@ struct LinkLine {
     waited_ms: u64,
 }
 
-pub(crate) async fn run(
-    endpoints: &[String],
-    args: &WhyArgs,
-    output: Output,
-) -> Result<Exit, Failure> {
-    let mut servers = Servers::open(endpoints, output).await?;
-    let done = explain(&mut servers, args, output).await;
-    servers.close().await;
-    done
-}
-
-async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Result<Exit, Failure> {
-    let mut graphs = graphs(servers, &args.name).await?;
-    if graphs.is_empty() {
-        notice_similar(servers, &args.name, output).await;
-        graphs.push(untold(servers, &args.name).await?);
-    }
-    for graph in &graphs {
-        let from = whose(graph, args.r#for.as_deref())?;
-        let paths = follow(servers, graph).await?;
-        output.print(&WhyLine::new(graph, from, &paths), || {
-            render::in_words(graph, from, &paths)
-        })?;
-    }
-    Ok(Exit::OK)
-}
-
 /// Fetches what is called `name`, of every type, with its arrows.
 pub(crate) async fn graphs(
     servers: &mut Servers,
@@ -192,21 +158,6 @@ pub(crate) async fn graphs(
 pub(crate) async fn untold(servers: &mut Servers, name: &ResourceKey) -> Result<Graph, Failure> {
     let doubts = servers.doubts(&TYPES, name).await?;
     Ok(Graph::untold(name, doubts))
-}
-
-/// Of whose request the chain is told: of the one that was named, else of the youngest, which waits behind most.
-fn whose(graph: &Graph, wanted: Option<&str>) -> Result<Option<usize>, Failure> {
-    let Some(wanted) = wanted else {
-        return Ok(graph.waits.len().checked_sub(1));
-    };
-    let is_it = |wait: &GraphWait| wait.node.contains(wanted) || wait.label.contains(wanted);
-    match graph.waits.iter().rposition(is_it) {
-        Some(place) => Ok(Some(place)),
-        None => {
-            let error = format_args!("no request waits with '{wanted}' in its node or label");
-            Err(Failure::new(Exit::NOT_DONE, error).hint("leave out --for to see all that wait"))
-        }
-    }
 }
 
 impl WhyLine {

@@ -13,6 +13,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use crate::args::TopArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, span, tame};
+use crate::report::long_wait::TopWaitLine;
 
 #[cfg(feature = "top")]
 mod live;
@@ -111,7 +112,7 @@ fn lock_row(lock: &sample::HotLine) -> Vec<String> {
     ]
 }
 
-fn wait_row(wait: &sample::TopWaitLine) -> Vec<String> {
+fn wait_row(wait: &TopWaitLine) -> Vec<String> {
     vec![
         span(std::time::Duration::from_millis(wait.waited_ms)),
         wait.name.clone(),

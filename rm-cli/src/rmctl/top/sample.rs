@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::inspect::{HotResource, LongWait, StatusView, TOP_MAX, TopView};
+use rm_core::inspect::{HotResource, StatusView, TOP_MAX, TopView};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -15,6 +15,7 @@ use crate::args::Sort;
 use crate::io::exit::Failure;
 use crate::io::output::{Output, hex, millis, readable};
 use crate::remote::servers::Servers;
+use crate::report::long_wait::TopWaitLine;
 use crate::report::status::standing;
 
 /// The result of `top`.
@@ -72,28 +73,6 @@ pub(super) struct HotLine {
     pub(super) grants_per_s: f64,
     /// Recalls a second.
     pub(super) recalls_per_s: f64,
-}
-
-/// One request.
-#[derive(Clone, Debug, JsonSchema, Serialize)]
-#[schemars(rename = "WaitLine")]
-pub(crate) struct TopWaitLine {
-    /// The name of the lock, readable.
-    pub(super) name: String,
-    /// The name exactly: its bytes in hexadecimal.
-    pub(super) name_hex: String,
-    /// The type, such as `rw-lock`.
-    pub(super) r#type: String,
-    /// The node that waits.
-    pub(super) node: String,
-    /// The debtor through which it came; empty: it has a session with the server itself.
-    pub(super) via: String,
-    /// What it asks for, such as `write`.
-    pub(super) mode: String,
-    /// What the request called itself; empty if nothing.
-    pub(super) label: String,
-    /// How long it has waited.
-    pub(super) waited_ms: u64,
 }
 
 /// A sampler, which looks again and again.
@@ -280,21 +259,6 @@ impl HotLine {
             uncertain: hot.uncertain,
             grants_per_s: rates.of(was.map(|was| was.0), hot.grants),
             recalls_per_s: rates.of(was.map(|was| was.1), hot.recalls),
-        }
-    }
-}
-
-impl From<LongWait> for TopWaitLine {
-    fn from(wait: LongWait) -> Self {
-        Self {
-            name: readable(wait.key.as_bytes()),
-            name_hex: hex(wait.key.as_bytes()),
-            r#type: wait.type_name,
-            node: wait.node,
-            via: wait.via,
-            mode: wait.mode,
-            label: wait.label,
-            waited_ms: millis(wait.age),
         }
     }
 }

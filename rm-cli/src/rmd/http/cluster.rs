@@ -17,10 +17,10 @@ use super::routes::HttpReply;
 use crate::io::exit::Failure;
 use crate::io::output::{hex, readable};
 use crate::remote::servers::Servers;
+use crate::report::long_wait::TopWaitLine;
 use crate::report::why::graph::Graph;
 use crate::report::why::paths::{Path, follow};
 use crate::report::why::{WhyLine, render};
-use crate::rmctl::top::sample::TopWaitLine;
 
 /// The most waiting requests in an answer, if nobody says otherwise.
 const WAITS: u32 = 50;

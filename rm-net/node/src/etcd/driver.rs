@@ -16,9 +16,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::coordination::{
-    Answer, Beat, Command, Coordination, Record, RecordState, Refusal, Transaction,
-};
+use rm_core::coordination::{Answer, Beat, Command, Coordination, Record, RecordState, Refusal, Transaction};
 use rm_core::session::lease::LeaseTerms;
 use rm_core::time::Time;
 use tokio::sync::{mpsc, watch};

@@ -28,10 +28,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost::Message as _;
-use rm_txn::{
-    Attempt, CommitRecord, HomeId, InDoubt, Part, PartId, PartRecord, PartState, Records,
-    TransactionId, Version,
-};
+use rm_txn::{Attempt, CommitRecord, HomeId, InDoubt, Part, PartId, PartRecord, PartState, Records, TransactionId, Version};
 use rusqlite::ffi::SQLITE_CANTOPEN;
 use rusqlite::types::FromSql;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params, Row, params};

@@ -1,0 +1,37 @@
+//! Suggestions for a lock name that no server knows.
+
+use rm_core::id::ResourceKey;
+
+use super::pages::Pages;
+use super::servers::Servers;
+use crate::io::exit::Failure;
+use crate::io::output::{Output, readable};
+
+/// Says which name may have been meant, where nothing is called `name`.
+pub(crate) async fn notice_similar(servers: &mut Servers, name: &ResourceKey, output: Output) {
+    // Without an answer there is no guess: what was asked for has been answered.
+    if let Ok(Some(similar)) = similar(servers, name).await {
+        output.notice("rmctl", &format!("did you mean {similar}?"));
+    }
+}
+
+/// The name in use that is most like `name`, if one is.
+async fn similar(servers: &mut Servers, name: &ResourceKey) -> Result<Option<String>, Failure> {
+    let wanted = readable(name.as_bytes());
+    let most = (wanted.chars().count() / 4).clamp(1, 4);
+    // Who mistypes the first letter gets no guess: the server lists by what names begin with.
+    let prefix = name.as_bytes()[..1].to_vec();
+    let mut best: Option<(usize, String)> = None;
+    for server in servers.each() {
+        let page = Pages::new(prefix.clone()).next(&mut server.asked).await?;
+        for summary in page.unwrap_or_default() {
+            let other = readable(summary.key.as_bytes());
+            let distance = strsim::damerau_levenshtein(&wanted, &other);
+            if (1..=most).contains(&distance) && best.as_ref().is_none_or(|best| distance < best.0)
+            {
+                best = Some((distance, other));
+            }
+        }
+    }
+    Ok(best.map(|(_, name)| name))
+}

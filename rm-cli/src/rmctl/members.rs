@@ -1,0 +1,17 @@
+//! `rmctl members`: the cluster, as seen by the first server that answers.
+
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::Output;
+use crate::remote::contact;
+use crate::remote::endpoints::addresses;
+use crate::report::members::{MembersLine, in_words};
+
+pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Failure> {
+    let addresses = addresses(endpoints)?;
+    let (address, mut operator) = contact::open_first(&addresses).await?;
+    let view = contact::members(&mut operator).await;
+    operator.close().await;
+    let view = view?;
+    output.print(&MembersLine::new(&address, &view), || in_words(&view))?;
+    Ok(Exit::OK)
+}

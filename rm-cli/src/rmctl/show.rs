@@ -1,0 +1,30 @@
+//! `rmctl show`: the holders, caches and waiting requests of one lock.
+
+use crate::args::ShowArgs;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::Output;
+use crate::remote::servers::Servers;
+use crate::remote::similar_names::notice_similar;
+use crate::report::resource::{ShowLine, in_words, unknown};
+
+pub(crate) async fn run(
+    endpoints: &[String],
+    args: &ShowArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let mut servers = Servers::open(endpoints, output).await?;
+    let views = servers.views(&args.name).await;
+    if views.as_ref().is_ok_and(Vec::is_empty) {
+        notice_similar(&mut servers, &args.name, output).await;
+    }
+    servers.warn_of_caveats(output).await;
+    servers.close().await;
+    let mut views = views?;
+    if views.is_empty() {
+        views.push(unknown(&args.name));
+    }
+    for view in views {
+        output.print(&ShowLine::from(&view), || in_words(&view))?;
+    }
+    Ok(Exit::OK)
+}

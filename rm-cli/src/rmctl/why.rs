@@ -1,0 +1,55 @@
+//! `rmctl why`: which requests wait for which holders, and what an operator can do about it.
+//!
+//! The command queries the servers and, through them, the holders' nodes. The result therefore
+//! combines states from slightly different times. If no request waits, it shows the holders.
+
+use crate::args::WhyArgs;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::Output;
+use crate::remote::servers::Servers;
+use crate::remote::similar_names::notice_similar;
+use crate::report::why::graph::{Graph, GraphWait};
+use crate::report::why::paths::follow;
+use crate::report::why::{WhyLine, graphs, render, untold};
+
+pub(crate) async fn run(
+    endpoints: &[String],
+    args: &WhyArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let mut servers = Servers::open(endpoints, output).await?;
+    let done = explain(&mut servers, args, output).await;
+    servers.close().await;
+    done
+}
+
+async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Result<Exit, Failure> {
+    let mut graphs = graphs(servers, &args.name).await?;
+    if graphs.is_empty() {
+        notice_similar(servers, &args.name, output).await;
+        graphs.push(untold(servers, &args.name).await?);
+    }
+    for graph in &graphs {
+        let from = whose(graph, args.r#for.as_deref())?;
+        let paths = follow(servers, graph).await?;
+        output.print(&WhyLine::new(graph, from, &paths), || {
+            render::in_words(graph, from, &paths)
+        })?;
+    }
+    Ok(Exit::OK)
+}
+
+/// Of whose request the chain is told: of the one that was named, else of the youngest, which waits behind most.
+fn whose(graph: &Graph, wanted: Option<&str>) -> Result<Option<usize>, Failure> {
+    let Some(wanted) = wanted else {
+        return Ok(graph.waits.len().checked_sub(1));
+    };
+    let is_it = |wait: &GraphWait| wait.node.contains(wanted) || wait.label.contains(wanted);
+    match graph.waits.iter().rposition(is_it) {
+        Some(place) => Ok(Some(place)),
+        None => {
+            let error = format_args!("no request waits with '{wanted}' in its node or label");
+            Err(Failure::new(Exit::NOT_DONE, error).hint("leave out --for to see all that wait"))
+        }
+    }
+}
