@@ -17,7 +17,9 @@ use crate::error::{ConnectError, InspectError};
 #[cfg(feature = "txn")]
 use crate::objects::operation::{OperationRequest, PendingBegins};
 #[cfg(feature = "txn")]
-use crate::objects::{BadObject, CommitError, Fate, Object, ObjectClient, Snapshot, Transaction, TransactionId};
+use crate::objects::{
+    BadObject, CommitError, Fate, Object, ObjectClient, Snapshot, Transaction, TransactionId,
+};
 use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
 #[cfg(feature = "tls")]

@@ -11,7 +11,10 @@ use bytes::BytesMut;
 use rm_core::command::{Command, Outcome};
 use rm_core::inspect::{Answer, Query};
 use rm_core::session::packet::{Body, Packet, Welcome};
-use rm_core::session::{DebtorConfig, DebtorSession, EndReason, Refusal, SessionEffect, SessionEffects, VoidReason, Window};
+use rm_core::session::{
+    DebtorConfig, DebtorSession, EndReason, Refusal, SessionEffect, SessionEffects, VoidReason,
+    Window,
+};
 use rm_wire::frame::PacketCodec;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 

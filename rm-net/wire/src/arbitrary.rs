@@ -8,11 +8,18 @@ use proptest::option;
 use proptest::prelude::*;
 use rm_core::book::{Book, BookLoan, Lessee};
 use rm_core::circle::{Link, Look};
-use rm_core::cluster::{BorrowerChange, BorrowerChanges, KeptBorrowers, Report, ReportedBook, ReportedPast};
+use rm_core::cluster::{
+    BorrowerChange, BorrowerChanges, KeptBorrowers, Report, ReportedBook, ReportedPast,
+};
 use rm_core::credit::{Colour, Opaque};
-use rm_core::id::{Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version};
+use rm_core::id::{
+    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+};
 use rm_core::inspect::{Answer, Entry, EntryKind, Query, ResourceView, StatusView, Summary};
-use rm_core::message::{Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, Refusal, Step, Steps, Unclaimed, Want};
+use rm_core::message::{
+    Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, Refusal, Step, Steps,
+    Unclaimed, Want,
+};
 use rm_core::session::packet::{Body, Capital, Hello, Item, Packet, RefuseCode, Welcome};
 use rm_core::session::{TICKET_BYTES, Ticket};
 use rm_core::trace::TraceContext;
@@ -20,8 +27,10 @@ use rm_core::value::{Value, ValueState};
 use rm_core::view::{Member, MemberState, RootId, View, WEIGHT_MAX};
 
 mod operators;
+mod queries;
 
 use self::operators::{command, outcome};
+use self::queries::{answer, query};
 use super::limits::{BLOCKERS_MAX, CAPITAL_BYTES_MAX, LEASE_MAX, SPAN_MAX};
 
 pub(crate) fn packet() -> impl Strategy<Value = Packet> {
@@ -449,140 +458,6 @@ fn refusal() -> impl Strategy<Value = Refusal> {
         Just(Refusal::ShuttingDown),
         Just(Refusal::NotAllowed),
     ]
-}
-
-fn query() -> impl Strategy<Value = Query> {
-    let after = option::of((any::<u32>().prop_map(TypeId), key()));
-    prop_oneof![
-        (vec(any::<u8>(), 0..=255), after, any::<u32>()).prop_map(|(prefix, after, limit)| {
-            Query::List {
-                prefix,
-                after,
-                limit,
-            }
-        }),
-        (any::<u32>().prop_map(TypeId), key())
-            .prop_map(|(type_id, key)| Query::Show { type_id, key }),
-        Just(Query::Status),
-        Just(Query::Members),
-        Just(Query::Health),
-        (vec(any::<u8>(), 0..=255), any::<u32>())
-            .prop_map(|(prefix, limit)| Query::Top { prefix, limit }),
-        Just(Query::Unknown),
-    ]
-}
-
-fn answer() -> impl Strategy<Value = Answer> {
-    prop_oneof![
-        Just(Answer::Unknown),
-        "[a-z ]{0,40}".prop_map(|text| Answer::NotAllowed { text }),
-        (vec(summary(), 0..5), any::<bool>())
-            .prop_map(|(resources, more)| Answer::List { resources, more }),
-        option::of(view()).prop_map(Answer::Show),
-        status().prop_map(Answer::Status),
-        operators::members().prop_map(|view| Answer::Members(Box::new(view))),
-        operators::health().prop_map(|view| Answer::Health(Box::new(view))),
-        operators::top().prop_map(|view| Answer::Top(Box::new(view))),
-    ]
-}
-
-fn summary() -> impl Strategy<Value = Summary> {
-    let numbers = any::<(u32, u32, u32, u32)>();
-    (text(), key(), numbers).prop_map(|(type_name, key, (type_id, holds, debtors, waiting))| {
-        Summary {
-            type_id: TypeId(type_id),
-            type_name,
-            key,
-            holds,
-            debtors,
-            waiting,
-        }
-    })
-}
-
-fn view() -> impl Strategy<Value = ResourceView> {
-    let numbers = any::<(u32, u32, u64)>();
-    (text(), key(), vec(entry(), 0..5), numbers).prop_map(
-        |(type_name, key, entries, (type_id, omitted, fence))| ResourceView {
-            type_id: TypeId(type_id),
-            type_name,
-            key,
-            entries,
-            omitted,
-            fence,
-        },
-    )
-}
-
-fn entry() -> impl Strategy<Value = Entry> {
-    let kind = prop_oneof![
-        Just(EntryKind::Caches),
-        Just(EntryKind::Holds),
-        Just(EntryKind::Silent),
-        Just(EntryKind::Waits),
-    ];
-    let texts = (text(), text(), text());
-    let choices = (
-        option::of(order()),
-        option::of(any::<u64>()),
-        option::of(loan()),
-    );
-    let edges = (
-        text(),
-        vec(order(), 0..3),
-        vec(order(), 0..3),
-        option::of(span(SPAN_MAX)),
-    );
-    let entry = (kind, any::<(u64, u32)>(), texts, span(SPAN_MAX), choices).prop_map(
-        |(kind, (node_id, guards), (node, mode, label), age, (order, fence, loan))| Entry {
-            label,
-            age,
-            order,
-            fence,
-            loan,
-            guards,
-            ..Entry::new(kind, node, NodeId(node_id), mode)
-        },
-    );
-    (entry, edges).prop_map(|(entry, (via, behind, wanted_by, lease_left))| Entry {
-        via,
-        behind,
-        wanted_by,
-        lease_left,
-        ..entry
-    })
-}
-
-fn status() -> impl Strategy<Value = StatusView> {
-    let texts = (text(), text(), text());
-    let spans = (span(SPAN_MAX), span(SPAN_MAX), span(SPAN_MAX));
-    let counters = vec((text(), any::<u64>()), 0..5);
-    let cluster = (operators::role(), operators::standing());
-    let numbers = any::<(u32, u32, u64, u32, u32, bool)>();
-    (texts, spans, counters, numbers, cluster).prop_map(
-        |(texts, (lease, uptime, grace), counters, numbers, (role, standing))| {
-            let (name, software, coordinator) = texts;
-            let (epoch, sessions, resources, view_epoch, members, is_coordinator_connected) =
-                numbers;
-            StatusView {
-                name,
-                software,
-                coordinator,
-                epoch,
-                lease,
-                uptime,
-                grace,
-                sessions,
-                resources,
-                counters,
-                role,
-                standing,
-                view_epoch,
-                members,
-                is_coordinator_connected,
-            }
-        },
-    )
 }
 
 fn order() -> impl Strategy<Value = Order> {

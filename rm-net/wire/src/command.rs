@@ -5,7 +5,9 @@
 
 use core::time::Duration;
 
-use rm_core::command::{Action, Command, Force, LoanEnd, Outcome, REASON_BYTES_MAX, RELEASED_MAX, Released};
+use rm_core::command::{
+    Action, Command, Force, LoanEnd, Outcome, REASON_BYTES_MAX, RELEASED_MAX, Released,
+};
 use rm_core::id::TypeId;
 
 use super::{WireError, generated as pb, limits, members, message_in, message_out};

@@ -7,7 +7,9 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use rm_core::credit::{Colour, Opaque};
-use rm_core::id::{Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version};
+use rm_core::id::{
+    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+};
 use rm_core::message::{Grant, Message, Step, Steps, Want};
 use rm_core::session::packet::{Body, Item, Packet};
 use smallvec::SmallVec;

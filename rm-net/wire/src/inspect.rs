@@ -4,12 +4,15 @@
 //! `Inspected` without an answer.
 
 use rm_core::id::{NodeId, Order, TypeId};
-use rm_core::inspect::{Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, Query, ResourceView, StatusView, Summary};
+use rm_core::inspect::{
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, Query, ResourceView, StatusView,
+    Summary,
+};
 use rm_core::runtime::HoldQuery;
 use rm_core::session::packet::Body;
 
-use super::{WireError, generated as pb, members, message_in, message_out, top};
 use super::limits::{self, COUNTERS_MAX, NAME_BYTES_MAX};
+use super::{WireError, generated as pb, members, message_in, message_out, top};
 
 pub(super) fn query_out(id: u64, query: &Query) -> Result<pb::Inspect, WireError> {
     use pb::inspect::Query as Out;

@@ -1,6 +1,8 @@
 //! The reports of a node about its cluster and its machine, in both directions.
 
-use rm_core::inspect::{CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX};
+use rm_core::inspect::{
+    CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
+};
 use rm_core::view::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 
 use super::{WireError, cluster, generated as pb, limits, message_in, message_out};

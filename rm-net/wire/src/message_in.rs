@@ -7,15 +7,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rm_core::credit::{Colour, Opaque};
-use rm_core::id::{Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version};
-use rm_core::message::{BLOCKER_VALUE_MAX, Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, REASON_BYTES_MAX, Refusal, Step, Steps, Unclaimed, Want};
+use rm_core::id::{
+    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+};
+use rm_core::message::{
+    BLOCKER_VALUE_MAX, Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message,
+    REASON_BYTES_MAX, Refusal, Step, Steps, Unclaimed, Want,
+};
 use rm_core::session::packet::Item;
 use rm_core::trace::TraceContext;
 use rm_core::value::{Value, ValueState};
 use smallvec::SmallVec;
 
+use super::limits::{
+    self, CAPITAL_BYTES_MAX, NOTE_BYTES_MAX, SPAN_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use super::{WireError, generated as pb};
-use super::limits::{self, CAPITAL_BYTES_MAX, NOTE_BYTES_MAX, SPAN_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub(super) fn item(item: pb::Item) -> Result<Item, WireError> {
     Ok(Item {

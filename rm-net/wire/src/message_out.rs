@@ -10,8 +10,11 @@ use rm_core::message::{Blocker, BlockerKind, Message, REASON_BYTES_MAX, Refusal,
 use rm_core::session::packet::Item;
 use rm_core::value::Value;
 
+use super::limits::{
+    self, BLOCKERS_MAX, CAPITAL_BYTES_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX, TEXT_BYTES_MAX,
+    VALUE_BYTES_MAX,
+};
 use super::{WireError, generated as pb};
-use super::limits::{self, BLOCKERS_MAX, CAPITAL_BYTES_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub(super) fn item(item: &Item) -> Result<pb::Item, WireError> {
     Ok(pb::Item {

@@ -9,9 +9,9 @@ use rm_core::id::{Boot, Stamp, TypeId};
 use rm_core::session::packet::{Body, Capital, Hello, Packet, RefuseCode, WIRE_VERSION, Welcome};
 use rm_core::session::{TICKET_BYTES, Ticket};
 
-use super::{WireError, cluster, command, generated as pb, inspect, probe};
 use super::limits::{self, LEASE_MAX};
 use super::message_in::{item, text, unknown};
+use super::{WireError, cluster, command, generated as pb, inspect, probe};
 
 /// `later_body` is the number of a field that must be a body of a later version if there is none known here.
 pub(super) fn packet(packet: pb::Packet, later_body: Option<u32>) -> Result<Packet, WireError> {

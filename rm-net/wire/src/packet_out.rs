@@ -4,9 +4,9 @@ use core::time::Duration;
 
 use rm_core::session::packet::{Body, Capital, Hello, Packet, RefuseCode, Welcome};
 
-use super::{WireError, cluster, command, generated as pb, inspect, probe};
 use super::limits::{self, LEASE_MAX};
 use super::message_out::{bytes, item, nanos, text};
+use super::{WireError, cluster, command, generated as pb, inspect, probe};
 
 /// Checks every limit but the number of items.
 pub(super) fn packet(packet: &Packet) -> Result<pb::Packet, WireError> {

@@ -6,7 +6,10 @@ use rm_core::inspect::WARNINGS_MAX;
 use rm_core::session::packet::CAPITALS_MAX;
 
 use super::WireError;
-use super::limits::{BLOCKERS_MAX, BOOK_LOANS_MAX, BOOK_WAITING_MAX, COUNTERS_MAX, EDGES_MAX, ENTRIES_MAX, ITEMS_MAX, LIST_MAX, MEMBERS_MAX, PART_BOOKS_MAX, PAST_MAX, RUNS_MAX, STEPS_MAX, TOP_MAX};
+use super::limits::{
+    BLOCKERS_MAX, BOOK_LOANS_MAX, BOOK_WAITING_MAX, COUNTERS_MAX, EDGES_MAX, ENTRIES_MAX,
+    ITEMS_MAX, LIST_MAX, MEMBERS_MAX, PART_BOOKS_MAX, PAST_MAX, RUNS_MAX, STEPS_MAX, TOP_MAX,
+};
 use crate::list_scan::{FIELDS_MAX, Field, next_field, walk};
 
 const _: () = assert!(PACKET.len() <= FIELDS_MAX);

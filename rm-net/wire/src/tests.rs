@@ -7,17 +7,22 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use rm_core::circle::{Link, Look};
 use rm_core::credit::{Colour, Opaque};
-use rm_core::id::{Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version};
+use rm_core::id::{
+    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+};
 use rm_core::inspect::{Answer, Query};
 use rm_core::message::{Message, Want};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Hello, Item, Packet, Welcome};
 use rm_core::value::{Value, ValueState};
 
-use super::limits::{CREDIT_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, SPAN_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX};
+use super::limits::{
+    CREDIT_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, SPAN_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use super::*;
 
 mod fast_codec;
+mod golden;
 mod trace;
 
 proptest! {
@@ -64,131 +69,6 @@ fn answer_is_sound(bytes: Vec<u8>) -> Result<(), TestCaseError> {
         prop_assert_eq!(decode(encoded(&packet)), Ok(packet));
     }
     Ok(())
-}
-
-#[test]
-fn the_bytes_of_a_renewal_do_not_change() {
-    let renew = packet(Body::Renew {
-        sent: 300,
-        heard: 0,
-    });
-    assert_bytes(&renew, "0801110700000000000000 22 03 08ac02");
-}
-
-#[test]
-fn the_bytes_of_word_of_the_claims_do_not_change() {
-    let said = packet(Body::ClaimsSaid { epoch: 9 });
-    assert_bytes(&said, "0801110700000000000000 9202 02 0809");
-}
-
-#[test]
-fn the_bytes_of_a_look_do_not_change() {
-    let order = |seq| Order {
-        class: Class::New,
-        stamp: Stamp(4),
-        party: Party {
-            node: NodeId(5),
-            boot: Boot(6),
-        },
-        seq,
-    };
-    let link = Link {
-        transaction: Some(order(1)),
-        given_back: 2,
-        request: order(3),
-        is_older: true,
-        type_id: TypeId(7),
-        key: ResourceKey::new(b"k").unwrap(),
-        note: None,
-    };
-    let look = packet(Body::Look(Box::new(Look {
-        number: 8,
-        path: vec![link],
-        again: Some(0),
-        level: credit(2),
-        want: order(3),
-        behind: Some(order(9)),
-    })));
-    assert_bytes(
-        &look,
-        "0801110700000000000000 9a02 8f01 0808 \
-         1247 0a1d 110400000000000000190500000000000000210600000000000000 2801 1002 \
-         1a1d 110400000000000000190500000000000000210600000000000000 2803 2001 2807 32016b \
-         1800 22020102 \
-         2a1d 110400000000000000190500000000000000210600000000000000 2803 \
-         321d 110400000000000000190500000000000000210600000000000000 2809",
-    );
-}
-
-#[test]
-fn the_bytes_of_a_hello_do_not_change() {
-    let hello = packet(Body::Hello(hello(b"ab")));
-    assert_bytes(
-        &hello,
-        "0801110700000000000000 32 27 0801 12026162 190300000000000000 2004 2805 3006 3a1009090909090909090909090909090909",
-    );
-}
-
-#[test]
-fn the_bytes_of_a_welcome_do_not_change() {
-    let welcome = packet(Body::Welcome(welcome(Duration::from_secs(15))));
-    assert_bytes(
-        &welcome,
-        "0801110700000000000000 3a 18 0801 120161 190300000000000000 2004 2805 3080acc7f037",
-    );
-}
-
-#[test]
-fn the_bytes_of_a_want_do_not_change() {
-    assert_bytes(
-        &data(vec![item(b"k", want())]),
-        "0801110700000000000000 1a 3e 0809 100a \
-         1a 38 0801 12016b \
-         1a 31 0a 1f 0801 110400000000000000 190500000000000000 210600000000000000 2807 \
-         1002 1a020102 2001 28e807 3203 120172",
-    );
-}
-
-#[test]
-fn the_bytes_of_a_return_do_not_change() {
-    let message = Message::Return {
-        loan: LoanId {
-            epoch: 1,
-            counter: 2,
-        },
-        delta: credit(2),
-        fence: 3,
-        value: None,
-        colour: None,
-    };
-    assert_bytes(
-        &data(vec![item(b"k", message)]),
-        "0801110700000000000000 1a 19 0809 100a 1a 13 0801 12016b 2a 0c 0a04 08011002 12020102 1803",
-    );
-}
-
-#[test]
-fn the_bytes_of_a_return_with_a_value_do_not_change() {
-    assert_bytes(
-        &data(vec![item(b"k", returning(b"ab"))]),
-        "0801110700000000000000 1a 1a 0809 100a 1a 14 0801 12016b 2a 0d 0a00 \
-         22 09 08ac02 1001 1a 02 6162",
-    );
-}
-
-#[test]
-fn the_bytes_of_a_return_with_a_colour_do_not_change() {
-    let message = Message::Return {
-        loan: LoanId::default(),
-        delta: Opaque::default(),
-        fence: 0,
-        value: None,
-        colour: Some(Colour(3)),
-    };
-    assert_bytes(
-        &data(vec![item(b"k", message)]),
-        "0801110700000000000000 1a 11 0809 100a 1a 0b 0801 12016b 2a 04 0a00 2803",
-    );
 }
 
 #[test]

@@ -35,6 +35,7 @@ impl From<BeginError> for Failure {
             BeginError::Lock { entity, why } => Self::acquire(&tame(&entity), &why, Exit::NOT_DONE),
             BeginError::Journal(error) => error.into(),
             BeginError::Invalid { .. } => Self::new(Exit::USAGE, text),
+            _ => Self::new(Exit::UNAVAILABLE, text),
         }
     }
 }

@@ -42,6 +42,7 @@ pub(super) async fn run(
             Fate::Unknown { .. } if args.commit => SettleAction::Commit(None),
             Fate::Unknown { .. } if args.abort => SettleAction::Abort,
             Fate::Unknown { silent } => return Err(undecided(&silent, &entries)),
+            _ => return Err(undecided(&[], &entries)),
         }
     };
     let (state, what) = match action {

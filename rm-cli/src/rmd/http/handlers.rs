@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use hyper::StatusCode;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
+use rm_node::internal::NodeExt as _;
 use serde::Serialize;
 
 use super::blockers::{self, Front};

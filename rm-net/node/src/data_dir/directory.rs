@@ -8,7 +8,9 @@ use rm_process::{FixedPath, Process};
 use serde::{Deserialize, Serialize};
 
 use crate::error::StartError;
-use crate::sys::durable::{ExclusiveFlock, create_private_dir, make_private, publish, stage_private, sync_dir};
+use crate::sys::durable::{
+    ExclusiveFlock, create_private_dir, make_private, publish, stage_private, sync_dir,
+};
 
 const LOG_TARGET: &str = "rm_net::store::directory";
 

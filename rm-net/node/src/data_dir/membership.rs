@@ -25,8 +25,8 @@ use rm_process::FixedPath;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{LockIdentity, LockedDir};
-use super::{FORMAT, STATE, check_lease, damaged, millis, minutes_since_2020, read, read_file};
 use super::ledgers::{self, SavedBy};
+use super::{FORMAT, STATE, check_lease, damaged, millis, minutes_since_2020, read, read_file};
 use crate::error::StartError;
 use crate::sys::durable::{found, publish, stage_private};
 

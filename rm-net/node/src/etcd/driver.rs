@@ -16,23 +16,23 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::coordination::{Answer, Beat, Command, Coordination, Record, RecordState, Refusal, Transaction};
+use rm_core::coordination::{Answer, Beat, Coordination, Record, RecordState, Refusal};
 use rm_core::session::lease::LeaseTerms;
-use rm_core::time::Time;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tonic::Streaming;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::client::{EtcdClient, EtcdConnection};
 use super::compaction::Compaction;
 use super::config::EtcdConfig;
-use super::generated::WatchResponse;
-use super::mirror::Mirror;
 use super::state::State;
-use crate::data_dir::{MemberDir, first_epoch};
+use crate::data_dir::MemberDir;
 use crate::error::etcd::CoordinatorError;
 use crate::sys::clock::BootClock;
+
+mod session;
+
+use self::session::{EtcdSession, OpenedSession, open};
 
 const LOG_TARGET: &str = "rm_net::etcd::driver";
 
@@ -219,13 +219,6 @@ enum RequestTag {
     Register,
     Heartbeat(Beat),
     Propose,
-}
-
-/// The result of a session's task.
-enum TaskOutcome {
-    Answer(u64, Result<Answer, CoordinatorError>),
-    KeptAlive(Result<bool, CoordinatorError>),
-    Compacted(Result<bool, CoordinatorError>),
 }
 
 /// The machine, and who is told of it.
@@ -449,187 +442,5 @@ async fn attend<T>(
             done = &mut work => return Some(done),
             ask = inbox.recv() => core.on_ask(ask?),
         }
-    }
-}
-
-/// A session that can begin.
-struct OpenedSession {
-    connection: EtcdConnection,
-    lease: i64,
-    mirror: Mirror,
-    watch: Streaming<WatchResponse>,
-}
-
-async fn open(
-    client: &mut EtcdClient,
-    lease: Option<i64>,
-    clean_up: Duration,
-) -> Result<OpenedSession, CoordinatorError> {
-    let connection = client.connect().await?;
-    let lease = match lease {
-        Some(lease) if connection.keep_alive(lease).await? => lease,
-        Some(_) | None => connection.grant(clean_up).await?,
-    };
-    let read = connection.read().await?;
-    let mirror = Mirror::read(connection.keys(), &read)?;
-    let watch = connection.watch(mirror.snapshot().revision + 1).await?;
-    Ok(OpenedSession {
-        connection,
-        lease,
-        mirror,
-        watch,
-    })
-}
-
-/// The state of one session with etcd.
-struct EtcdSession {
-    connection: EtcdConnection,
-    lease: i64,
-    mirror: Mirror,
-    tasks: JoinSet<TaskOutcome>,
-    tickets: BTreeMap<u64, RequestTag>,
-    counter: u64,
-    /// A revision that the watch must bring by then.
-    echo: Option<(u64, Time)>,
-}
-
-impl EtcdSession {
-    async fn go_on(
-        &mut self,
-        core: &mut Core,
-        inbox: &mut mpsc::Receiver<DriverRequest>,
-        mut watch: Streaming<WatchResponse>,
-        keep_alive_every: Duration,
-    ) -> Result<(), CoordinatorError> {
-        let mut keep_alive_at = Instant::now() + keep_alive_every;
-        loop {
-            self.work(core);
-            core.publish();
-            if core.is_over() {
-                return Ok(());
-            }
-            let now = core.clock.now();
-            let echo_by = self.echo.map_or(Time::MAX, |(_, by)| by);
-            if now >= echo_by {
-                let what = "its watch brings no news though writes succeed";
-                return Err(self.connection.broken(what));
-            }
-            // The clock of timers may stand still in suspend: they only wake, the clock decides.
-            let tick = core.machine.next_tick().min(echo_by).since(now);
-            tokio::select! {
-                ask = inbox.recv() => match ask {
-                    Some(ask) => core.on_ask(ask),
-                    None => return Ok(()),
-                },
-                Some(task) = self.tasks.join_next() => {
-                    let outcome = task.map_err(|error| self.connection.broken(error.to_string()))?;
-                    self.on_outcome(core, outcome)?;
-                }
-                news = watch.message() => self.on_news(core, news)?,
-                () = sleep(tick.min(keep_alive_every)) => {}
-                () = sleep_until(keep_alive_at) => {
-                    keep_alive_at = Instant::now() + keep_alive_every;
-                    let (connection, lease) = (self.connection.clone(), self.lease);
-                    self.tasks
-                        .spawn(async move { TaskOutcome::KeptAlive(connection.keep_alive(lease).await) });
-                    self.compact(core);
-                }
-            }
-        }
-    }
-
-    /// Does all that the machine wants done now.
-    fn work(&mut self, core: &mut Core) {
-        while let Some(command) = core.machine.poll(core.clock.now(), first_epoch()) {
-            let (ticket, transaction) = match command {
-                Command::Register(it) => (RequestTag::Register, it),
-                Command::Heartbeat(beat, it) => (RequestTag::Heartbeat(beat), it),
-                Command::Propose(it) => (RequestTag::Propose, it),
-            };
-            self.send(ticket, transaction);
-        }
-    }
-
-    /// Has etcd forget old history, now and then.
-    fn compact(&mut self, core: &mut Core) {
-        let revision = self.mirror.snapshot().revision;
-        let due = core.compaction.due(core.clock.now(), revision);
-        if let Some(revision) = due.filter(|_| core.is_first()) {
-            let connection = self.connection.clone();
-            self.tasks
-                .spawn(async move { TaskOutcome::Compacted(connection.compact(revision).await) });
-        }
-    }
-
-    fn send(&mut self, ticket: RequestTag, transaction: Transaction) {
-        self.counter += 1;
-        let id = self.counter;
-        self.tickets.insert(id, ticket);
-        let (connection, lease) = (self.connection.clone(), self.lease);
-        self.tasks.spawn(async move {
-            TaskOutcome::Answer(id, connection.transact(&transaction, lease).await)
-        });
-    }
-
-    fn on_outcome(
-        &mut self,
-        core: &mut Core,
-        outcome: TaskOutcome,
-    ) -> Result<(), CoordinatorError> {
-        match outcome {
-            TaskOutcome::Answer(id, answer) => {
-                let answer = answer?;
-                let Some(ticket) = self.tickets.remove(&id) else {
-                    return Ok(());
-                };
-                core.on_answer(ticket, answer);
-                // It may write here: all is well.
-                core.problem = None;
-                if let Answer::Done { revision } = answer
-                    && self.mirror.snapshot().revision < revision
-                {
-                    let by = core.clock.now().after(core.patience);
-                    self.echo.get_or_insert((revision, by));
-                }
-                Ok(())
-            }
-            TaskOutcome::KeptAlive(Ok(true)) => Ok(()),
-            // The next session makes another.
-            TaskOutcome::KeptAlive(Ok(false)) => Err(self.connection.broken("its lease is gone")),
-            TaskOutcome::KeptAlive(Err(error)) => Err(error),
-            TaskOutcome::Compacted(outcome) => {
-                // It may have no right to, or etcd has forgotten that by itself.
-                tracing::debug!(target: LOG_TARGET, ?outcome, "asked etcd to forget old history");
-                Ok(())
-            }
-        }
-    }
-
-    fn on_news(
-        &mut self,
-        core: &mut Core,
-        news: Result<Option<WatchResponse>, tonic::Status>,
-    ) -> Result<(), CoordinatorError> {
-        let news = news.map_err(|status| self.connection.fail(&status))?;
-        let Some(news) = news else {
-            return Err(self.connection.broken("it ended the watch"));
-        };
-        if news.canceled {
-            // Compacted, or no leader, or no permission: all is read again.
-            return Err(self.connection.broken(format!(
-                "it cancelled the watch: {} (compacted at {})",
-                news.cancel_reason, news.compact_revision
-            )));
-        }
-        let now = core.clock.now();
-        self.mirror.apply(&news, |snapshot| {
-            core.machine.on_store(now, snapshot);
-            core.publish();
-        })?;
-        let revision = self.mirror.snapshot().revision;
-        if self.echo.is_some_and(|(awaited, _)| awaited <= revision) {
-            self.echo = None;
-        }
-        Ok(())
     }
 }

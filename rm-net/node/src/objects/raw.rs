@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 
-use super::wire::frame::{self, ObjectFrame};
 use super::wire::frame::weight::{self, RequestWeight};
+use super::wire::frame::{self, ObjectFrame};
 use super::wire::{self, Said};
 
 /// The messages of `proto/objects.proto`.

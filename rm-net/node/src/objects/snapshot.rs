@@ -14,8 +14,8 @@ use super::error::CommitError;
 use super::transaction::{TIMEOUT, Transaction, TransactionEnd};
 use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
-use super::{Object, Seen};
 use super::wire::{self, pb};
+use super::{Object, Seen};
 
 /// After so many changes in between, the objects are locked to be read.
 const LOOKS_MAX: usize = 3;

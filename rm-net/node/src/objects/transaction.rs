@@ -15,8 +15,8 @@ use super::client::ObjectClient;
 use super::error::CommitError;
 use super::fencing::Hold;
 use super::operation::Operation as NamedOperation;
-use super::{Object, Seen, marks};
 use super::wire::{self, HOMES_MAX, PART_BYTES_MAX, STEPS_MAX, VALUE_BYTES_MAX, pb};
+use super::{Object, Seen, marks};
 use crate::Client;
 
 mod commit;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use rm_txn::{Attempt, HomeId, Key, Message, Operation, Part, Refusal, Say, Seen, Step, TransactionId, Value};
+use rm_txn::{
+    Attempt, HomeId, Key, Message, Operation, Part, Refusal, Say, Seen, Step, TransactionId, Value,
+};
 use thiserror::Error;
 
 #[rustfmt::skip]

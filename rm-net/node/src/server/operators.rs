@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::cluster::Lender;
-use rm_core::inspect::{CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX};
+use rm_core::inspect::{
+    CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
+};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::WIRE_VERSION;
 use rm_core::time::Time;

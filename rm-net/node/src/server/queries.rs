@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use rm_core::error::LostReason;
 use rm_core::id::{NAME_BYTES_MAX, NodeId, Order, PeerId, ResourceKey};
-use rm_core::inspect::{Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, Query, ResourceView, StatusView};
+use rm_core::inspect::{
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, Query, ResourceView, StatusView,
+};
 use rm_core::policy::Decision;
 use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::packet::Body;

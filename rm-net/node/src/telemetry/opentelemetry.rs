@@ -1,6 +1,8 @@
 //! The spans of requests in OpenTelemetry's terms, where the program has `tracing-opentelemetry`. Feature `opentelemetry`.
 
-use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState};
+use opentelemetry::trace::{
+    SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState,
+};
 use rm_core::runtime::trace::Source;
 use rm_core::trace::TraceContext;
 use tracing::Span;

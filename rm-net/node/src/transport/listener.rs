@@ -3,9 +3,9 @@
 //! All sockets of a server are one: whoever accepts takes the next call from any of them, in turn, so that a flood on
 //! one does not starve another. What takes time, the handshake, is the business of the call's own task.
 
-use std::io;
 use std::fmt::{self, Display, Formatter};
 use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
@@ -21,8 +21,8 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 #[cfg(feature = "tls")]
 use tokio::sync::Semaphore;
 
-use super::{Address, Stream, Transport, resolve};
 use super::unix::{self, SocketFile};
+use super::{Address, Stream, Transport, resolve};
 use crate::error::StartError;
 
 /// Addresses that one server listens on.

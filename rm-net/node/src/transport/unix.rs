@@ -9,10 +9,12 @@
 //! **Who may connect** is what its mode says: the file has it before anybody can connect.
 
 use std::ffi::OsStr;
-use std::io;
 use std::fs::{self, File, OpenOptions, Permissions};
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{
+    FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
+};
 use std::path::{Path, PathBuf};
 
 use rm_core::access::Identity;

@@ -5,7 +5,10 @@ use proptest::option;
 use proptest::prelude::*;
 use rm_core::command::{Action, Command, Force, LoanEnd, Outcome, Released};
 use rm_core::id::TypeId;
-use rm_core::inspect::{CoordinatorView, DataDirView, HealthView, HotResource, LongWait, MembersView, NodeRole, Standing, TopView};
+use rm_core::inspect::{
+    CoordinatorView, DataDirView, HealthView, HotResource, LongWait, MembersView, NodeRole,
+    Standing, TopView,
+};
 
 use super::{key, members as view, order, span, text};
 use crate::limits::SPAN_MAX;

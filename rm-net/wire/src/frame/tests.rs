@@ -5,7 +5,9 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rm_core::credit::{Colour, Opaque};
-use rm_core::id::{Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version};
+use rm_core::id::{
+    Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
+};
 use rm_core::inspect::{Answer, LIST_MAX, Summary};
 use rm_core::message::{Grant, Message, Step};
 use rm_core::session::packet::{Body, Item};
@@ -14,7 +16,10 @@ use rm_core::value::{Value, ValueState};
 
 use super::*;
 use crate::arbitrary;
-use crate::limits::{CAPITAL_BYTES_MAX, CREDIT_BYTES_MAX, ITEMS_MAX, NAME_BYTES_MAX, NOTE_BYTES_MAX, STEPS_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{
+    CAPITAL_BYTES_MAX, CREDIT_BYTES_MAX, ITEMS_MAX, NAME_BYTES_MAX, NOTE_BYTES_MAX, STEPS_MAX,
+    TEXT_BYTES_MAX, VALUE_BYTES_MAX,
+};
 
 proptest! {
     #[test]

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use super::{ListingError, ObjectAdmin};
 use crate::objects::operation::journal::{EntityTokens, OperationJournal};
 use crate::objects::operation::slot::{JOURNAL_PREFIX, JournalSlot};
-use crate::objects::operation::{BeginError, JournalEntry, Operation, OperationId, OperationRequest, PreparedOperation};
+use crate::objects::operation::{
+    BeginError, JournalEntry, Operation, OperationId, OperationRequest, PreparedOperation,
+};
 use crate::objects::wire::pb;
 use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;

@@ -9,8 +9,8 @@ use tokio::time::timeout;
 use super::{ANSWER_TIMEOUT, Answers, ObjectAdmin, PendingState, PendingTransaction};
 use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
-use crate::objects::{CommitError, ObjectClient};
 use crate::objects::wire::{self, pb};
+use crate::objects::{CommitError, ObjectClient};
 
 /// The fate of a transaction, as far as the homes that answer know it.
 #[derive(Clone, Debug, PartialEq, Eq)]

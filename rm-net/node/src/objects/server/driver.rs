@@ -13,7 +13,10 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use rm_core::access::Identity;
-use rm_txn::{Attempt, Effect, Home, HomeId, Input, Key, Limits, Outcome, Part, PartId, Refusal, Reminder, Request, Standing, TransactionId};
+use rm_txn::{
+    Attempt, Effect, Home, HomeId, Input, Key, Limits, Outcome, Part, PartId, Refusal, Reminder,
+    Request, Standing, TransactionId,
+};
 use tokio::sync::oneshot;
 
 use super::log::{HomeAddress, Log};

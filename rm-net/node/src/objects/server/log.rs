@@ -28,7 +28,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost::Message as _;
-use rm_txn::{Attempt, CommitRecord, HomeId, InDoubt, Part, PartId, PartRecord, PartState, Records, TransactionId, Version};
+use rm_txn::{
+    Attempt, CommitRecord, HomeId, InDoubt, Part, PartId, PartRecord, PartState, Records,
+    TransactionId, Version,
+};
 use rusqlite::ffi::SQLITE_CANTOPEN;
 use rusqlite::types::FromSql;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params, Row, params};
@@ -491,11 +494,6 @@ mod dump;
 mod files;
 mod find;
 mod identity;
-#[allow(
-    dead_code,
-    unreachable_pub,
-    reason = "only the command-line tools use it"
-)]
 pub(crate) mod offline;
 mod outcomes;
 mod storage;

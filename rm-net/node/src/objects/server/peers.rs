@@ -17,8 +17,8 @@ use super::budget::acquire;
 use super::driver::HomeEvent;
 use crate::objects::connection::{self, FrameReader};
 use crate::objects::send_queue::{Inlet, Outlet};
-use crate::objects::wire::{self, Said, pb};
 use crate::objects::wire::frame::{self, ObjectFrame, weight};
+use crate::objects::wire::{self, Said, pb};
 
 const LOG_TARGET: &str = "rm_net::objects::home::peers";
 

@@ -12,11 +12,11 @@ use super::budget::{IdentityAccount, PoolCharge, SharedPool};
 use super::driver::{HomeEvent, Question};
 use super::submitters::OwnerEntry;
 use crate::objects::send_queue::{Outlet, OutletItem, Reservation};
-use crate::objects::wire::{self, FRAME_BYTES_MAX, Said, pb};
 use crate::objects::wire::frame;
 use crate::objects::wire::frame::weight::{self, PAGE_BYTES, UNIT_BYTES};
 use crate::objects::wire::pb::failure::Code;
 use crate::objects::wire::pb::response::Answer;
+use crate::objects::wire::{self, FRAME_BYTES_MAX, Said, pb};
 
 /// The state that all requests of one connection share.
 #[derive(Debug)]

@@ -19,8 +19,8 @@ use rustls::Connection;
 use thiserror::Error;
 use tokio::net::TcpStream;
 
-use super::{Loaded, files};
 use super::diagnosis::{self, TlsSide};
+use super::{Loaded, files};
 
 /// So much is taken off the socket by one read: what records hold is less, and of some of them nothing is handed out at all,
 /// but each is work.

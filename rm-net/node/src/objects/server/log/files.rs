@@ -11,8 +11,8 @@
 //! Never open these files with `std::fs` while SQLite has them open: closing any descriptor
 //! releases all of the process's `fcntl` locks on the file.
 
-use std::io;
 use std::fs::{self, OpenOptions};
+use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use prost::Message as _;
-use rm_txn::{Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Operation, Part, PartId, Seen, Storage, TransactionId, Value, Version};
+use rm_txn::{
+    Applied, Attempt, Checked, CommitRecord, HomeId, Key, Known, Operation, Part, PartId, Seen,
+    Storage, TransactionId, Value, Version,
+};
 use rusqlite::params;
 
 use super::{APPLYING, DONE, Job, Log, PREPARED, homes_out, number, out, part_of};

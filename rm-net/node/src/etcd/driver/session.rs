@@ -1,0 +1,207 @@
+//! One session with one etcd endpoint: its watch, and the transactions that are in flight.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rm_core::coordination::{Answer, Command, Transaction};
+use rm_core::time::Time;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::Streaming;
+
+use super::{Core, DriverRequest, LOG_TARGET, RequestTag};
+use crate::data_dir::first_epoch;
+use crate::error::etcd::CoordinatorError;
+use crate::etcd::client::{EtcdClient, EtcdConnection};
+use crate::etcd::generated::WatchResponse;
+use crate::etcd::mirror::Mirror;
+
+/// The result of a session's task.
+pub(super) enum TaskOutcome {
+    Answer(u64, Result<Answer, CoordinatorError>),
+    KeptAlive(Result<bool, CoordinatorError>),
+    Compacted(Result<bool, CoordinatorError>),
+}
+
+/// A session that can begin.
+pub(super) struct OpenedSession {
+    pub(super) connection: EtcdConnection,
+    pub(super) lease: i64,
+    pub(super) mirror: Mirror,
+    pub(super) watch: Streaming<WatchResponse>,
+}
+
+pub(super) async fn open(
+    client: &mut EtcdClient,
+    lease: Option<i64>,
+    clean_up: Duration,
+) -> Result<OpenedSession, CoordinatorError> {
+    let connection = client.connect().await?;
+    let lease = match lease {
+        Some(lease) if connection.keep_alive(lease).await? => lease,
+        Some(_) | None => connection.grant(clean_up).await?,
+    };
+    let read = connection.read().await?;
+    let mirror = Mirror::read(connection.keys(), &read)?;
+    let watch = connection.watch(mirror.snapshot().revision + 1).await?;
+    Ok(OpenedSession {
+        connection,
+        lease,
+        mirror,
+        watch,
+    })
+}
+
+/// The state of one session with etcd.
+pub(super) struct EtcdSession {
+    pub(super) connection: EtcdConnection,
+    pub(super) lease: i64,
+    pub(super) mirror: Mirror,
+    pub(super) tasks: JoinSet<TaskOutcome>,
+    pub(super) tickets: BTreeMap<u64, RequestTag>,
+    pub(super) counter: u64,
+    /// A revision that the watch must bring by then.
+    pub(super) echo: Option<(u64, Time)>,
+}
+
+impl EtcdSession {
+    pub(super) async fn go_on(
+        &mut self,
+        core: &mut Core,
+        inbox: &mut mpsc::Receiver<DriverRequest>,
+        mut watch: Streaming<WatchResponse>,
+        keep_alive_every: Duration,
+    ) -> Result<(), CoordinatorError> {
+        let mut keep_alive_at = Instant::now() + keep_alive_every;
+        loop {
+            self.work(core);
+            core.publish();
+            if core.is_over() {
+                return Ok(());
+            }
+            let now = core.clock.now();
+            let echo_by = self.echo.map_or(Time::MAX, |(_, by)| by);
+            if now >= echo_by {
+                let what = "its watch brings no news though writes succeed";
+                return Err(self.connection.broken(what));
+            }
+            // The clock of timers may stand still in suspend: they only wake, the clock decides.
+            let tick = core.machine.next_tick().min(echo_by).since(now);
+            tokio::select! {
+                ask = inbox.recv() => match ask {
+                    Some(ask) => core.on_ask(ask),
+                    None => return Ok(()),
+                },
+                Some(task) = self.tasks.join_next() => {
+                    let outcome = task.map_err(|error| self.connection.broken(error.to_string()))?;
+                    self.on_outcome(core, outcome)?;
+                }
+                news = watch.message() => self.on_news(core, news)?,
+                () = sleep(tick.min(keep_alive_every)) => {}
+                () = sleep_until(keep_alive_at) => {
+                    keep_alive_at = Instant::now() + keep_alive_every;
+                    let (connection, lease) = (self.connection.clone(), self.lease);
+                    self.tasks
+                        .spawn(async move { TaskOutcome::KeptAlive(connection.keep_alive(lease).await) });
+                    self.compact(core);
+                }
+            }
+        }
+    }
+
+    /// Does all that the machine wants done now.
+    fn work(&mut self, core: &mut Core) {
+        while let Some(command) = core.machine.poll(core.clock.now(), first_epoch()) {
+            let (ticket, transaction) = match command {
+                Command::Register(it) => (RequestTag::Register, it),
+                Command::Heartbeat(beat, it) => (RequestTag::Heartbeat(beat), it),
+                Command::Propose(it) => (RequestTag::Propose, it),
+            };
+            self.send(ticket, transaction);
+        }
+    }
+
+    /// Has etcd forget old history, now and then.
+    fn compact(&mut self, core: &mut Core) {
+        let revision = self.mirror.snapshot().revision;
+        let due = core.compaction.due(core.clock.now(), revision);
+        if let Some(revision) = due.filter(|_| core.is_first()) {
+            let connection = self.connection.clone();
+            self.tasks
+                .spawn(async move { TaskOutcome::Compacted(connection.compact(revision).await) });
+        }
+    }
+
+    fn send(&mut self, ticket: RequestTag, transaction: Transaction) {
+        self.counter += 1;
+        let id = self.counter;
+        self.tickets.insert(id, ticket);
+        let (connection, lease) = (self.connection.clone(), self.lease);
+        self.tasks.spawn(async move {
+            TaskOutcome::Answer(id, connection.transact(&transaction, lease).await)
+        });
+    }
+
+    fn on_outcome(
+        &mut self,
+        core: &mut Core,
+        outcome: TaskOutcome,
+    ) -> Result<(), CoordinatorError> {
+        match outcome {
+            TaskOutcome::Answer(id, answer) => {
+                let answer = answer?;
+                let Some(ticket) = self.tickets.remove(&id) else {
+                    return Ok(());
+                };
+                core.on_answer(ticket, answer);
+                // It may write here: all is well.
+                core.problem = None;
+                if let Answer::Done { revision } = answer
+                    && self.mirror.snapshot().revision < revision
+                {
+                    let by = core.clock.now().after(core.patience);
+                    self.echo.get_or_insert((revision, by));
+                }
+                Ok(())
+            }
+            TaskOutcome::KeptAlive(Ok(true)) => Ok(()),
+            // The next session makes another.
+            TaskOutcome::KeptAlive(Ok(false)) => Err(self.connection.broken("its lease is gone")),
+            TaskOutcome::KeptAlive(Err(error)) => Err(error),
+            TaskOutcome::Compacted(outcome) => {
+                // It may have no right to, or etcd has forgotten that by itself.
+                tracing::debug!(target: LOG_TARGET, ?outcome, "asked etcd to forget old history");
+                Ok(())
+            }
+        }
+    }
+
+    fn on_news(
+        &mut self,
+        core: &mut Core,
+        news: Result<Option<WatchResponse>, tonic::Status>,
+    ) -> Result<(), CoordinatorError> {
+        let news = news.map_err(|status| self.connection.fail(&status))?;
+        let Some(news) = news else {
+            return Err(self.connection.broken("it ended the watch"));
+        };
+        if news.canceled {
+            // Compacted, or no leader, or no permission: all is read again.
+            return Err(self.connection.broken(format!(
+                "it cancelled the watch: {} (compacted at {})",
+                news.cancel_reason, news.compact_revision
+            )));
+        }
+        let now = core.clock.now();
+        self.mirror.apply(&news, |snapshot| {
+            core.machine.on_store(now, snapshot);
+            core.publish();
+        })?;
+        let revision = self.mirror.snapshot().revision;
+        if self.echo.is_some_and(|(awaited, _)| awaited <= revision) {
+            self.echo = None;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,368 @@
+//! Starts a configured node as a standalone server, a cluster member or a relay.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::cluster::Lender;
+use rm_core::runtime::Role;
+use rm_core::session::{CreditorConfig, LeaseTerms, Window};
+use rm_core::time::Time;
+use rm_core::view::{self, MemberState, RootId, View};
+
+use super::NodeBuilder;
+use crate::client::DEFAULT_ENDPOINT;
+use crate::context::domain::start;
+use crate::context::{NodeContext, maintenance};
+#[cfg(feature = "etcd")]
+use crate::data_dir::MemberDir;
+use crate::data_dir::{DataDirMonitor, Store, record_name};
+use crate::error::StartError;
+#[cfg(feature = "etcd")]
+use crate::etcd::{EtcdConfig, EtcdCoordinator, NodeRecord, tell};
+#[cfg(feature = "etcd")]
+use crate::node::member::{ClusterMember, LenderPlan};
+use crate::node::{Node, TRY_LIMIT};
+#[cfg(feature = "objects")]
+use crate::objects::server::ObjectHome;
+use crate::peer::WINDOW;
+#[cfg(feature = "etcd")]
+use crate::server::accept;
+use crate::server::{Server, ServerLimits, TreePosition};
+use crate::sys::executor::Executor;
+use crate::sys::process_identity::host_name;
+use crate::transport::{Address, Listeners, SOCKET_MODE_DEFAULT};
+use crate::upstream::cluster_sessions::ClusterSessions;
+
+impl NodeBuilder {
+    pub(super) async fn start_on(mut self, executor: Executor) -> Result<Node, StartError> {
+        let terms = self.check()?;
+        let lease = terms.length();
+        let name = self.name.clone().unwrap_or_else(host_name);
+        #[cfg(feature = "objects")]
+        {
+            let is_member = self.is_member();
+            if let Some(settings) = &mut self.objects {
+                settings.has_default_name = self.name.is_none();
+                settings.is_member = is_member;
+                settings.must_lock = !is_member && !self.creditors.is_empty();
+            }
+        }
+        #[cfg(feature = "etcd")]
+        if let Some(etcd) = self.etcd.take() {
+            let listeners = self.bind().await?;
+            let context = self.context(&name, executor);
+            return self.start_member(context, terms, listeners, etcd).await;
+        }
+        let is_root = self.creditors.is_empty();
+        let data_dir = self.data_dir.clone().filter(|_| is_root);
+        // First, so that a start that fails here leaves the directory as it was.
+        let listeners = self.bind().await?;
+        let context = self.context(&name, executor);
+        let opened = match data_dir {
+            Some(data_dir) => {
+                let opened = tokio::task::spawn_blocking(move || Store::open(data_dir, lease));
+                Some(opened.await.map_err(std::io::Error::other)??)
+            }
+            None => None,
+        };
+        #[cfg(feature = "objects")]
+        self.keep_objects(&context, listeners.addresses()).await?;
+        if is_root {
+            self.claim_data_dir(&context).await;
+        }
+        match opened {
+            Some((store, trusted)) => self.start_root(context, terms, listeners, store, trusted),
+            None => self.start_middle(context, terms, listeners),
+        }
+    }
+
+    /// Opens the objects of the node, if it is to have any. A relay locks the directory here,
+    /// and every other node has done so already.
+    #[cfg(feature = "objects")]
+    async fn keep_objects(
+        &mut self,
+        context: &Arc<NodeContext>,
+        addresses: &[Address],
+    ) -> Result<(), StartError> {
+        let Some(mut settings) = self.objects.take() else {
+            return Ok(());
+        };
+        let dir = self.data_dir.clone().ok_or(StartError::NoDataDir)?;
+        if context.name.contains(':') {
+            let text =
+                "objects are called NODE:KEY, so a node that keeps some has no colon in its name";
+            return Err(std::io::Error::other(text).into());
+        }
+        settings.address = self.advertise.clone().unwrap_or_else(|| first(addresses));
+        let (transport, context) = (self.transport.clone(), Arc::clone(context));
+        let opened = tokio::task::spawn_blocking(move || {
+            let home = ObjectHome::open(&context, transport, &dir, settings)?;
+            let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
+            // Before anybody can call.
+            let _ = context.objects.set(home);
+            Ok(())
+        });
+        opened.await.map_err(std::io::Error::other)?
+    }
+
+    /// Records the node's name in the locked data directory, and reports the directory's health
+    /// from now on.
+    async fn claim_data_dir(&self, context: &NodeContext) {
+        if let Some(dir) = self.data_dir.clone() {
+            let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
+            let name = context.name.clone();
+            let _ = tokio::task::spawn_blocking(move || record_name(dir.resolved(), &name)).await;
+        }
+    }
+
+    fn context(&self, name: &str, executor: Executor) -> Arc<NodeContext> {
+        let context = NodeContext::new(name, executor);
+        context.rules.set(Arc::new(self.rules.clone()));
+        context
+            .rules
+            .set_knows_callers(self.transport.knows_callers());
+        self.transport.keep_fresh(&context.executor, &context.ended);
+        context
+    }
+
+    /// Listens on all addresses.
+    async fn bind(&mut self) -> Result<Listeners, StartError> {
+        if self.listen.is_empty() {
+            self.listen.push(DEFAULT_ENDPOINT.into());
+        }
+        let mode = self.socket_mode.unwrap_or(SOCKET_MODE_DEFAULT);
+        Listeners::bind(&self.listen, mode, self.transport.clone()).await
+    }
+
+    fn start_root(
+        self,
+        context: Arc<NodeContext>,
+        terms: LeaseTerms,
+        listeners: Listeners,
+        mut store: Store,
+        trusted: Option<Duration>,
+    ) -> Result<Node, StartError> {
+        let addresses = listeners.addresses().to_vec();
+        let address = listeners.tcp();
+        let epoch = store.epoch();
+        context.standing.set_epoch(epoch);
+        let role = Role::Root {
+            epoch,
+            grace: false,
+        };
+        let mut settings = self.domain_limits.settings(&context);
+        settings.owner = settings
+            .owner
+            .with_try_limit(TRY_LIMIT.min(terms.length() / 8));
+        let domain = start(&context, settings, role, &self.types);
+        let ledgers = store.take_ledgers();
+        if store.has_past() && ledgers.is_none() {
+            domain.doubt_values();
+        }
+        let config = CreditorConfig {
+            claimed: trusted.unwrap_or_default().max(terms.length()),
+            ..self.creditor_config(&context, terms, u64::from(epoch))
+        };
+        let (view, me) = only_member(&context, terms, &addresses, epoch, trusted.is_none())?;
+        let lender = Lender::new(me, &domain).after_lease(trusted.unwrap_or_default());
+        let mut lender = Box::new(lender);
+        if let Some(borrowers) = store.former_borrowers() {
+            lender.know_borrowers(borrowers.clone());
+        }
+        if let Some(ledgers) = ledgers {
+            lender.succeed(ledgers);
+        }
+        let store = Box::new(store);
+        let place = TreePosition::Root { store, lender };
+        let server = Server::new(Arc::clone(&context), config, place, self.limits);
+        // Nobody else can become the root.
+        server.on_good_until(Time::from_nanos(u64::MAX));
+        let _ = server.adopt(&view);
+        context
+            .executor
+            .spawn(Arc::clone(&server).listen(listeners));
+        context.executor.spawn(Arc::clone(&server).run_lender());
+        spawn_maintenance(&server);
+        Ok(Node {
+            domain,
+            context,
+            server: Some(server),
+            address,
+            addresses,
+            phase: None,
+            #[cfg(feature = "etcd")]
+            member: None,
+        })
+    }
+
+    /// A member of a cluster.
+    #[cfg(feature = "etcd")]
+    #[cfg_attr(
+        not(feature = "objects"),
+        expect(unused_mut, reason = "only objects are taken out of it")
+    )]
+    async fn start_member(
+        mut self,
+        context: Arc<NodeContext>,
+        terms: LeaseTerms,
+        listeners: Listeners,
+        etcd: EtcdConfig,
+    ) -> Result<Node, StartError> {
+        let addresses = listeners.addresses().to_vec();
+        let address = listeners.tcp();
+        let (dir, lease) = (self.data_dir.clone(), terms.length());
+        let open = move || dir.map(|dir| MemberDir::open(dir, lease)).transpose();
+        let opened = tokio::task::spawn_blocking(open).await;
+        let dir = opened.map_err(std::io::Error::other)??.map(Arc::new);
+        #[cfg(feature = "objects")]
+        self.keep_objects(&context, &addresses).await?;
+        self.claim_data_dir(&context).await;
+        let settings = self.domain_limits.settings(&context);
+        let domain = start(&context, settings, Role::Debtor, &self.types);
+        let coordinator = format!("etcd at {}", etcd.endpoints().join(","));
+        let record = NodeRecord {
+            name: context.name.clone().into_bytes(),
+            address: self.advertise.clone().unwrap_or_else(|| first(&addresses)),
+            weight: self.weight.unwrap_or(1),
+            lease: terms,
+        };
+        let (handle, states) = EtcdCoordinator::start_in(dir.as_deref(), etcd.clone(), record)?;
+        let executor = context.executor.clone();
+        executor.spawn(tell(etcd, states.clone(), Arc::clone(&context.operators)));
+        let (cluster, phase) = ClusterSessions::new(
+            Arc::clone(&context),
+            self.transport.clone(),
+            Vec::new(),
+            None,
+        );
+        let plan = LenderPlan {
+            name: context.name.clone(),
+            terms,
+            types: self.types.clone(),
+            window: Window {
+                items: self.window_items.unwrap_or(WINDOW.items),
+                ..WINDOW
+            },
+            domain_limits: self.domain_limits,
+            try_limit: TRY_LIMIT.min(terms.length() / 8),
+            limits: ServerLimits {
+                idle: self.only_lends.then_some(context.party),
+                ..self.limits
+            },
+            coordinator,
+            dir,
+        };
+        let member = ClusterMember::new(plan, Arc::clone(&cluster), handle, states);
+        executor.spawn(cluster.run());
+        executor.spawn(Arc::clone(&member).run());
+        maintenance::run_for_client(&context);
+        let (stopping, present) = (context.stopping.clone(), Arc::clone(&member));
+        executor.spawn(async move {
+            accept(listeners, &stopping, || present.server()).await;
+        });
+        Ok(Node {
+            domain,
+            context,
+            server: None,
+            address,
+            addresses,
+            phase: Some(phase),
+            member: Some(member),
+        })
+    }
+
+    /// A node that borrows what it lends.
+    fn start_middle(
+        self,
+        context: Arc<NodeContext>,
+        terms: LeaseTerms,
+        listeners: Listeners,
+    ) -> Result<Node, StartError> {
+        let addresses = listeners.addresses().to_vec();
+        let address = listeners.tcp();
+        let domain = start(
+            &context,
+            self.domain_limits.settings(&context),
+            Role::Debtor,
+            &self.types,
+        );
+        // Of this run alone: what it lends ends with it.
+        let config = self.creditor_config(&context, terms, context.party.boot.0);
+        let place = TreePosition::Middle {
+            creditor: self.creditors.join(","),
+        };
+        let server = Server::new(Arc::clone(&context), config, place, self.limits);
+        let below = Some(Arc::clone(&server));
+        let (cluster, phase) =
+            ClusterSessions::new(Arc::clone(&context), self.transport, self.creditors, below);
+        context.executor.spawn(cluster.run());
+        context
+            .executor
+            .spawn(Arc::clone(&server).listen(listeners));
+        spawn_maintenance(&server);
+        Ok(Node {
+            domain,
+            context,
+            server: Some(server),
+            address,
+            addresses,
+            phase: Some(phase),
+            #[cfg(feature = "etcd")]
+            member: None,
+        })
+    }
+
+    fn creditor_config(
+        &self,
+        context: &NodeContext,
+        terms: LeaseTerms,
+        reg: u64,
+    ) -> CreditorConfig {
+        CreditorConfig {
+            name: context.name.clone().into_bytes(),
+            boot: context.party.boot,
+            reg,
+            terms,
+            claimed: terms.length(),
+            window: Window {
+                items: self.window_items.unwrap_or(WINDOW.items),
+                ..WINDOW
+            },
+        }
+    }
+}
+
+/// The server's timer.
+fn spawn_maintenance(server: &Arc<Server>) {
+    let maintained = Arc::clone(server);
+    maintenance::run(&server.context, move || maintained.periodic_maintenance());
+}
+
+/// The view of a server that is the only member, and what it is in it. If it is the first there is, nobody can trust
+/// anything from before.
+fn only_member(
+    context: &NodeContext,
+    terms: LeaseTerms,
+    addresses: &[Address],
+    epoch: u32,
+    is_first: bool,
+) -> Result<(Arc<View>, RootId), StartError> {
+    let member = view::Member {
+        name: context.name.clone().into_bytes(),
+        reg: u64::from(epoch),
+        address: first(addresses),
+        state: MemberState::Full,
+        weight: 1,
+    };
+    let me = member.id();
+    let view = View::new(epoch, terms.length(), vec![member]).map_err(std::io::Error::other)?;
+    let founded = if is_first { epoch } else { 0 };
+    Ok((Arc::new(view.founded_in(founded)), me))
+}
+
+/// The address at which others reach it, unless it says otherwise: by TCP, if that can be.
+fn first(addresses: &[Address]) -> String {
+    let tcp = |address: &&Address| matches!(address, Address::Tcp(_));
+    let best = addresses.iter().find(tcp).or_else(|| addresses.first());
+    best.map_or_else(String::new, Address::to_string)
+}
