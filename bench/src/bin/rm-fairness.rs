@@ -16,7 +16,7 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,6 +25,7 @@ use rm_bench::stats::percentile;
 use rm_core::testing::random::Random;
 use rm_net::{Client, Node};
 use rm_rwlock::RwLock;
+use rm_test_support::process::ChildGuard;
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use tokio::runtime::Runtime;
 
@@ -214,7 +215,7 @@ const ASKS: &str = "asks";
 
 /// A process, killed with its owner.
 struct Process {
-    child: Child,
+    _child: ChildGuard,
     /// The waits that have ended.
     waits: mpsc::Receiver<Duration>,
     /// When it asked for what it waits for, if it waits.
@@ -227,7 +228,7 @@ impl Process {
         let mut command = Command::new(program);
         command.args([PART, word(kind), word(mode), word(pace)]);
         command.args([&seed.to_string(), place]);
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("started");
+        let mut child = ChildGuard::spawn(command.stdout(Stdio::piped())).expect("started");
         let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
         let (sender, waits) = mpsc::channel();
         let asked = Arc::new(Mutex::new(None));
@@ -246,17 +247,10 @@ impl Process {
             }
         });
         Self {
-            child,
+            _child: child,
             waits,
             asked,
         }
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
     }
 }
 

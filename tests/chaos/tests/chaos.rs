@@ -6,11 +6,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rm_net::Node;
-use rustix::process::{Pid, Signal, kill_process};
+use rm_test_support::process::ChildGuard;
+use rustix::process::Signal;
 
 /// The shortest lease there is.
 const LEASE: Duration = Duration::from_secs(1);
@@ -20,14 +21,15 @@ const LOOK: Duration = Duration::from_millis(2);
 
 /// A client process. It is killed with this.
 struct Client {
-    child: Child,
+    child: ChildGuard,
     stdin: Option<ChildStdin>,
     record: PathBuf,
 }
 
 impl Client {
     fn start(name: &str, endpoint: &str, dir: &Path, more: &[&str]) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_rm-chaos"))
+        let mut command = Command::new(env!("CARGO_BIN_EXE_rm-chaos"));
+        command
             .args([
                 "client",
                 "--name",
@@ -41,19 +43,13 @@ impl Client {
             .arg("--dir")
             .arg(dir)
             .args(more)
-            .stdin(Stdio::piped())
-            .spawn()
-            .expect("started");
+            .stdin(Stdio::piped());
+        let mut child = ChildGuard::spawn(&mut command).expect("started");
         Self {
             stdin: child.stdin.take(),
             child,
             record: dir.join(format!("{name}.1.record")),
         }
-    }
-
-    fn signal(&self, signal: Signal) {
-        let id = Pid::from_raw(self.child.id().cast_signed()).expect("not zero");
-        kill_process(id, signal).expect("sent");
     }
 
     /// The whole lines of its record, each in words. A read beside a write may see a part of the last.
@@ -81,11 +77,11 @@ impl Client {
     fn stop_while_it_writes(&self) -> String {
         until("it is stopped while it writes", || {
             self.writes()?;
-            self.signal(Signal::STOP);
+            self.child.signal(Signal::STOP);
             wait_until_stopped(self.child.id());
             let writes = self.writes();
             if writes.is_none() {
-                self.signal(Signal::CONT);
+                self.child.signal(Signal::CONT);
             }
             writes
         })
@@ -95,13 +91,6 @@ impl Client {
     fn end(mut self) {
         self.stdin = None;
         assert!(self.child.wait().expect("waited for").success());
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        // It has ended already, where all went well.
-        let _ = self.child.kill();
     }
 }
 
@@ -151,7 +140,7 @@ async fn judged(more: &[&str]) -> (String, bool, String) {
             let wrote = |line: &Vec<String>| line[2] == "wrote" && turns.contains(&&line[1]);
             lines.iter().any(wrote).then_some(())
         });
-        sleeper.signal(Signal::CONT);
+        sleeper.child.signal(Signal::CONT);
         let woken = sleeper.lines().len();
         until("the sleeper goes on", || {
             (sleeper.lines().len() > woken + 10).then_some(())

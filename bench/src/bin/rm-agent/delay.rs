@@ -1,7 +1,8 @@
-//! A proxy to a server that takes time: what is sent arrives so much later, either way, and nothing else changes.
+//! A TCP proxy that adds a fixed latency in each direction.
 //!
-//! Threads, as a runtime's timers are too coarse for parts of a millisecond. Making a connection takes no time here, and a
-//! round trip on a network: that is in favour of whoever connects often.
+//! Unlike the proxy in `rm-test-support`, this one uses threads, because tokio's timers cannot
+//! resolve fractions of a millisecond, and it keeps reading while earlier data is delayed.
+//! Connecting costs no round trip here, which favors clients that connect often.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

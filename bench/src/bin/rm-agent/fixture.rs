@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use rm_net::{Client, ClientBuilder, Node, TlsConfig, TlsFiles};
+use rm_test_support::pki::SelfSigned;
 use tempfile::TempDir;
 
 pub(crate) struct Fixture {
@@ -51,11 +52,9 @@ impl Way {
 impl Fixture {
     pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]);
-        let issued = issued.expect("a certificate");
-        std::fs::write(dir.path().join("cert.pem"), issued.cert.pem()).expect("written");
-        let key = issued.signing_key.serialize_pem();
-        std::fs::write(dir.path().join("key.pem"), key).expect("written");
+        let issued = SelfSigned::new(&["127.0.0.1"], Some("benchmark"));
+        std::fs::write(dir.path().join("cert.pem"), issued.pem).expect("written");
+        std::fs::write(dir.path().join("key.pem"), issued.key).expect("written");
         let builder = |name: &str| {
             let data = dir.path().join(name);
             Node::builder()

@@ -1,12 +1,12 @@
 //! A measurement of processes that live shortly: each connects, takes one lock to read, and leaves; straight to the server, or
 //! through an agent that has the credit already.
 
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rm_bench::stats::median_duration;
 use rm_net::Node;
+use rm_test_support::built::artifact;
 
 use crate::delay::delayed;
 use crate::fixture::{Fixture, Way};
@@ -91,9 +91,7 @@ async fn in_process(way: &Way) -> Duration {
 }
 
 fn rmctl(way: &Way) -> Command {
-    let own = std::env::current_exe().expect("this program");
-    let program: PathBuf = own.with_file_name("rmctl");
-    let mut command = Command::new(program);
+    let mut command = Command::new(artifact("rmctl"));
     command.env("RM_ENDPOINTS", &way.endpoint);
     if let Some(files) = &way.files {
         command.env("RM_TLS_CERT", &files.cert);

@@ -1,15 +1,14 @@
 //! Three daemons as processes, and their etcd. All of them end with it.
 
-use std::env;
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::view::View;
 use rm_net::Client;
 use rm_net::testing::Etcd;
-use serde_json::Value;
+use rm_test_support::built::artifact;
+use rm_test_support::process::Listening;
 
 /// The member that is killed.
 pub(crate) const VICTIM: &str = "c";
@@ -23,13 +22,8 @@ const LOOK: Duration = Duration::from_millis(10);
 
 pub(crate) struct Servers {
     etcd: Etcd,
-    members: Vec<Server>,
-}
-
-struct Server {
-    name: &'static str,
-    process: Child,
-    address: String,
+    /// The members, in the order of [`NAMES`].
+    members: Vec<Listening>,
 }
 
 impl Servers {
@@ -37,7 +31,7 @@ impl Servers {
     /// Where there is no etcd, or `rmd` does not start.
     pub(crate) fn start(lease: Duration) -> Result<Self, String> {
         let etcd = Etcd::start().ok_or("this needs etcd")?;
-        let start = |name| Server::start(name, &etcd.endpoint(), lease);
+        let start = |name| start_member(name, &etcd.endpoint(), lease);
         let members = NAMES.into_iter().map(start).collect::<Result<_, _>>()?;
         Ok(Self { etcd, members })
     }
@@ -67,8 +61,9 @@ impl Servers {
 
     /// Kills a member, by a signal that it cannot catch.
     pub(crate) fn kill(&mut self, name: &str) {
-        let member = self.members.iter_mut().find(|member| member.name == name);
-        member.expect("it is one of them").kill();
+        let index = NAMES.iter().position(|&member| member == name);
+        let member = &mut self.members[index.expect("the name of a member")];
+        member.child.kill_and_wait();
     }
 
     /// Returns how many requests etcd answers in a second while that lasts.
@@ -80,48 +75,16 @@ impl Servers {
     }
 }
 
-impl Server {
-    fn start(name: &'static str, etcd: &str, lease: Duration) -> Result<Self, String> {
-        let own = env::current_exe().map_err(|error| error.to_string())?;
-        let program = own.with_file_name("rmd");
-        let mut process = Command::new(&program)
-            .args(["--json", "--log", "off", "--name", name])
-            .args(["--listen", "127.0.0.1:0"])
-            .args(["--lease", &format!("{}ms", lease.as_millis())])
-            .args(["--coordinator", &format!("etcd={etcd}")])
-            .args(["--cluster", "bench"])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(|error| format!("cannot start {}: {error}", program.display()))?;
-        let mut line = String::new();
-        let mut output = BufReader::new(process.stdout.take().expect("piped"));
-        let read = output.read_line(&mut line);
-        let said: Option<Value> = read.ok().and_then(|_| serde_json::from_str(&line).ok());
-        let address = said.and_then(|said| Some(said["address"].as_str()?.to_owned()));
-        let mut server = Self {
-            name,
-            process,
-            address: String::new(),
-        };
-        server.address = address.ok_or_else(|| {
-            server.kill();
-            format!("rmd does not say where it listens, but {line:?}")
-        })?;
-        Ok(server)
-    }
-
-    fn kill(&mut self) {
-        // It may have ended.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
-    }
+fn start_member(name: &str, etcd: &str, lease: Duration) -> Result<Listening, String> {
+    let mut command = Command::new(artifact("rmd"));
+    command
+        .args(["--json", "--log", "off", "--name", name])
+        .args(["--listen", "127.0.0.1:0"])
+        .args(["--lease", &format!("{}ms", lease.as_millis())])
+        .args(["--coordinator", &format!("etcd={etcd}")])
+        .args(["--cluster", "bench"])
+        .stdin(Stdio::null());
+    Listening::start(&mut command)
 }
 
 /// The name of a lock.

@@ -1,25 +1,23 @@
 //! The figures from C, through `libdlm` and the agent of this host.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
+use rm_test_support::built::{artifact, workspace_root};
 use tempfile::TempDir;
 
 use crate::{Measured, TURNS};
 
 /// `None`: there is no C compiler.
 pub(crate) fn run(dir: &TempDir) -> Option<Measured> {
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
     let library = dir.path().join("libdlm_lt.so.3");
-    let own = std::env::current_exe().expect("this program");
-    fs::copy(own.with_file_name("libdlm_lt.so"), &library).expect("it lies beside this program");
+    fs::copy(artifact("libdlm_lt.so"), &library).expect("it lies beside this program");
     let program = dir.path().join("figures");
     let compiled = Command::new("cc")
         .arg("-O2")
         .arg("-I")
-        .arg(sources.join("../rm-libdlm/include"))
-        .arg(sources.join("src/bin/rm-modes/figures.c"))
+        .arg(workspace_root().join("rm-libdlm/include"))
+        .arg(workspace_root().join("bench/src/bin/rm-modes/figures.c"))
         .arg(&library)
         .arg("-o")
         .arg(&program)

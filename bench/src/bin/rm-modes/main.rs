@@ -10,8 +10,10 @@
 mod c;
 mod rust;
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
+use rm_test_support::built::artifact;
+use rm_test_support::process::Listening;
 use tempfile::TempDir;
 
 /// How often each operation is done; the median counts.
@@ -33,9 +35,9 @@ fn main() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
     let data = data.display().to_string();
-    let server = Daemon::start(&dir, &["--listen", "127.0.0.1:0", "--data-dir", &data]);
+    let server = start_rmd(&dir, &["--listen", "127.0.0.1:0", "--data-dir", &data]);
     let rust = rust::run(&server.address);
-    let agent = Daemon::start(&dir, &["--agent", "--dlm", "--creditor", &server.address]);
+    let agent = start_rmd(&dir, &["--agent", "--dlm", "--creditor", &server.address]);
     let c = c::run(&dir);
     drop(agent);
 
@@ -56,34 +58,10 @@ fn main() {
     }
 }
 
-/// `rmd`, which is killed at the end.
-struct Daemon {
-    child: Child,
-    address: String,
-}
-
-impl Daemon {
-    fn start(dir: &TempDir, args: &[&str]) -> Self {
-        let own = std::env::current_exe().expect("this program");
-        let mut child = Command::new(own.with_file_name("rmd"))
-            .env("RUNTIME_DIRECTORY", dir.path().join("run"))
-            .args(["--json", "--log", "warn"])
-            .args(args)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("rmd lies beside this program");
-        let stdout = child.stdout.take().expect("piped");
-        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(stdout));
-        let ready = lines.next().expect("a line").expect("a text");
-        let ready: serde_json::Value = serde_json::from_str(&ready).expect("an object");
-        let address = ready["address"].as_str().expect("an address").to_owned();
-        Self { child, address }
-    }
-}
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
+/// Starts `rmd`, which runs until the result is dropped.
+fn start_rmd(dir: &TempDir, args: &[&str]) -> Listening {
+    let mut command = Command::new(artifact("rmd"));
+    command.env("RUNTIME_DIRECTORY", dir.path().join("run"));
+    command.args(["--json", "--log", "warn"]).args(args);
+    Listening::start(&mut command).expect("rmd starts")
 }

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rm_bench::baseline;
+use rm_test_support::process::ChildGuard;
 
 pub(crate) fn line() -> String {
     let told = |time: io::Result<Duration>| match time {
@@ -21,20 +22,18 @@ pub(crate) fn line() -> String {
 fn ping() -> io::Result<Duration> {
     let dir = tempfile::tempdir()?;
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let mut redis = Command::new("redis-server")
+    let mut command = Command::new("redis-server");
+    command
         .args(["--bind", "127.0.0.1", "--save", "", "--port"])
         .arg(address.port().to_string())
         .current_dir(dir.path())
-        .stdout(Stdio::piped())
-        .spawn()?;
+        .stdout(Stdio::piped());
+    let mut redis = ChildGuard::spawn(&mut command)?;
     let log = BufReader::new(redis.stdout.take().expect("it is piped"));
     let mut lines = log.lines().map_while(Result::ok);
     // Only once it has the port: where it has not, somebody else may.
-    let time = match lines.any(|line| line.contains("Ready to accept")) {
+    match lines.any(|line| line.contains("Ready to accept")) {
         true => baseline::ping(&address.to_string()),
         false => Err(io::Error::other("it did not start")),
-    };
-    redis.kill()?;
-    redis.wait()?;
-    time
+    }
 }

@@ -14,13 +14,9 @@
 //! at once.
 
 use std::net::{SocketAddr, TcpListener as Bound};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use rm_test_support::proxy::{Cable, Proxy};
 
 use super::{Condition, Link};
 use crate::participant::{Coordinator, Group, Layout, Participant};
@@ -30,28 +26,24 @@ const DELAY: Duration = Duration::from_millis(150);
 
 #[derive(Debug)]
 pub(super) struct Proxies {
-    proxies: Vec<Proxy>,
+    routes: Vec<Route>,
     layout: Layout,
     /// Where the store listens: its clients have to be told before it runs.
     etcd: Option<SocketAddr>,
 }
 
-/// A port that leads to a participant.
+/// A proxy and the links that it carries.
 #[derive(Debug)]
-struct Proxy {
+struct Route {
     /// Whose it is; `None`: anybody's.
     from: Option<Participant>,
     to: Participant,
-    address: SocketAddr,
-    /// Where the participant listens at the moment.
-    target: Arc<Mutex<Option<SocketAddr>>>,
-    up: watch::Sender<Condition>,
-    down: watch::Sender<Condition>,
+    proxy: Proxy,
 }
 
 impl Proxies {
     pub(super) async fn new(layout: &Layout) -> Result<Self, String> {
-        let mut proxies = Vec::new();
+        let mut routes = Vec::new();
         let etcd = match layout.coordinator {
             Coordinator::Standalone => None,
             Coordinator::Etcd => Some(free_address()?),
@@ -61,17 +53,17 @@ impl Proxies {
                 Coordinator::Standalone => {
                     let clients = layout.networked(Group::Client);
                     for client in clients.into_iter().chain([Participant::Agent]) {
-                        proxies.push(Proxy::new(Some(client), server).await?);
+                        routes.push(Route::new(Some(client), server).await?);
                     }
                 }
                 Coordinator::Etcd => {
-                    proxies.push(Proxy::new(None, server).await?);
-                    proxies.push(Proxy::new(Some(server), Participant::Etcd).await?);
+                    routes.push(Route::new(None, server).await?);
+                    routes.push(Route::new(Some(server), Participant::Etcd).await?);
                 }
             }
         }
         Ok(Self {
-            proxies,
+            routes,
             layout: *layout,
             etcd,
         })
@@ -93,35 +85,32 @@ impl Proxies {
     }
 
     pub(super) fn address(&self, from: Participant, to: Participant) -> String {
-        let leads = |proxy: &&Proxy| proxy.leads(from, to);
-        let proxy = self.proxies.iter().find(leads);
-        let address = proxy.map_or_else(String::new, |proxy| proxy.address.to_string());
+        let leads = |route: &&Route| route.leads(from, to);
+        let route = self.routes.iter().find(leads);
+        let address = route.map_or_else(String::new, |route| route.proxy.endpoint.clone());
         debug_assert!(!address.is_empty(), "{from} has no way to {to}");
         address
     }
 
     pub(super) fn advertised(&self, server: Participant) -> Option<String> {
-        let shared = |proxy: &&Proxy| proxy.from.is_none() && proxy.to == server;
-        let proxy = self.proxies.iter().find(shared)?;
-        Some(proxy.address.to_string())
+        let shared = |route: &&Route| route.from.is_none() && route.to == server;
+        let route = self.routes.iter().find(shared)?;
+        Some(route.proxy.endpoint.clone())
     }
 
     pub(super) fn on_listening(&self, participant: Participant, address: &str) {
-        let address = address.parse().ok();
-        for proxy in self.proxies.iter().filter(|proxy| proxy.to == participant) {
-            // A target is a word: nothing is half written.
-            let mut target = proxy.target.lock().unwrap_or_else(PoisonError::into_inner);
-            *target = address;
+        for route in self.routes.iter().filter(|route| route.to == participant) {
+            route.proxy.lead_to(address);
         }
     }
 
     /// Brings every proxy into the condition of its links. One that is anybody's is in a condition if all its links are.
     pub(super) fn set(&self, condition: impl Fn(Link) -> Condition) {
         let participants = self.layout.participants();
-        for proxy in &self.proxies {
+        for route in &self.routes {
             let users = || {
                 let is_user = |&&participant: &&Participant| {
-                    participant != proxy.to && proxy.leads(participant, proxy.to)
+                    participant != route.to && route.leads(participant, route.to)
                 };
                 participants.iter().filter(is_user)
             };
@@ -135,80 +124,35 @@ impl Proxies {
                     Condition::Good
                 }
             };
-            proxy.up.send_replace(all(&|user| (user, proxy.to)));
-            proxy.down.send_replace(all(&|user| (proxy.to, user)));
+            route.set(all(&|user| (user, route.to)), all(&|user| (route.to, user)));
         }
     }
 }
 
-impl Proxy {
+impl Route {
     async fn new(from: Option<Participant>, to: Participant) -> Result<Self, String> {
         let failed = |error| format!("cannot listen on this machine: {error}");
-        let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
-        let target = Arc::<Mutex<Option<SocketAddr>>>::default();
-        let (up, up_rx) = watch::channel(Condition::Good);
-        let (down, down_rx) = watch::channel(Condition::Good);
-        tokio::spawn(accept(listener, Arc::clone(&target), up_rx, down_rx));
-        Ok(Self {
-            from,
-            to,
-            address,
-            target,
-            up,
-            down,
-        })
+        let proxy = Proxy::bind().await.map_err(failed)?;
+        Ok(Self { from, to, proxy })
+    }
+
+    /// Sets the condition of the direction toward the destination (`up`) and of the reverse one.
+    fn set(&self, up: Condition, down: Condition) {
+        let delay = |condition| match condition {
+            Condition::Slow => DELAY,
+            Condition::Good | Condition::Cut => Duration::ZERO,
+        };
+        self.proxy.set_delays(delay(up), delay(down));
+        self.proxy.set(match (up, down) {
+            (Condition::Cut, Condition::Cut) => Cable::Held,
+            (Condition::Cut, _) => Cable::Mute,
+            (_, Condition::Cut) => Cable::Deaf,
+            _ => Cable::Good,
+        });
     }
 
     fn leads(&self, from: Participant, to: Participant) -> bool {
         self.to == to && self.from.is_none_or(|own| own == from)
-    }
-}
-
-/// Makes a pair of pumps for each connection, for as long as the proxy is there.
-async fn accept(
-    listener: TcpListener,
-    target: Arc<Mutex<Option<SocketAddr>>>,
-    up: watch::Receiver<Condition>,
-    down: watch::Receiver<Condition>,
-) {
-    while let Ok((near, _)) = listener.accept().await {
-        let target = *target.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(target) = target else {
-            continue;
-        };
-        let Ok(far) = TcpStream::connect(target).await else {
-            continue;
-        };
-        for stream in [&near, &far] {
-            // Without it, small packets would wait for each other; that slows a run down, no more.
-            let _ = stream.set_nodelay(true);
-        }
-        let (from_near, to_near) = near.into_split();
-        let (from_far, to_far) = far.into_split();
-        tokio::spawn(pump(from_near, to_far, up.clone()));
-        tokio::spawn(pump(from_far, to_near, down.clone()));
-    }
-}
-
-async fn pump(
-    mut from: OwnedReadHalf,
-    mut to: OwnedWriteHalf,
-    mut condition: watch::Receiver<Condition>,
-) {
-    let mut bytes = vec![0; 16 << 10];
-    loop {
-        let count = from.read(&mut bytes).await.unwrap_or(0);
-        let passes = |now: &Condition| *now != Condition::Cut;
-        let Ok(now) = condition.wait_for(passes).await.map(|now| *now) else {
-            return;
-        };
-        if now == Condition::Slow {
-            tokio::time::sleep(DELAY).await;
-        }
-        if count == 0 || to.write_all(&bytes[..count]).await.is_err() {
-            return;
-        }
     }
 }
 
@@ -220,6 +164,9 @@ fn free_address() -> Result<SocketAddr, String> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::{TcpListener, TcpStream};
+
     use super::*;
 
     const fn cut_if(is_cut: bool) -> Condition {
@@ -266,14 +213,14 @@ mod tests {
         };
         let proxies = Proxies::new(&layout).await.expect("made");
         let server = Participant::Server(1);
-        let is_shared = |proxy: &&Proxy| proxy.from.is_none() && proxy.to == server;
-        let up = || {
-            let shared = proxies.proxies.iter().find(is_shared);
-            *shared.expect("one for each server").up.borrow()
+        let is_shared = |route: &&Route| route.from.is_none() && route.to == server;
+        let cable = || {
+            let shared = proxies.routes.iter().find(is_shared);
+            shared.expect("one for each server").proxy.cable()
         };
         proxies.set(|link| cut_if(link == (Participant::Client(1), server)));
-        assert_eq!(up(), Condition::Good);
+        assert_eq!(cable(), Cable::Good);
         proxies.set(|(_, to)| cut_if(to == server));
-        assert_eq!(up(), Condition::Cut);
+        assert_eq!(cable(), Cable::Mute);
     }
 }
