@@ -1,6 +1,6 @@
 //! Tests of the policy `Adaptive` against the fixed ones, on workloads that each favour another of them.
 //!
-//! `cargo run --release -p rm-tests --features simulation --bin rm-policies` prints the table behind these bounds.
+//! `cargo run --release -p rm-bench --features simulation --bin rm-policies` prints the table behind these bounds.
 
 use rm_core::policy::{Decision, Policy};
 use rm_tests::workload::{Cost, Workload, policies, run, workloads};
