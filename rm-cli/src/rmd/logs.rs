@@ -8,9 +8,10 @@
 use std::env;
 use std::fmt::{self, Formatter};
 use std::io::{IsTerminal as _, stderr};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use rm_node::internal::available;
+use rm_process::Unpoisoned as _;
 #[cfg(feature = "http")]
 use tracing_appender::non_blocking::ErrorCounter;
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
@@ -79,7 +80,7 @@ impl Logs {
     /// The filter of the log, as it was given.
     pub(crate) fn filter(&self) -> String {
         let filter = self.filter.lock();
-        filter.unwrap_or_else(PoisonError::into_inner).clone()
+        filter.unpoisoned().clone()
     }
 
     /// Logs that from now on.
@@ -89,7 +90,7 @@ impl Logs {
     pub(crate) fn change(&self, filter: &str) -> Result<(), Failure> {
         let parsed = LogFilter::parse(filter)?;
         parsed.check_words(filter)?;
-        let mut present = self.filter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut present = self.filter.lock().unpoisoned();
         self.handle
             .reload(parsed.filter)
             .map_err(|error| Failure::new(Exit::SYSTEM, format_args!("cannot log: {error}")))?;

@@ -19,7 +19,7 @@ use std::cell::{Cell, RefCell};
 #[cfg(feature = "objects")]
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -31,6 +31,7 @@ use rm_core::runtime::{Domain, Host, Quota};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Item};
 use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -329,7 +330,7 @@ impl Host for NodeContext {
             if matches!(item.message, Message::Grant(_) | Message::Deny { .. }) {
                 // One of its wants is answered.
                 for wants in [&peer.wants, &self.wants] {
-                    let mut wants = wants.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut wants = wants.lock().unpoisoned();
                     wants.give_back();
                 }
             }

@@ -26,7 +26,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
@@ -35,6 +35,7 @@ use rm_core::runtime::{LeaseDeadline, Quota};
 use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{Session, SessionEffect, SessionEffects, Window, WindowFull};
 use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
 use rm_wire::frame::PacketCodec;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::codec::Decoder as _;
@@ -162,12 +163,12 @@ impl Peer {
     }
 
     fn state(&self) -> MutexGuard<'_, SessionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unpoisoned()
     }
 
     fn connection(&self) -> Option<Arc<Connection>> {
         let connection = self.connection.read();
-        connection.unwrap_or_else(PoisonError::into_inner).clone()
+        connection.unpoisoned().clone()
     }
 
     /// Puts a credit message at the end of what is to be said.
@@ -212,7 +213,7 @@ impl Peer {
     }
 
     fn aside(&self) -> MutexGuard<'_, VecDeque<Body>> {
-        self.aside.lock().unwrap_or_else(PoisonError::into_inner)
+        self.aside.lock().unpoisoned()
     }
 
     /// Says something outside the sequence. Returns whether there was a connection, and room.

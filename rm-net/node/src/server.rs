@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_core::cluster::{Lender, Report};
@@ -13,6 +13,7 @@ use rm_core::session::packet::Hello;
 use rm_core::session::{CreditorConfig, CreditorSession, CreditorSessions, Session};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
+use rm_process::Unpoisoned as _;
 use tokio::sync::{Notify, Semaphore};
 
 use self::clock_skew::WrongClocks;
@@ -205,11 +206,11 @@ impl Server {
     }
 
     fn notes(&self) -> MutexGuard<'_, LoanNotes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.notes.lock().unpoisoned()
     }
 
     fn sessions(&self) -> MutexGuard<'_, CreditorSessions> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock().unpoisoned()
     }
 
     /// Accepts connections until told to stop; then says goodbye to all, and ends.

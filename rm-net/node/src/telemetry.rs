@@ -14,7 +14,7 @@ pub mod names;
 mod opentelemetry;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use metrics::{
@@ -22,6 +22,7 @@ use metrics::{
 };
 use rm_core::error::LostReason;
 use rm_core::runtime::{Domain, Observer, Outcome, Subject, Totals};
+use rm_process::Unpoisoned as _;
 
 use self::names::{Kind, MODE, OUTCOME, REASON, TYPE};
 #[cfg(feature = "opentelemetry")]
@@ -119,7 +120,7 @@ pub(crate) fn publish(parts: &[NodePart<'_>]) {
 
 impl Telemetry {
     fn lock(&self) -> std::sync::MutexGuard<'_, PublishedCounts> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+        self.told.lock().unpoisoned()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The counts of the demonstration's clients, and the lines in which they tell them.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use rm_process::Unpoisoned as _;
 use serde::{Deserialize, Serialize};
 
 /// How many violations are described; all are counted.
@@ -104,7 +105,7 @@ impl Tally {
 
     fn with<R>(&self, count: impl FnOnce(&mut DemoCounts) -> R) -> R {
         // Counting leaves nothing half done: a poisoned lock is as good as any.
-        count(&mut self.counts.lock().unwrap_or_else(PoisonError::into_inner))
+        count(&mut self.counts.lock().unpoisoned())
     }
 }
 

@@ -10,11 +10,12 @@
 
 use std::convert::Infallible;
 use std::process::{Child, Command};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rm_core::runtime::Domain;
 use rm_dlm::manager::{Lockspace, Session};
+use rm_process::Unpoisoned as _;
 use rustix::process::Signal;
 
 use super::processes::Processes;
@@ -43,7 +44,7 @@ impl LeaseLength {
     /// Returns the longest remaining validity that any call has observed.
     fn get(&self) -> Duration {
         let left = self.domain.trusted_for().unwrap_or_default();
-        let mut longest = self.longest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut longest = self.longest.lock().unpoisoned();
         *longest = left.max(*longest);
         *longest
     }

@@ -9,10 +9,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_dlm::manager::Lockspace;
+use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -54,7 +55,7 @@ impl LockspaceMembership {
     }
 
     fn spaces(&self) -> MutexGuard<'_, BTreeMap<String, ShownSpace>> {
-        self.spaces.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spaces.lock().unpoisoned()
     }
 
     /// Adds a lockspace to the files, and waits until the files of all hosts show the join.

@@ -4,9 +4,10 @@
 //! credentials of its registration, or of its first call if its library is of an earlier version.
 
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use rm_dlm::packet::Code;
+use rm_process::Unpoisoned as _;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
@@ -40,7 +41,7 @@ struct CallingProcess {
 
 impl Processes {
     fn list(&self) -> MutexGuard<'_, ProcessList> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 
     /// Records the sender of a call, and the kill switch that it sent, if any.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_core::runtime::Domain;
 use rm_dlm::manager::{LeaveError, Manager};
 use rm_dlm::packet::{Answer, Code, List, Name};
+use rm_process::Unpoisoned as _;
 use rustix::process::Pid;
 use tokio::sync::oneshot;
 use tokio::sync::watch::Sender;
@@ -176,7 +177,7 @@ struct UnpairedPrograms {
 
 impl DlmContext {
     fn waiting(&self) -> MutexGuard<'_, UnpairedPrograms> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().unpoisoned()
     }
 
     /// Leaves a lockspace once. The last leave removes its files and notifies the other hosts.

@@ -1,9 +1,10 @@
 //! The access rules of a node, for all that call it, and whether callers have to prove who they are.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use rm_core::access::Rules;
+use rm_process::Unpoisoned as _;
 
 /// The rules that hold at present. All parts of a node share them.
 #[derive(Debug, Default)]
@@ -21,7 +22,7 @@ impl AccessRules {
     /// The rules for all that call.
     pub(crate) fn present(&self) -> Arc<Rules> {
         let rules = self.rules.read();
-        Arc::clone(&rules.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&rules.unpoisoned())
     }
 
     /// Returns whether there are any.
@@ -32,7 +33,7 @@ impl AccessRules {
 
     pub(crate) fn set(&self, rules: Arc<Rules>) {
         let is_closed = !rules.is_open();
-        *self.rules.write().unwrap_or_else(PoisonError::into_inner) = rules;
+        *self.rules.write().unpoisoned() = rules;
         // Release pairs with the acquire in `has_any`: whoever sees that there are any sees these.
         self.has_any.store(is_closed, Ordering::Release);
         // Release pairs with the acquire in `generation`. Last: whoever sees the former number is visited afterwards.

@@ -3,10 +3,11 @@
 //! Nothing is decided by it but when the node is to go, and that by whoever runs it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use rm_core::inspect::CoordinatorView;
+use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
 use crate::data_dir::DataDirMonitor;
@@ -40,16 +41,13 @@ impl OperatorState {
     /// The state of the connection with its coordinator; `None`: it has none.
     pub(crate) fn coordinator(&self) -> Option<CoordinatorView> {
         let view = self.coordinator.lock();
-        view.unwrap_or_else(PoisonError::into_inner).clone()
+        view.unpoisoned().clone()
     }
 
     /// Something about the coordinator has changed.
     #[cfg(feature = "etcd")]
     pub(crate) fn set_coordinator(&self, view: CoordinatorView) {
-        let mut present = self
-            .coordinator
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut present = self.coordinator.lock().unpoisoned();
         *present = Some(view);
     }
 

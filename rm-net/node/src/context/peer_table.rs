@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use rm_core::id::{Party, PeerId};
+use rm_process::Unpoisoned as _;
 
 use crate::peer::Peer;
 
@@ -25,30 +26,30 @@ impl PeerTable {
     }
 
     pub(crate) fn add(&self, peer: &Arc<Peer>) {
-        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.write().unpoisoned();
         peers.insert(peer.id, Arc::clone(peer));
     }
 
     pub(crate) fn remove(&self, id: PeerId) {
-        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.write().unpoisoned();
         let removed = peers.remove(&id);
         drop(peers);
         drop(removed);
     }
 
     pub(crate) fn get(&self, id: PeerId) -> Option<Arc<Peer>> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read().unpoisoned();
         peers.get(&id).cloned()
     }
 
     /// The run of that peer, as far as it said.
     pub(crate) fn party(&self, id: PeerId) -> Option<Party> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read().unpoisoned();
         peers.get(&id).map(|peer| peer.party)
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Peer>> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read().unpoisoned();
         peers.values().cloned().collect()
     }
 }

@@ -1,13 +1,14 @@
 //! Inquiries: questions to peers outside the sequence, and their answers.
 
 use std::collections::HashMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rm_core::id::PeerId;
 use rm_core::inspect::{Answer, Query};
 use rm_core::session::packet::Body;
+use rm_process::Unpoisoned as _;
 use tokio::sync::oneshot;
 
 use crate::error::InspectError;
@@ -74,7 +75,7 @@ impl Inquiries {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().unpoisoned()
     }
 }
 

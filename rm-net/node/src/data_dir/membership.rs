@@ -13,7 +13,7 @@
     allow(dead_code, reason = "a standalone server only reads these files")
 )]
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -21,7 +21,7 @@ use rm_core::cluster::{MissingValues, SavedLedgers};
 use rm_core::coordination::{Remembered, SeenView};
 use rm_core::session::lease::{LEASE_DEFAULT, LEASE_MAX};
 use rm_core::view::Origin;
-use rm_process::FixedPath;
+use rm_process::{FixedPath, Unpoisoned as _};
 use serde::{Deserialize, Serialize};
 
 use super::directory::{LockIdentity, LockedDir};
@@ -212,7 +212,7 @@ impl MemberDir {
 
     /// Returns the slot for saved ledgers, which [`save_ledgers`](Self::save_ledgers) writes.
     pub(crate) fn ledgers(&self) -> MutexGuard<'_, Option<SavedLedgers>> {
-        self.ledgers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ledgers.lock().unpoisoned()
     }
 
     /// Moves the ledgers from their slot to the disk. Blocks.

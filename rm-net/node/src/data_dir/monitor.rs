@@ -4,11 +4,12 @@
 //! file. At most one such write is in progress, and its result is reused for [`PROBE_INTERVAL`].
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use rm_core::inspect::DataDirView;
+use rm_process::Unpoisoned as _;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use crate::sys::durable::{stage_private, staged};
@@ -42,7 +43,7 @@ impl DataDirMonitor {
     }
 
     fn probe(&self) -> MutexGuard<'_, WriteProbe> {
-        self.probe.lock().unwrap_or_else(PoisonError::into_inner)
+        self.probe.lock().unpoisoned()
     }
 
     /// Returns the free space, and why the directory cannot be written. Blocks.

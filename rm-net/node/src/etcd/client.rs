@@ -11,12 +11,13 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use prost::Message;
 use rm_core::coordination::{Answer, Change, Compare, Key, Transaction};
+use rm_process::Unpoisoned as _;
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 use tonic::client::Grpc;
@@ -370,7 +371,7 @@ impl EtcdConnection {
         let mut request = Request::new(message);
         let token = self.login.as_ref().and_then(|login| {
             let token = login.token.lock();
-            token.unwrap_or_else(PoisonError::into_inner).clone()
+            token.unpoisoned().clone()
         });
         if let Some(token) = token {
             request.metadata_mut().insert("token", token);
@@ -385,7 +386,7 @@ impl EtcdConnection {
         };
         let (name, password) = login.user.clone();
         // An old token would have the request refused.
-        *login.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *login.token.lock().unpoisoned() = None;
         let request = pb::AuthenticateRequest { name, password };
         let answer = timeout(self.patience, self.send(AUTHENTICATE, request)).await;
         let answer: Result<pb::AuthenticateResponse, Status> =
@@ -404,7 +405,7 @@ impl EtcdConnection {
             Err(status) => return Err(self.fail(&status)),
         };
         let token = token.parse().map_err(|_| refused("its token is no text"))?;
-        *login.token.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
+        *login.token.lock().unpoisoned() = Some(token);
         Ok(())
     }
 

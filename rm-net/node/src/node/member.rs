@@ -14,7 +14,7 @@
 //! it answers no renewal and lends nothing, whatever its tasks do: each use asks the clock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rm_core::cluster::{Adopted, Lender};
@@ -24,6 +24,7 @@ use rm_core::runtime::{Domain, Role};
 use rm_core::session::{CreditorConfig, LeaseTerms, Window};
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
+use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -106,7 +107,7 @@ impl ClusterMember {
     /// The lender, while it is registered.
     pub(crate) fn registration(&self) -> Option<RegisteredLender> {
         let registration = self.registration.lock();
-        registration.unwrap_or_else(PoisonError::into_inner).clone()
+        registration.unpoisoned().clone()
     }
 
     /// Returns who accepts sessions at present, or why nobody does.
@@ -273,19 +274,12 @@ impl ClusterMember {
         maintenance::run(&context, move || maintained.periodic_maintenance());
         self.cluster.set_lender(Some(Arc::clone(&server)));
         let registration = RegisteredLender { me, domain, server };
-        *self
-            .registration
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(registration);
+        *self.registration.lock().unpoisoned() = Some(registration);
         tracing::info!(target: LOG_TARGET, reg, "registered");
     }
 
     fn end_registration(&self) {
-        let registration = self
-            .registration
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let registration = self.registration.lock().unpoisoned().take();
         if let Some(registration) = registration {
             self.cluster.set_lender(None);
             if registration.server.view().is_none() {

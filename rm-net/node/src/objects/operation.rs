@@ -14,11 +14,11 @@ mod refusal;
 pub(crate) mod slot;
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use rm_process::ProcessBound;
+use rm_process::{ProcessBound, Unpoisoned as _};
 use rm_rwlock::all::AllGuards;
 use rm_txn::TransactionId;
 use tokio::sync::watch;
@@ -153,7 +153,7 @@ impl Operation {
     }
 
     fn locks(&self) -> MutexGuard<'_, Option<OperationLocks>> {
-        self.locks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.locks.lock().unpoisoned()
     }
 
     /// Spawns the task that ends the operation when a lock is lost or the time limit is reached.
@@ -164,7 +164,7 @@ impl Operation {
                 let Some(locks) = locks.upgrade() else {
                     return Poll::Ready(());
                 };
-                let mut locks = locks.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut locks = locks.lock().unpoisoned();
                 let locks = locks.as_mut();
                 locks.map_or(Poll::Ready(()), |locks| locks.poll_lost(cx))
             });
@@ -176,7 +176,7 @@ impl Operation {
             let Some(locks) = locks.upgrade() else {
                 return;
             };
-            let mut locks = locks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = locks.lock().unpoisoned();
             // The holder is notified before another client can get a lock.
             is_open.send_replace(false);
             *locks = None;

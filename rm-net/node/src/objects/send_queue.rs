@@ -8,10 +8,11 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, TryLockError};
+use std::sync::{Arc, Mutex, TryLockError};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
+use rm_process::Unpoisoned as _;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -190,18 +191,18 @@ impl Writer {
     }
 
     fn set(&self, output: Option<OutletBuffer>) {
-        *self.output.lock().unwrap_or_else(PoisonError::into_inner) = output;
+        *self.output.lock().unpoisoned() = output;
     }
 
     /// The bytes that were written so far.
     fn wrote(&self) -> u64 {
-        let output = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        let output = self.output.lock().unpoisoned();
         output.as_ref().map_or(0, |output| output.wrote)
     }
 
     /// A frame of nothing, between two others.
     fn ping(&self) {
-        let mut output = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut output = self.output.lock().unpoisoned();
         if let Some(output) = &mut *output {
             output.bytes.extend_from_slice(&[0; 4]);
         }

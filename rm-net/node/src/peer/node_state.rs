@@ -3,7 +3,7 @@
 //! It is all that a session needs of its node. So the node knows its sessions, and a session does not know the node.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 
 use rm_core::id::Stamp;
 use rm_core::runtime::{Domain, WeakDomain};
@@ -11,6 +11,7 @@ use rm_core::session::Membership;
 use rm_core::stamp::STAMP_AHEAD_MAX;
 use rm_core::time::Time;
 use rm_core::view::View;
+use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
 use crate::sys::clock::{look_at_clock, recent_stamp};
@@ -80,13 +81,13 @@ impl NodeStanding {
 
     /// From now on every debtor is told this view before any packet of its epoch.
     pub(crate) fn set_view(&self, view: &Arc<View>) {
-        let mut place = self.view.write().unwrap_or_else(PoisonError::into_inner);
+        let mut place = self.view.write().unpoisoned();
         *place = Some(Arc::clone(view));
     }
 
     /// The view that debtors are told, if it is newer than that of `epoch`.
     pub(crate) fn view_after(&self, epoch: u32) -> Option<Arc<View>> {
-        let view = self.view.read().unwrap_or_else(PoisonError::into_inner);
+        let view = self.view.read().unpoisoned();
         view.as_ref().filter(|view| view.epoch() > epoch).cloned()
     }
 

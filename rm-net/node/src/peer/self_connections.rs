@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use rm_process::Unpoisoned as _;
 
 use crate::transport::Stream;
 
@@ -47,7 +49,7 @@ impl SelfConnections {
     }
 
     fn made(&self) -> MutexGuard<'_, BTreeSet<Ends>> {
-        self.made.lock().unwrap_or_else(PoisonError::into_inner)
+        self.made.lock().unpoisoned()
     }
 }
 

@@ -6,13 +6,14 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::session::packet::{Body, Packet, RefuseCode};
 use rm_core::session::{EndReason, SessionEffects};
 use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
 use rm_wire::frame::PacketCodec;
 
 use super::timer::Alarm;
@@ -66,7 +67,7 @@ impl Peer {
     /// Hands over another connection for the session. One that was handed over before and not taken yet is closed. Where
     /// the session is over, the other side is told.
     pub(crate) fn offer(&self, pending: PendingConnection) {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock().unpoisoned();
         let former = match &mut *next {
             NextConnection::Open(place) => place.replace(Box::new(pending)),
             NextConnection::Closed => {
@@ -80,7 +81,7 @@ impl Peer {
     }
 
     fn take_pending(&self) -> Option<PendingConnection> {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock().unpoisoned();
         match &mut *next {
             NextConnection::Open(place) => place.take().map(|pending| *pending),
             NextConnection::Closed => None,
@@ -104,7 +105,7 @@ impl Peer {
                 None => self.wait_for_connection(handler).await,
             };
         }
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock().unpoisoned();
         let late = std::mem::replace(&mut *next, NextConnection::Closed);
         drop(next);
         if let NextConnection::Open(Some(pending)) = late {
@@ -132,7 +133,7 @@ impl Peer {
         self.aside().clear();
         let connection = Arc::new(Connection::new(number, stream, (room, call)));
         let place = self.connection.write();
-        *place.unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&connection));
+        *place.unpoisoned() = Some(Arc::clone(&connection));
         Reading {
             connection,
             codec,
@@ -209,7 +210,7 @@ impl Peer {
         drop(writer);
         connection.close();
         let place = self.connection.write();
-        *place.unwrap_or_else(PoisonError::into_inner) = None;
+        *place.unpoisoned() = None;
         None
     }
 
@@ -356,7 +357,7 @@ impl Peer {
     /// socket takes anything.
     fn unwritten(&self, connection: &Connection) -> (usize, usize) {
         let output = connection.output.lock();
-        let bytes = output.unwrap_or_else(PoisonError::into_inner).bytes.len();
+        let bytes = output.unpoisoned().bytes.len();
         (self.state().session.under_way(), bytes)
     }
 

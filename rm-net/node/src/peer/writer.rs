@@ -6,12 +6,13 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError, TryLockError};
+use std::sync::{Arc, MutexGuard, TryLockError};
 
 use bytes::Buf;
 use rm_core::message::Message;
 use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{Membership, Session};
+use rm_process::Unpoisoned as _;
 use tokio_util::codec::Encoder as _;
 
 use super::Peer;
@@ -91,7 +92,7 @@ impl Peer {
     pub(crate) fn write_last(&self) {
         if let Some(connection) = self.connection() {
             let output = connection.output.lock();
-            let output = output.unwrap_or_else(PoisonError::into_inner);
+            let output = output.unpoisoned();
             if self.write_to(&connection, output) != Wrote::All {
                 connection.work.notify_one();
             }

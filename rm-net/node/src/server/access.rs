@@ -5,7 +5,7 @@
 //!
 //! [`Host::allowance`]: rm_core::runtime::Host::allowance
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use rm_core::access::{Action, Forbidden, Identity, Target};
 use rm_core::command;
@@ -15,6 +15,7 @@ use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::Refusal;
 use rm_core::session::packet::{Hello, RefuseCode};
 use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
 
 use super::Server;
 use crate::peer::Peer;
@@ -152,7 +153,7 @@ impl Server {
 
     fn rules_settle_at(&self) -> MutexGuard<'_, Option<Time>> {
         let settle_at = self.rules_settle_at.lock();
-        settle_at.unwrap_or_else(PoisonError::into_inner)
+        settle_at.unpoisoned()
     }
 
     /// Ends the session of each debtor that was asked in time to give back what the rules forbid, and has not: then its

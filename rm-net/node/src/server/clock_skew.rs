@@ -3,10 +3,11 @@
 //! Each says with its renewals what its clock shows. Its stamps would not tell: they follow the highest that it has seen.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
 
 /// Each warning begins with it.
 pub const WARNING: &str = "the wall clock of ";
@@ -64,7 +65,7 @@ impl WrongClocks {
     /// `node` has said what its wall clock shows; the other one is this server's. Returns how wrong it is if that is news.
     pub(super) fn note(&self, now: Time, node: &str, (theirs, ours): (Time, Time)) -> Option<Off> {
         let off = Off::new(theirs, ours);
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock().unpoisoned();
         seen.retain(|seen| now.since(seen.at) < FORGOTTEN_AFTER);
         let known = seen.iter().position(|seen| seen.node == node);
         if let Some(place) = known {
@@ -84,7 +85,7 @@ impl WrongClocks {
 
     /// The warnings for people about them.
     pub(super) fn warnings(&self, now: Time) -> Vec<String> {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.0.lock().unpoisoned();
         let fresh = seen
             .iter()
             .filter(|seen| now.since(seen.at) < FORGOTTEN_AFTER);

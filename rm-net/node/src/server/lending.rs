@@ -6,7 +6,7 @@
 //! a hello waits for it: they ask the context for the membership, and by the view that was adopted last.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use rm_core::cluster::{Adopted, Frozen, Lender, Report, SavedLedgers};
@@ -15,6 +15,7 @@ use rm_core::runtime::Host as _;
 use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
+use rm_process::Unpoisoned as _;
 
 use super::Server;
 use crate::peer::Peer;
@@ -29,7 +30,7 @@ const NAP: Duration = Duration::from_millis(250);
 impl Server {
     pub(crate) fn lender(&self) -> Option<MutexGuard<'_, Lender>> {
         let lender = self.lender.as_ref()?;
-        Some(lender.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(lender.lock().unpoisoned())
     }
 
     /// A view: every debtor is told before any packet of its epoch, then the lender adopts it.
@@ -135,7 +136,7 @@ impl Server {
     /// The reports of a view that is still to be adopted: one of each member, which tells the next part once it has an answer.
     fn early_reports(&self) -> MutexGuard<'_, BTreeMap<RootId, Report>> {
         let early = self.early_reports.lock();
-        early.unwrap_or_else(PoisonError::into_inner)
+        early.unpoisoned()
     }
 
     /// Says something to another member, over the session in which this one is the creditor: so it knows who speaks. Without
@@ -283,7 +284,7 @@ impl Server {
 
     /// Held for moments only.
     fn adopted(&self) -> MutexGuard<'_, Option<Arc<View>>> {
-        self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.adopted.lock().unpoisoned()
     }
 
     /// Returns whether all that its lender gave away was taken over.

@@ -1,11 +1,12 @@
 //! Periodic maintenance of a server: new epochs, the end of sessions that the rules forbid, and notes on disk.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError};
 
 use rm_core::cluster::SavedLedgers;
 use rm_core::inspect::NodeRole;
 use rm_core::runtime::Host as _;
+use rm_process::Unpoisoned as _;
 
 use super::Server;
 use crate::data_dir::LoanNotes;
@@ -65,7 +66,7 @@ impl Server {
 
     fn is_quiet(&self) -> bool {
         let quiet = self.quiet.lock();
-        let mut quiet = quiet.unwrap_or_else(PoisonError::into_inner);
+        let mut quiet = quiet.unpoisoned();
         quiet.has_lasted(self.context.now(), !self.sessions().is_empty())
     }
 

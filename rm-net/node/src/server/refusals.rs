@@ -1,10 +1,11 @@
 //! The log of refused callers, with a limit on its rate: they are refused before they are anybody, and their number is theirs to
 //! choose. So only some are logged, and the next line says how many were not.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
 
 /// Lines in each [`PERIOD`].
 pub(super) const LINES_MAX: u32 = 10;
@@ -37,7 +38,7 @@ impl RefusalLog {
     /// One more. If it is to be logged: how many before it were not.
     #[must_use]
     pub(crate) fn note(&self, now: Time) -> Option<u64> {
-        let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut period = self.0.lock().unpoisoned();
         if now.since(period.since) >= PERIOD {
             period.since = now;
             period.lines = 0;

@@ -4,11 +4,12 @@
 //! back to both (`NodeContext::queue`). What is gone without an answer is found by counting anew
 //! ([`Quota`](rm_core::runtime::Quota)).
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use rm_core::message::Message;
 use rm_core::runtime::{Domain, Host as _, Quota};
 use rm_core::session::packet::Item;
+use rm_process::Unpoisoned as _;
 
 use super::Server;
 use crate::peer::Peer;
@@ -36,7 +37,7 @@ impl Server {
 
     /// Counts one more, and says whether there is room for it.
     fn take(&self, quota: &Mutex<Quota>, most: u64, recount: impl FnOnce() -> u64) -> bool {
-        let lock = || quota.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || quota.lock().unpoisoned();
         if lock().take(most) {
             return true;
         }

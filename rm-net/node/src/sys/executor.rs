@@ -23,11 +23,11 @@
 
 use std::cell::Cell;
 use std::num::NonZero;
-use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
+use std::sync::{Arc, Mutex, Weak, mpsc};
 use std::time::Duration;
 use std::{io, panic, thread};
 
-use rm_process::{Process, ProcessBound, ProcessLocal};
+use rm_process::{Process, ProcessBound, ProcessLocal, Unpoisoned as _};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 
@@ -226,7 +226,7 @@ struct LazyExecutor(Mutex<Option<Executor>>);
 
 impl LazyExecutor {
     fn executor(&self, start: impl FnOnce() -> io::Result<Handle>) -> io::Result<Executor> {
-        let mut started = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut started = self.0.lock().unpoisoned();
         if let Some(executor) = &*started {
             return Ok(executor.clone());
         }

@@ -4,10 +4,11 @@
 //! with the clock of leases. Where they moved apart it wakes all sessions and domains, which look at the clock of leases and
 //! do what is due. Nobody else has to wake up for that.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
 use tokio::runtime::Handle;
 
 use crate::sys::clock::look_at_clock;
@@ -76,7 +77,7 @@ impl SuspendWatch {
     }
 
     fn contexts(&self) -> MutexGuard<'_, Contexts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 
     /// Returns whether there is a context left. If not, the next one starts another task.

@@ -12,13 +12,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use rm_core::id::PeerId;
 use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION};
 use rm_core::view::{Member, RootId, View};
+use rm_process::Unpoisoned as _;
 use rm_wire::frame::PacketCodec;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -99,20 +100,20 @@ impl ClusterSessions {
     }
 
     fn sessions(&self) -> MutexGuard<'_, BTreeMap<RootId, ClientPhase>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock().unpoisoned()
     }
 
     /// The node's lender, where these are the sessions of a member.
     pub(crate) fn lender(&self) -> Option<Arc<Server>> {
         let lender = self.lender.lock();
-        lender.unwrap_or_else(PoisonError::into_inner).clone()
+        lender.unpoisoned().clone()
     }
 
     /// The lender of the member whose borrower it is, while that is registered.
     #[cfg(feature = "etcd")]
     pub(crate) fn set_lender(&self, lender: Option<Arc<Server>>) {
         let place = self.lender.lock();
-        *place.unwrap_or_else(PoisonError::into_inner) = lender;
+        *place.unpoisoned() = lender;
     }
 
     /// A view was heard of.
@@ -179,7 +180,7 @@ impl ClusterSessions {
 
     /// The first session, with whoever answered, turned out to be that with a member. Returns what ends it.
     pub(crate) fn enlist(&self, root: RootId) -> CancellationToken {
-        let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut members = self.members.lock().unpoisoned();
         members.entry(root).or_default().clone()
     }
 
@@ -358,7 +359,7 @@ impl ClusterSessions {
 
     /// Ends the sessions with those who left, and begins those with newcomers.
     fn connect(self: &Arc<Self>, view: &View, tasks: &mut JoinSet<()>) {
-        let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut members = self.members.lock().unpoisoned();
         members.retain(|root, left| {
             let stays = view.has(*root);
             if !stays {

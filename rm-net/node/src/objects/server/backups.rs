@@ -10,13 +10,14 @@
 
 use std::collections::HashMap;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rm_core::access::{Action, Identity, Target};
 use rm_core::id::ResourceKey;
+use rm_process::Unpoisoned as _;
 use rm_txn::KEY_BYTES_MAX;
 
 use super::log::DatabaseSnapshot;
@@ -51,7 +52,7 @@ pub(super) struct DatabaseReaders(Mutex<HashMap<u64, SyncSender<QueuedStep>>>);
 
 impl DatabaseReaders {
     fn all(&self) -> MutexGuard<'_, HashMap<u64, SyncSender<QueuedStep>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 
     /// Passes a request to its backup.

@@ -3,9 +3,10 @@
 //! As with lock sessions, one identity may use at most half of each limit.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use rm_core::access::Identity;
+use rm_process::Unpoisoned as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::objects::wire::frame::weight::UNIT_BYTES;
@@ -66,7 +67,7 @@ impl Default for ServerBudget {
 impl ServerBudget {
     /// Returns the account that all connections of `identity` share.
     pub(super) fn account(&self, identity: &Identity) -> Arc<IdentityAccount> {
-        let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.accounts.lock().unpoisoned();
         if let Some(account) = accounts.get(identity).and_then(Weak::upgrade) {
             return account;
         }

@@ -5,9 +5,10 @@
 //! first write, a server with an empty database contacts all known peers when it starts.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use rm_process::Unpoisoned as _;
 use rm_txn::{HomeId, Version};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -49,7 +50,7 @@ impl DatabaseOwners {
     }
 
     fn table(&self) -> MutexGuard<'_, KnownDatabases> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 
     /// Returns why this server's objects are suspended, and what to do.

@@ -2,9 +2,10 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use rm_process::Unpoisoned as _;
 use rm_txn::HomeId;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
@@ -46,7 +47,7 @@ struct HomeTable {
 
 impl Places {
     fn table(&self) -> MutexGuard<'_, HomeTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unpoisoned()
     }
 
     pub(super) fn remember(&self, places: impl IntoIterator<Item = (HomeId, HomeAddress)>) {

@@ -8,11 +8,12 @@
 //! does not fit is refused, and a request that waits for memory for its answer waits in a task.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rm_core::access::{Action, Identity, Target};
 use rm_core::session::packet::{Body, RefuseCode, Welcome};
+use rm_process::Unpoisoned as _;
 use rm_txn::{KEY_BYTES_MAX, Operation, Part, Step};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
@@ -396,7 +397,7 @@ fn keys_in(home: &ObjectHome, who: &Identity, read: &pb::Keys) -> Result<Vec<rm_
 
 fn add_charge(transaction: &OwnedTransaction, charge: PoolCharge) {
     let charges = transaction.charges.lock();
-    charges.unwrap_or_else(PoisonError::into_inner).push(charge);
+    charges.unpoisoned().push(charge);
 }
 
 fn invalid(error: wire::BadFrame) -> Denial {

@@ -6,9 +6,10 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rm_core::access::Identity;
+use rm_process::Unpoisoned as _;
 use rm_txn::{Part, TransactionId};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
@@ -69,7 +70,7 @@ impl OwnerTable {
 
 impl TransactionOwners {
     fn table(&self) -> MutexGuard<'_, OwnerTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unpoisoned()
     }
 
     /// Records a submission. Returns `None` if `is_exclusive` is set and the transaction is pending

@@ -14,11 +14,11 @@
 //! on: sessions are not resumed within TLS, and there is no early data, so every connection has a whole handshake.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, Once, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, Once, RwLock};
 use std::time::{Duration, SystemTime};
 
 use rm_core::access::Identity;
-use rm_process::FixedPath;
+use rm_process::{FixedPath, Unpoisoned as _};
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -213,16 +213,12 @@ impl TlsConfig {
     /// # Errors
     /// As [`load`](Self::load). Then nothing has changed.
     pub fn reload(&self) -> Result<(), TlsError> {
-        let mut stamps = self
-            .shared
-            .stamps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut stamps = self.shared.stamps.lock().unpoisoned();
         // Before they are read: what changes meanwhile is read again.
         *stamps = self.stamps();
         let loaded = Arc::new(Loaded::read(&self.shared.files)?);
         let place = self.shared.loaded.write();
-        *place.unwrap_or_else(PoisonError::into_inner) = loaded;
+        *place.unpoisoned() = loaded;
         drop(stamps);
         self.remark();
         Ok(())
@@ -262,7 +258,7 @@ impl TlsConfig {
 
     fn loaded(&self) -> Arc<Loaded> {
         let loaded = self.shared.loaded.read();
-        Arc::clone(&loaded.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&loaded.unpoisoned())
     }
 
     pub(super) fn client(&self) -> Option<Arc<ClientConfig>> {
@@ -294,7 +290,7 @@ impl TlsConfig {
     /// Reads the files again if they have changed.
     pub(crate) fn look(&self) {
         let known = self.shared.stamps.lock();
-        if *known.unwrap_or_else(PoisonError::into_inner) == self.stamps() {
+        if *known.unpoisoned() == self.stamps() {
             return;
         }
         match self.reload() {

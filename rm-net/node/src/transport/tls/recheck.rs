@@ -1,9 +1,10 @@
 //! Verifies the certificate of an open connection again, after a reload or when it expires.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use rm_core::access::Identity;
+use rm_process::Unpoisoned as _;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -28,7 +29,7 @@ impl TlsStream {
     /// Fails if the other side's certificate has expired, or if its CA is no longer in `config`.
     pub(in crate::transport) fn check_certificate(&self, config: &TlsConfig) -> Result<(), String> {
         let current = config.loaded();
-        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accepted = self.accepted.lock().unpoisoned();
         if let Some(AcceptedCertificate { by, until }) = &*accepted
             && Arc::ptr_eq(by, &current)
             && until.is_none_or(|until| SystemTime::now() <= until)

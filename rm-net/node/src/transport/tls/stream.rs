@@ -11,10 +11,11 @@
 //! error for whoever reads. The session above loses nothing by it; what was not acknowledged comes again.
 
 use std::io::{self, BufRead as _, IoSlice, Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
 
 use bytes::{BufMut as _, BytesMut};
+use rm_process::Unpoisoned as _;
 use rustls::Connection;
 use thiserror::Error;
 use tokio::net::TcpStream;
@@ -70,7 +71,7 @@ impl TlsStream {
     }
 
     pub(super) fn tls(&self) -> MutexGuard<'_, Connection> {
-        self.tls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tls.lock().unpoisoned()
     }
 
     /// Waits until there may be something to read. Cancel safe.
