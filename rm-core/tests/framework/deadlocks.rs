@@ -4,7 +4,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use rm_core::circle::{EXAMINED_MAX, Look};
+use rm_core::deadlock::{EXAMINED_MAX, Look};
 use rm_core::runtime::{AcquireError, BlockerKind, Transaction};
 use rm_rwlock::{OwnedReadGuard, OwnedWriteGuard, OwnedWriteRequest};
 

@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::circle::Look;
 use rm_core::credit::Credit as _;
+use rm_core::deadlock::Look;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeNetwork;
 use rm_core::id::{Boot, NodeId, Party, PeerId, ResourceKey};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use rm_core::book::{Inherited, Lessee, Opening};
 use rm_core::credit::{Colour, Credit as _};
 use rm_core::error::LostReason;
 use rm_core::event::Event;
 use rm_core::id::{LoanId, Party, PeerId};
+use rm_core::ledger::{Inherited, Lessee, Opening};
 use rm_core::message::{Claim, Claimed, Message, Unclaimed};
 use rm_core::owner::Owner;
 use rm_core::testing::random::Random;

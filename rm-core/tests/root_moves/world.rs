@@ -9,11 +9,11 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use rm_core::access::Access;
-use rm_core::book::{Book, Lessee, Opening};
 use rm_core::credit::Credit as _;
 use rm_core::effect::{Effect, Effects};
 use rm_core::error::LostReason;
 use rm_core::id::{Boot, Class, LoanId, NodeId, Order, Party, PeerId, ResourceKey, Stamp, Token};
+use rm_core::ledger::{Book, Lessee, Opening};
 use rm_core::message::Message;
 use rm_core::owner::{Origin, Owner, Request, Settings};
 use rm_core::policy::Policy;

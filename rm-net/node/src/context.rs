@@ -24,7 +24,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::access::Allowance;
-use rm_core::circle::Look;
+use rm_core::deadlock::Look;
 use rm_core::id::{NodeId, Party, PeerId, ResourceKey, TypeId};
 use rm_core::message::{Message, Refusal};
 use rm_core::runtime::{Domain, Host, Quota};

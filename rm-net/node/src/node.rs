@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rm_core::access::Rules;
 use rm_core::runtime::{Domain, Role, Scope, Totals, WindUpReport};
-use rm_core::waits::Waits;
+use rm_core::wait_histogram::Waits;
 use tokio::sync::watch;
 
 use crate::context::domain::{DomainLimits, start};

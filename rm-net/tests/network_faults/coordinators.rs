@@ -9,7 +9,7 @@ use rm_core::session::lease::LeaseTerms;
 use rm_core::time::Time;
 use rm_core::view::{MemberState, View};
 use rm_net::clock::BootClock;
-use rm_net::coordinator::{
+use rm_net::etcd::{
     CoordinatorError, Departure, EtcdConfig, EtcdCoordinator, EtcdHandle, EtcdTls, NodeRecord,
     State,
 };

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use rm_core::book::{Book, BookLoan, Lessee};
-use rm_core::circle::{Link, Look};
 use rm_core::cluster::{
     BorrowerChange, BorrowerChanges, KeptBorrowers, Report, ReportedBook, ReportedPast,
 };
 use rm_core::credit::{Colour, Opaque};
+use rm_core::deadlock::{Link, Look};
 use rm_core::id::{
     Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::inspect::{Answer, Entry, EntryKind, Query, ResourceView, StatusView, Summary};
+use rm_core::ledger::{Book, BookLoan, Lessee};
 use rm_core::message::{
     Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, Refusal, Step, Steps,
     Unclaimed, Want,

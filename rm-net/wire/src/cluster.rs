@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use rm_core::book::{Book, BookLoan, Lessee};
 use rm_core::cluster::{
     BorrowerChange, BorrowerChanges, DOUBTED_TYPES_MAX, KeptBorrowers, Report, ReportedBook,
     ReportedPast,
 };
 use rm_core::credit::{Colour, Opaque};
 use rm_core::id::{Boot, NodeId, Party, TypeId};
+use rm_core::ledger::{Book, BookLoan, Lessee};
 use rm_core::view::{Member, MemberState, RootId, View};
 
 use super::limits::{self, CREDIT_BYTES_MAX};

@@ -1,7 +1,7 @@
 //! The conversion of looks for deadlocks, between the core's packets and the structs of the schema.
 
-use rm_core::circle::{Link, Look, PATH_MAX};
 use rm_core::credit::Opaque;
+use rm_core::deadlock::{Link, Look, PATH_MAX};
 use rm_core::id::TypeId;
 
 use super::{WireError, generated as pb, limits, message_in, message_out};

@@ -1,7 +1,7 @@
 //! The limit of each list in `proto/rm.proto`, which [`list_scan`](crate::list_scan) checks before decoding.
 
-use rm_core::circle::PATH_MAX;
 use rm_core::command::RELEASED_MAX;
+use rm_core::deadlock::PATH_MAX;
 use rm_core::inspect::WARNINGS_MAX;
 use rm_core::session::packet::CAPITALS_MAX;
 

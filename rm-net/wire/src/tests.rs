@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rm_core::circle::{Link, Look};
 use rm_core::credit::{Colour, Opaque};
+use rm_core::deadlock::{Link, Look};
 use rm_core::id::{
     Boot, Class, LoanId, NodeId, Note, Order, Party, ResourceKey, Stamp, TypeId, Version,
 };

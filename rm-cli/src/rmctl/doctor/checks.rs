@@ -6,7 +6,7 @@ use std::time::Duration;
 use rm_core::inspect::{HealthView, MembersView, NodeRole, Standing};
 use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::session::packet::WIRE_VERSION;
-use rm_core::stamp::STAMP_AHEAD_MAX;
+use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
 use rm_node::internal::{WRONG_CLOCK, for_clients};
 

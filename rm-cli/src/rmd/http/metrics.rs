@@ -12,7 +12,7 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rm_core::inspect::{HealthView, MembersView, Standing, StatusView};
 use rm_core::policy::Decision;
-use rm_core::waits::Waits;
+use rm_core::wait_histogram::Waits;
 use rm_node::internal::{KEEPS_OBJECTS, OBJECTS_SUSPENDED, for_clients};
 use rm_node::telemetry;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use rm_core::inspect::{Answer, Query};
 use rm_core::session::LeaseTerms;
 use rm_core::view::RootId;
-use rm_core::waits::Waits;
+use rm_core::wait_histogram::Waits;
 
 use crate::context::types::TypeList;
 use crate::{ConnectError, InspectError, Node, NodeBuilder, Operator, StartError, Transport};

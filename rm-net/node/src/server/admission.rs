@@ -10,7 +10,7 @@ use rm_core::session::packet::{Body, Hello, Packet, RefuseCode};
 #[cfg(feature = "objects")]
 use rm_core::session::packet::{WIRE_VERSION, Welcome};
 use rm_core::session::{Admission, Membership, Refusal, check_stamp, check_ticket, check_version};
-use rm_core::stamp::STAMP_AHEAD_MAX;
+use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_wire::frame::PacketCodec;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::Decoder as _;

@@ -132,7 +132,7 @@ pub const COUNTS_SUSPEND: bool = cfg!(any(
 
 /// Nanoseconds since 1970 by the wall clock, for the stamps of requests and for nothing else.
 ///
-/// Hand it to [`HybridClock`](rm_core::stamp::HybridClock) only. The clock may be wrong and may go back;
+/// Hand it to [`HybridClock`](rm_core::timestamp::HybridClock) only. The clock may be wrong and may go back;
 /// never compare it with [`BootClock::now`].
 #[must_use]
 pub fn stamp_now() -> Time {

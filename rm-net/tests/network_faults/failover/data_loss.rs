@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rm_core::inspect::Standing;
 use rm_core::time::Time;
-use rm_net::coordinator::EtcdConfig;
+use rm_net::etcd::EtcdConfig;
 use rm_net::testing::Etcd;
 use rm_net::{Client, Node, StartError};
 use rm_rwlock::OwnedWriteGuard;

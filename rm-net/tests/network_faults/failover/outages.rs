@@ -2,7 +2,7 @@
 
 use rm_core::inspect::Standing;
 use rm_net::Client;
-use rm_net::coordinator::EtcdConfig;
+use rm_net::etcd::EtcdConfig;
 use rm_rwlock::LostReason;
 use rm_test_support::net::{LOOK, now, until, within};
 use rm_test_support::proxy::{Cable, Proxy};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rm_core::id::ResourceKey;
 use rm_core::inspect::{Standing, StatusView};
 use rm_core::view::View;
-use rm_net::coordinator::EtcdConfig;
+use rm_net::etcd::EtcdConfig;
 use rm_net::testing::Etcd;
 use rm_net::{Client, Node, NodeBuilder};
 use rm_test_support::net::{RW, until};

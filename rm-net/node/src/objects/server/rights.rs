@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use rm_core::access::{Action, Forbidden, Identity, Target};
 use rm_core::id::ResourceKey;
-use rm_core::stamp::STAMP_AHEAD_MAX;
+use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_txn::{Input, TransactionId};
 
 use super::ObjectHome;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rm_core::access::{Action, Identity, Target};
 use rm_core::id::ResourceKey;
-use rm_core::stamp::STAMP_AHEAD_MAX;
+use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_txn::{Key, Operation, Part};
 use tokio::time::Instant;
 

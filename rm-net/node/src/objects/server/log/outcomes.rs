@@ -1,7 +1,7 @@
 //! The table of recent outcomes, and the horizon below which outcomes are forgotten.
 
 use prost::Message as _;
-use rm_core::stamp::STAMP_AHEAD_MAX;
+use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_txn::{Known, Seen, Storage as _, TransactionId, Version};
 use rusqlite::params;
 
