@@ -274,7 +274,7 @@ check!(fn f(a: Box<rm_net::objects::Fate>) -> Box<impl ?Sized + Clone + Eq + Par
 check!(fn f(a: Box<rm_net::objects::Object>) -> Box<impl ?Sized + Clone + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + std::fmt::Debug + std::fmt::Display + std::hash::Hash + std::panic::RefUnwindSafe + std::panic::UnwindSafe + std::str::FromStr> { a });
 check!(fn f(a: Box<rm_net::objects::Seen>) -> Box<impl ?Sized + Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
 check!(fn f(a: Box<rm_net::objects::Snapshot>) -> Box<impl ?Sized + IntoFuture + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
-check!(fn f(a: Box<rm_net::objects::Transaction>) -> Box<impl ?Sized + IntoFuture + Send + Sync + Unpin + std::fmt::Debug> { a });
+check!(fn f(a: Box<rm_net::objects::Transaction>) -> Box<impl ?Sized + IntoFuture + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
 check!(fn f(a: Box<rm_net::objects::TransactionId>) -> Box<impl ?Sized + Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + std::fmt::Debug + std::fmt::Display + std::hash::Hash + std::panic::RefUnwindSafe + std::panic::UnwindSafe + std::str::FromStr> { a });
 check!(fn f(a: Box<rm_net::objects::operation::BeginError>) -> Box<impl ?Sized + Clone + Eq + From<rm_net::objects::CommitError> + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
 check!(fn f(a: Box<rm_net::objects::operation::BeginError>) -> Box<impl ?Sized + From<rm_net::objects::CommitError>> { a });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +65,11 @@ pub struct Transaction {
     timeout: Duration,
     label: Arc<str>,
 }
+
+// A transaction only shares its clients, whose locks ignore poisoning. Released programs may rely
+// on these traits, which the field `lock_client` would otherwise remove.
+impl UnwindSafe for Transaction {}
+impl RefUnwindSafe for Transaction {}
 
 /// A transaction that was carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
