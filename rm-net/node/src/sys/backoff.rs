@@ -28,6 +28,14 @@ impl Backoff {
         pause
     }
 
+    /// Like [`next_pause`](Self::next_pause), but without jitter.
+    #[cfg(feature = "txn")]
+    pub(crate) fn next_exact_pause(&mut self) -> Duration {
+        let pause = self.next;
+        self.go_on_after(pause);
+        pause
+    }
+
     /// Goes on as after a pause of that length.
     pub(crate) fn go_on_after(&mut self, pause: Duration) {
         self.next = (2 * pause).min(self.max);

@@ -9,6 +9,7 @@ use super::journal::{BATCH_MAX, EntityTokens, OperationJournal};
 use super::slot::JournalSlot;
 use super::{JournalEntry, OperationId};
 use crate::objects::CommitError;
+use crate::sys::backoff::Backoff;
 
 /// Pause before the second attempt to restore the journal. Each further pause is twice as long.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -66,18 +67,18 @@ impl OperationRecord {
     /// run on the client's executor.
     pub(super) async fn restore(&self, limit: Duration) -> Result<(), CommitError> {
         let deadline = Instant::now() + limit;
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         loop {
             let attempt = self.journal.restore(&self.former, self.id, self.in_doubt);
             let result = timeout_at(deadline, attempt).await.unwrap_or_else(|_| {
                 let text = "the journal's server does not answer".into();
                 Err(CommitError::Unavailable { text })
             });
+            let pause = backoff.next_exact_pause();
             if !result.as_ref().is_err_and(is_transient) || Instant::now() + pause >= deadline {
                 return result;
             }
             sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 }

@@ -11,6 +11,7 @@ use rm_txn::{Attempt, Input, Operation, Part, PartId, Version};
 use thiserror::Error;
 
 use super::driver::HomeEvent;
+use crate::sys::backoff::Backoff;
 use crate::sys::executor::Executor;
 
 const LOG_TARGET: &str = "rm_net::objects::home::participants";
@@ -150,7 +151,7 @@ impl Participants {
                     }
                 }
                 Job::Apply(id, version, part) => {
-                    let mut pause = AGAIN;
+                    let mut backoff = Backoff::new(AGAIN, AGAIN_MAX);
                     loop {
                         let (all, part) = (all.clone(), Arc::clone(&part));
                         let apply = move || {
@@ -162,8 +163,7 @@ impl Participants {
                             break Input::Applied(id);
                         };
                         tracing::error!(target: LOG_TARGET, transaction = %id.transaction, %error, "a participant cannot make its changes: their objects stay locked");
-                        tokio::time::sleep(pause).await;
-                        pause = (2 * pause).min(AGAIN_MAX);
+                        tokio::time::sleep(backoff.next_exact_pause()).await;
                     }
                 }
             };

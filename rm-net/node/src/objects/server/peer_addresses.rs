@@ -14,6 +14,7 @@ use super::ObjectHome;
 use super::log::HomeAddress;
 use crate::objects::send_queue::{OUTLET_MAX, Outlet, outlet};
 use crate::objects::wire::{self, Said, pb};
+use crate::sys::backoff::Backoff;
 
 /// A home that refuses this one is not called again for so long.
 const REFUSED: Duration = Duration::from_secs(5);
@@ -250,7 +251,7 @@ impl ObjectHome {
     }
 
     async fn reach_one(self: &Arc<Self>, node: &str, deadline: Instant) -> Result<(), String> {
-        let mut pause = AGAIN;
+        let mut backoff = Backoff::new(AGAIN, AGAIN_MAX);
         loop {
             let arrived = self.places.arrived.notified();
             if self.places.present(node).is_some() {
@@ -287,8 +288,8 @@ impl ObjectHome {
                     ));
                 }
                 Ok(Err(_)) if Instant::now() + AGAIN < deadline => {
+                    let pause = backoff.next_exact_pause();
                     let _ = timeout_at(deadline.min(Instant::now() + pause), arrived).await;
-                    pause = (2 * pause).min(AGAIN_MAX);
                 }
                 _ => return Err(format!("the home '{node}' at {address} cannot be reached")),
             }
