@@ -31,6 +31,7 @@ mod quick;
 mod report;
 mod scale;
 mod simulate;
+mod sizes;
 mod stages;
 mod suite;
 mod test_index;

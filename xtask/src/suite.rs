@@ -14,7 +14,7 @@ use crate::stages::Stages;
 use crate::workspace::Workspace;
 use crate::{
     bench, chaos, dependencies, explore, fuzz, headers, layers, loom, mutants, names, packages,
-    proto, purity, test_programs,
+    proto, purity, sizes, test_programs,
 };
 
 /// The packages that `test` builds: all but those that bring browsers, databases and telemetry along, and the models, which
@@ -84,7 +84,7 @@ const WAITING_AT_ONCE: &str = "6";
 pub(crate) enum Step {
     /// The code is formatted
     Fmt,
-    /// The core and the lock types link nothing that acts, waits or guesses; first lines name their file or type
+    /// Dependencies, layers, file sizes, type names and doc comments follow the project's rules
     Purity,
     /// Licences, sources and versions of all dependencies follow deny.toml
     Deps,
@@ -185,6 +185,7 @@ impl Step {
             Self::Fmt => fmt(workspace, report),
             Self::Purity => headers::run(workspace)
                 .and(layers::run(workspace))
+                .and(sizes::run(workspace))
                 .and(names::run(workspace))
                 .and(purity::run(workspace)),
             Self::Deps => dependencies::run(workspace, report),

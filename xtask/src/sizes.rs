@@ -1,0 +1,81 @@
+//! The limits on the length of a Rust file and on the number of Rust files in a folder.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use crate::quick::git;
+use crate::workspace::Workspace;
+
+/// Maximum number of lines in a file that is not generated.
+const LINES_MAX: usize = 600;
+
+/// Maximum number of files directly in a folder.
+const FILES_MAX: usize = 22;
+
+/// The folder without a limit. Its files all implement one type.
+const OWNER: &str = "rm-core/src/owner";
+
+/// Fails with a list of the files and folders that exceed a limit.
+pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
+    let list = ["ls-files", "--cached", "--others", "--exclude-standard"];
+    let sources = ["*.rs", ":!*/generated.rs", ":!*/generated/*"];
+    let mut lengths = Vec::new();
+    for file in git(workspace.root(), &[&list[..], &sources].concat())? {
+        let path = workspace.root().join(&file);
+        // Git also lists files that were deleted since the last commit.
+        if path.is_file() {
+            let text =
+                fs::read_to_string(path).map_err(|error| format!("cannot read {file}: {error}"))?;
+            lengths.push((file, text.lines().count()));
+        }
+    }
+    let errors = violations(&lengths);
+    println!("{} files, {} size violations", lengths.len(), errors.len());
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(errors.join("\n       "))
+}
+
+fn violations(lengths: &[(String, usize)]) -> Vec<String> {
+    let mut errors = Vec::new();
+    let mut folders: BTreeMap<&str, usize> = BTreeMap::new();
+    for (file, lines) in lengths {
+        let folder = file.rsplit_once('/').map_or(".", |(folder, _)| folder);
+        *folders.entry(folder).or_default() += 1;
+        if *lines > LINES_MAX {
+            errors.push(format!(
+                "{file} has {lines} lines; the limit is {LINES_MAX}"
+            ));
+        }
+    }
+    for (folder, files) in folders {
+        if files > FILES_MAX && folder != OWNER {
+            errors.push(format!(
+                "{folder} has {files} files; the limit is {FILES_MAX}"
+            ));
+        }
+    }
+    errors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_may_reach_the_limit_but_not_exceed_it() {
+        let files = [("a.rs".into(), 600), ("b.rs".into(), 601)];
+        assert_eq!(violations(&files), ["b.rs has 601 lines; the limit is 600"]);
+    }
+
+    #[test]
+    fn only_the_files_directly_in_a_folder_count() {
+        let files = |folder: &str, count| -> Vec<_> {
+            let names = (0..count).map(|number| (format!("{folder}/{number}.rs"), 1));
+            names.collect()
+        };
+        let all = [files("a", 22), files("a/b", 23), files(OWNER, 31)].concat();
+        assert_eq!(violations(&all), ["a/b has 23 files; the limit is 22"]);
+    }
+}
