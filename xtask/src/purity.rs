@@ -1,4 +1,4 @@
-//! The boundaries between crates: what the core and the lock types may depend on.
+//! The boundaries between crates: what the core, the lock types and a lean client may depend on.
 //!
 //! The core decides and never acts: without a runtime, a socket, a clock or a source of randomness among its
 //! dependencies it cannot do otherwise. The standard library's clocks and hash maps are refused by
@@ -53,10 +53,42 @@ const BESIDE: [(&str, &str); 3] = [
     ("rm-rwlock", "tokio"),
 ];
 
-/// Fails, naming what is too much, when a pure crate links something else than it may.
+/// The crate that a lean client depends on, with `default-features = false`.
+const LEAN_CLIENT: &str = "rm-net";
+
+/// The crates that a lean client links in addition to [`CORE`]. Any other dependency belongs behind
+/// a feature.
+const LEAN: [&str; 24] = [
+    "bitflags",
+    "bytes",
+    "errno",
+    "futures-core",
+    "futures-sink",
+    "getrandom",
+    "itoa",
+    "libc",
+    "linux-raw-sys",
+    "memchr",
+    "mio",
+    "prost",
+    "rm-node",
+    "rm-rwlock",
+    "rm-types",
+    "rm-wire",
+    "rustix",
+    "serde",
+    "serde_core",
+    "serde_json",
+    "socket2",
+    "tokio",
+    "tokio-util",
+    "zmij",
+];
+
+/// Fails if a pure crate or a lean client links a crate that is not on its list.
 pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     let mut complaints = Vec::new();
-    for package in PURE {
+    for package in PURE.into_iter().chain([LEAN_CLIENT]) {
         // Macros run at compile time and link nothing into the crate.
         let tree = [
             "tree",
@@ -67,7 +99,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
             "--prefix",
             "none",
         ];
-        let linked = Cargo::new(workspace, tree).output()?;
+        let lean = (package == LEAN_CLIENT).then_some("--no-default-features");
+        let linked = Cargo::new(workspace, tree.into_iter().chain(lean)).output()?;
         let excess = excess(package, &linked);
         println!(
             "{package}: {} crates linked, {} too many",
@@ -102,6 +135,7 @@ fn excess<'t>(package: &str, tree: &'t str) -> Vec<&'t str> {
             || name == "rm-core"
             || CORE.contains(&name)
             || BESIDE.contains(&(package, name))
+            || (package == LEAN_CLIENT && LEAN.contains(&name))
     };
     names(tree)
         .into_iter()
@@ -117,6 +151,12 @@ mod tests {
     fn a_runtime_in_the_tree_of_the_core_is_refused() {
         let tree = "rm-core v0.1.0 (/x/rm-core)\nslab v0.4.12\ntokio v1.54.1\nmio v1.0.0\nslab v0.4.12 (*)\n";
         assert_eq!(excess("rm-core", tree), ["mio", "tokio"]);
+    }
+
+    #[test]
+    fn a_lean_client_may_link_tokio_but_not_the_programs() {
+        let tree = "rm-net v0.1.0\nrm-node v0.1.0\ntokio v1.54.1\nrm-cli v0.1.0\nclap v4.6.7\n";
+        assert_eq!(excess("rm-net", tree), ["clap", "rm-cli"]);
     }
 
     #[test]
