@@ -22,8 +22,15 @@ const TESTS: [(&str, &[&str]); 4] = [
     (
         "rm-rwlock",
         &[
-            "--test", "alone", "--test", "blocking", "--test", "cancel", "--test", "guarded",
-            "--test", "modes", "--test", "threads",
+            "--test",
+            "rw_lock",
+            "--",
+            "standalone::",
+            "blocking::",
+            "cancel::",
+            "guarded::",
+            "modes::",
+            "threads::",
         ],
     ),
     // Tests about what is forgotten leak it, as they must.
@@ -45,10 +52,10 @@ const TESTS: [(&str, &[&str]); 4] = [
         "rm-core",
         &[
             "--test",
-            "gate",
-            "--test",
-            "holds",
+            "framework",
             "--",
+            "fast_path::",
+            "holds::",
             "--skip",
             "hot_gate",
             "--skip",
