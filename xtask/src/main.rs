@@ -5,6 +5,7 @@
 //! things are, `cargo` runs a command, `report` counts tests.
 
 mod ahead;
+mod alone;
 mod bench;
 mod cargo;
 mod chaos;

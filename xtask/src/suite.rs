@@ -13,8 +13,8 @@ use crate::report::Report;
 use crate::stages::Stages;
 use crate::workspace::Workspace;
 use crate::{
-    bench, chaos, dependencies, explore, fuzz, headers, layers, loom, mutants, names, packages,
-    proto, purity, sizes, test_programs,
+    alone, bench, chaos, dependencies, explore, fuzz, headers, layers, loom, mutants, names,
+    packages, proto, purity, sizes, test_programs,
 };
 
 /// The packages that `test` builds: all but those that bring browsers, databases and telemetry along, and the models, which
@@ -104,7 +104,7 @@ pub(crate) enum Step {
     Types,
     /// Every seeded mutant still applies and names an existing test
     Mutants,
-    /// Each library crate builds without warnings by itself, rm-net with each of its features
+    /// Each library crate builds without warnings by itself, rm-net and rm-cli with each feature
     Alone,
     /// The documentation builds without warnings
     Doc,
@@ -207,7 +207,7 @@ impl Step {
             Self::Types => run_all(chosen_tests(workspace, &[TYPE_CHECK]), report),
             Self::Sample => loom::run_sample(workspace, report),
             Self::Mutants => mutants::check(workspace, &[]),
-            Self::Alone => alone(workspace, report),
+            Self::Alone => alone::run(workspace, report),
             Self::Doc => Cargo::new(workspace, ["doc", "--workspace", "--no-deps"])
                 .env("RUSTDOCFLAGS", "-D warnings")
                 .run(report),
@@ -237,37 +237,6 @@ pub(crate) fn clippy(
 ) -> Result<(), String> {
     let command = [&["clippy"], packages, targets, &["--", "-D", "warnings"]].concat();
     Cargo::new(workspace, command).run(report)
-}
-
-/// In a build of the whole workspace every crate gets the features that any other asks for. That can hide a feature that a
-/// crate forgot to ask for itself, and what is unused without one: so each is built as its users build it.
-fn alone(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    for package in [
-        "rm-process",
-        "rm-core",
-        "rm-rwlock",
-        "rm-types",
-        "rm-dlm",
-        "rm-file",
-        "rm-net",
-    ] {
-        clippy(workspace, &["--package", package], &[], report)?;
-    }
-    let bare = ["--package", "rm-net", "--no-default-features"];
-    clippy(workspace, &bare, &[], report)?;
-    let packages = packages::all(workspace)?;
-    let net = packages.iter().find(|package| package.name == "rm-net");
-    let features = &net.ok_or("there is no package rm-net")?.features;
-    for feature in features.iter().filter(|name| *name != "default") {
-        // The crates below it were linted above.
-        clippy(
-            workspace,
-            &bare,
-            &["--features", feature, "--no-deps"],
-            report,
-        )?;
-    }
-    Ok(())
 }
 
 /// The arguments by which cargo takes these tests.

@@ -1,0 +1,51 @@
+//! The step `alone`: clippy on each library crate and each feature in isolation.
+//!
+//! In a build of the whole workspace, every crate gets the features that any other crate enables.
+//! That hides missing feature declarations, and code that is unused without a feature.
+
+use crate::packages;
+use crate::report::Report;
+use crate::suite::clippy;
+use crate::workspace::Workspace;
+
+/// The libraries that are checked with their default features, dependencies first.
+const LIBRARIES: [&str; 7] = [
+    "rm-process",
+    "rm-core",
+    "rm-rwlock",
+    "rm-types",
+    "rm-dlm",
+    "rm-file",
+    "rm-wire",
+];
+
+/// Keeps cargo from compiling indirect dependencies again for each feature set.
+const FLOOR: [&str; 2] = ["--package", "rm-feature-floor"];
+
+/// Features of `rm-net` that already enable `cli`.
+const WITH_CLI: [&str; 3] = ["default", "http", "top"];
+
+pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    for library in LIBRARIES {
+        clippy(workspace, &["--package", library], &FLOOR, report)?;
+    }
+    let packages = packages::all(workspace)?;
+    let features = |name: &str| {
+        let package = packages.iter().find(|package| package.name == name);
+        let features = package.map(|package| &package.features);
+        features.ok_or_else(|| format!("there is no package {name}"))
+    };
+    // rm-net forwards every feature of rm-node and rm-cli and adds no dependency. Clippy lints the
+    // workspace crates below the selected one, so each run covers all three. `--no-deps` would
+    // change clippy's arguments and so invalidate the crates that are already checked.
+    let of_cli = features("rm-cli")?.iter();
+    let of_cli = of_cli.filter(|name| !WITH_CLI.contains(&name.as_str()));
+    let sets = [String::new()].into_iter();
+    let sets = sets.chain(features("rm-net")?.iter().cloned());
+    for set in sets.chain(of_cli.map(|name| format!("cli,{name}"))) {
+        let features = format!("--features={set}");
+        let selection = ["--package", "rm-net", "--no-default-features", &features];
+        clippy(workspace, &selection, &FLOOR, report)?;
+    }
+    Ok(())
+}
