@@ -5,34 +5,21 @@
 //! things are, `cargo` runs a command, `report` counts tests.
 
 mod ahead;
-mod alone;
-mod bench;
 mod cargo;
 mod chaos;
-mod dependencies;
-#[cfg(test)]
-mod documented;
+mod checks;
 mod explore;
 mod fuzz;
-mod headers;
-mod layers;
 mod load;
 mod loom;
+mod measure;
 mod miri;
 mod mutants;
-mod names;
 mod packages;
-mod peers;
 mod pin_api;
-#[cfg(test)]
-mod promises;
 mod proto;
-mod purity;
 mod quick;
 mod report;
-mod scale;
-mod simulate;
-mod sizes;
 mod stages;
 mod suite;
 mod test_index;
@@ -43,6 +30,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use crate::measure::{bench, peers, scale, simulate};
 use crate::report::Report;
 use crate::suite::Suite;
 use crate::workspace::Workspace;

@@ -9,13 +9,12 @@ use clap::ValueEnum;
 
 use crate::ahead::{Ahead, Job};
 use crate::cargo::Cargo;
+use crate::checks::{alone, dependencies, headers, layers, names, purity, sizes};
+use crate::measure::bench;
 use crate::report::Report;
 use crate::stages::Stages;
 use crate::workspace::Workspace;
-use crate::{
-    alone, bench, chaos, dependencies, explore, fuzz, headers, layers, loom, mutants, names,
-    packages, proto, purity, sizes, test_programs,
-};
+use crate::{chaos, explore, fuzz, loom, mutants, packages, proto, test_programs};
 
 /// The packages that `test` builds: all but those that bring browsers, databases and telemetry along, and the models, which
 /// are empty without their flags.

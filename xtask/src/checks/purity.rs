@@ -117,7 +117,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{}: take it out, or make the case for it in xtask/src/purity.rs",
+        "{}: take it out, or make the case for it in xtask/src/checks/purity.rs",
         complaints.join(", ")
     ))
 }

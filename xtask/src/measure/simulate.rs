@@ -2,9 +2,9 @@
 
 use std::ffi::OsString;
 
+use super::scale::simulation;
 use crate::cargo::Cargo;
 use crate::report::Report;
-use crate::scale::simulation;
 use crate::workspace::Workspace;
 
 /// The options of the simulations.

@@ -4,8 +4,8 @@ use std::process::{Command, Stdio};
 
 use clap::ValueEnum;
 
+use super::peers;
 use crate::cargo::Cargo;
-use crate::peers;
 use crate::report::Report;
 use crate::workspace::Workspace;
 

@@ -1,0 +1,13 @@
+//! Checks of the source tree, the manifests and the manual.
+
+pub(crate) mod alone;
+pub(crate) mod dependencies;
+#[cfg(test)]
+mod documented;
+pub(crate) mod headers;
+pub(crate) mod layers;
+pub(crate) mod names;
+#[cfg(test)]
+mod promises;
+pub(crate) mod purity;
+pub(crate) mod sizes;
