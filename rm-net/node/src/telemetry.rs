@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn the_document_has_each_metric_with_its_labels() {
-        let document = include_str!("../../../docs/OBSERVABILITY.md");
+        let document = include_str!("../../../docs/guides/observability.md");
         for metric in names::ALL {
             let labels = metric.labels.iter().map(|label| format!("`{label}`"));
             let labels = labels.collect::<Vec<_>>().join(", ");

@@ -149,5 +149,5 @@ pub struct BadMark {
 
 /// The example of that page, which is compiled and run.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/FENCING.md")]
+#[doc = include_str!("../../../docs/guides/fencing.md")]
 struct FencingPage;

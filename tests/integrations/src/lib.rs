@@ -12,7 +12,7 @@ struct Sql;
 
 /// The page on observability.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/OBSERVABILITY.md")]
+#[doc = include_str!("../../../docs/guides/observability.md")]
 struct Observability;
 
 /// README.
@@ -22,20 +22,20 @@ struct Readme;
 
 /// The page on using locks.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/USING_LOCKS.md")]
+#[doc = include_str!("../../../docs/guides/using-locks.md")]
 struct UsingLocks;
 
 /// The page on deadlocks.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/DEADLOCKS.md")]
+#[doc = include_str!("../../../docs/guides/deadlocks.md")]
 struct Deadlocks;
 
 /// The page on objects and transactions.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/TRANSACTIONS.md")]
+#[doc = include_str!("../../../docs/guides/transactions.md")]
 struct Transactions;
 
 /// The page for those who come from other locks.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/PORTING.md")]
+#[doc = include_str!("../../../docs/guides/porting.md")]
 struct Porting;
