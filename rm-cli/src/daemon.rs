@@ -9,7 +9,12 @@ use tokio::runtime::Runtime;
 use crate::io::runtime::one_thread;
 use crate::rmd;
 
-/// The daemon `rmd`, with the resource types that it is to know: the whole of it is one line of `main`.
+/// The `rmd` daemon, which can be extended with custom resource types.
+///
+/// A `Daemon` is the complete program, including flags, configuration file, logging and signal
+/// handling.
+///
+/// # Examples
 ///
 /// ```no_run
 /// # use std::process::ExitCode;
@@ -18,30 +23,32 @@ use crate::rmd;
 /// }
 /// ```
 ///
-/// A type of your own takes one more: `Daemon::new().register(MyType).run()`.
+/// To serve a custom resource type, register it first: `Daemon::new().register(MyType).run()`.
 #[derive(Clone, Debug, Default)]
 pub struct Daemon {
     types: TypeList,
 }
 
 impl Daemon {
-    /// The daemon as it comes.
+    /// Creates a daemon with only the built-in resource types.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// One more resource type, beside those that this project brings.
+    /// Registers a resource type in addition to the built-in types.
     ///
     /// # Panics
-    /// If a registered type has the same number.
+    ///
+    /// Panics if a type with the same ID is already registered.
     #[must_use]
     pub fn register<T: ResourceType>(mut self, resource_type: T) -> Self {
         self.types.register(resource_type);
         self
     }
 
-    /// Runs with the flags of the process until a signal ends it.
+    /// Parses the process's arguments, runs the server until a signal stops it, and returns the
+    /// exit code.
     #[must_use]
     pub fn run(self) -> ExitCode {
         let (told, output) = match rmd::settings() {
@@ -49,7 +56,7 @@ impl Daemon {
             Err(exit) => return exit.into(),
         };
         let serve = |runtime: Runtime| runtime.block_on(rmd::run(told, self.types, output));
-        // Sessions have threads of their own; signals and HTTP need no more than this one.
+        // Sessions run on their own threads. One thread is enough for signals and HTTP.
         output.finish("rmd", one_thread().and_then(serve))
     }
 }

@@ -2,6 +2,16 @@
 //!
 //! To build a daemon with your own resource types, use [`Daemon`] through `rm_net::Daemon`.
 //!
+//! # Examples
+//!
+//! This is the complete source of `rmd`:
+//!
+//! ```no_run
+//! fn main() -> std::process::ExitCode {
+//!     rm_cli::Daemon::new().run()
+//! }
+//! ```
+//!
 //! # Layers
 //!
 //! A module imports only from the rows above it.
@@ -24,8 +34,8 @@
 //! The main thread drives the main future and starts all child processes, because Linux ties a
 //! child's parent-death signal to the thread that started it.
 //!
-//! Each file that logs declares a `LOG_TARGET` that starts with `rm_net`, the prefix that users'
-//! log filters name.
+//! Each file that logs declares a `LOG_TARGET` that starts with `rm_net`, because users' log
+//! filters rely on that prefix.
 
 #![cfg(unix)]
 

@@ -1,15 +1,22 @@
-//! The agent of a host: `rmd --agent`, and how `rmctl` finds it.
+//! The host agent (`rmd --agent`): where it listens, and how `rmctl` discovers it.
 //!
-//! An agent is a node in the middle of a tree that the processes of one machine reach over a Unix socket. What they are
-//! done with stays cached there, under the agent's lease, so the next process finds it without a packet on the network.
+//! An agent is a relay that the processes of one machine reach over a Unix socket. Credit that they
+//! release stays cached at the agent, under the agent's lease, so the next process can acquire the
+//! lock without network traffic.
 //!
-//! **Where it listens**, unless told: `agent.sock` in the directory that a service manager made for it; else, for root,
-//! in `/run/rm`; else in `rm` in the user's runtime directory.
+//! # Default socket
 //!
-//! **Whom `rmctl` trusts.** Whoever listens there can grant what is not granted, so not any file will do. A socket is
-//! taken if it belongs to root or to the user who asks; that of the system also if it belongs to whom its directory
-//! belongs to, as only root makes directories in `/run`. Others are passed over, and so is a directory into which anybody
-//! may write.
+//! The socket is named `agent.sock`. It is in the runtime directory that the service manager
+//! created, if there is one. Otherwise it is in `/run/rm` for root, and in `$XDG_RUNTIME_DIR/rm`
+//! for other users.
+//!
+//! # Trusted sockets
+//!
+//! A process that listens on the socket could grant locks that it does not have, so `rmctl` checks
+//! the socket's owner. It uses a socket that belongs to root or to the current user. The system
+//! agent's socket may also belong to the owner of its directory, because only root can create
+//! directories in `/run`. Any other socket is ignored, as is a socket in a group- or world-writable
+//! directory.
 
 use std::env;
 use std::ffi::OsString;
@@ -22,17 +29,17 @@ use rustix::process::getuid;
 
 use crate::io::exit::{Exit, Failure};
 
-/// The name of the socket in its directory.
+/// File name of the agent's socket.
 const SOCKET: &str = "agent.sock";
-/// The directory of the system's agent.
+/// Socket directory of the system-wide agent.
 const SYSTEM_DIR: &str = "/run/rm";
-/// That of a user's, in the user's runtime directory.
+/// Socket directory of a per-user agent, relative to the user's runtime directory.
 const USER_DIR: &str = "rm";
 const ROOT: u32 = 0;
-/// The bits of a mode that let others than the owner write.
+/// The group and world write bits of a file mode.
 const OTHERS_WRITE: u32 = 0o022;
 
-/// The address at which an agent of this process listens, unless told.
+/// Returns the default listen address of an agent that runs in this process.
 pub(crate) fn own_address() -> &'static str {
     static ADDRESS: LazyLock<String> = LazyLock::new(|| {
         let path = own_socket(getuid().as_raw(), |name| env::var_os(name));
@@ -41,24 +48,24 @@ pub(crate) fn own_address() -> &'static str {
     &ADDRESS
 }
 
-/// The directory in which an agent of this process listens, unless told.
+/// Returns the default socket directory of an agent that runs in this process.
 pub(crate) fn own_dir() -> PathBuf {
     let mut socket = own_socket(getuid().as_raw(), |name| env::var_os(name));
     socket.pop();
     socket
 }
 
-/// Refuses an agent or relay that would be its own creditor.
+/// Fails if an agent or relay is configured to borrow from its own listen address.
 pub(crate) fn refuse_ring(listen: &[String], creditors: &[String]) -> Result<(), Failure> {
     let Some(own) = listen.iter().find(|one| creditors.contains(one)) else {
         return Ok(());
     };
     let error = format_args!("the server would borrow from itself at {own}");
     Err(Failure::new(Exit::CONFIG, error)
-        .hint("give --creditor the addresses of the cluster, not those of this server"))
+        .hint("set --creditor to the addresses of the cluster, not to the address of this server"))
 }
 
-/// Makes the directory of the socket, where nobody said another one and there is none yet.
+/// Creates the default socket directory, if `listen` contains the default agent address.
 pub(crate) fn make_dir(listen: &[String]) -> Result<(), Failure> {
     if listen.iter().any(|one| one == own_address()) {
         make_own_dir()
@@ -67,19 +74,20 @@ pub(crate) fn make_dir(listen: &[String]) -> Result<(), Failure> {
     }
 }
 
-/// Makes the directory in which an agent of this process listens, unless told.
+/// Creates the agent's default socket directory, unless it already exists.
 pub(crate) fn make_own_dir() -> Result<(), Failure> {
     let dir = own_dir();
-    // Who may come in is for the mode of the socket in it to say.
+    // The directory can be world-readable, because the socket's own mode controls access.
     let made = DirBuilder::new().recursive(true).mode(0o755).create(&dir);
     made.map_err(|error| {
-        let what = format!("cannot make the directory {}", dir.display());
+        let what = format!("cannot create the directory {}", dir.display());
         Failure::system(&what, &error)
-            .hint("say where the agent is to listen with --listen unix:PATH or RM_LISTEN")
+            .hint("choose another socket path with --listen unix:PATH or RM_LISTEN")
     })
 }
 
-/// The agent of this machine, if there is one that can be trusted: that of the user first.
+/// Returns the address of a trusted agent on this machine, if there is one. The user's agent takes
+/// precedence over the system agent.
 pub(crate) fn found() -> Option<String> {
     let user = env::var_os("XDG_RUNTIME_DIR").map(|dir| user_socket(Path::new(&dir)));
     let system = Path::new(SYSTEM_DIR).join(SOCKET);
@@ -89,11 +97,12 @@ pub(crate) fn found() -> Option<String> {
         let owner = fs::symlink_metadata(SYSTEM_DIR).ok()?.uid();
         is_trusted(&system, &[ROOT, me, owner]).then_some(system)
     })?;
-    // What is no text cannot be said to anybody.
+    // Addresses are strings, so a path that is not valid UTF-8 cannot be used.
     Some(format!("unix:{}", found.to_str()?))
 }
 
-/// Returns whether it is a socket of one of `owners`, in a directory into which only its owner writes.
+/// Returns `true` if `socket` is a socket, both it and its directory belong to one of `owners`, and
+/// the directory is writable only by its owner.
 fn is_trusted(socket: &Path, owners: &[u32]) -> bool {
     let dir = socket
         .parent()
@@ -109,7 +118,7 @@ fn is_trusted(socket: &Path, owners: &[u32]) -> bool {
 
 fn own_socket(user: u32, variable: impl Fn(&str) -> Option<OsString>) -> PathBuf {
     let absolute = |dir: &PathBuf| dir.is_absolute();
-    // A service manager gives several, separated by colons, if the service asks for several.
+    // If the service requests several directories, the service manager separates them with colons.
     let given = variable("RUNTIME_DIRECTORY");
     let given = given.and_then(|dirs| env::split_paths(&dirs).next());
     if let Some(dir) = given.filter(absolute) {
@@ -144,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_socket_is_in_the_services_directory_or_the_users_or_the_systems() {
+    fn default_socket_is_in_service_user_or_system_directory() {
         let service = ("RUNTIME_DIRECTORY", "/run/rm-2:/run/other");
         let user = ("XDG_RUNTIME_DIR", "/run/user/1000");
         assert_eq!(socket(1000, &[service, user]), "/run/rm-2/agent.sock");
@@ -158,28 +167,28 @@ mod tests {
     }
 
     #[test]
-    fn only_a_socket_of_the_owners_in_a_directory_of_theirs_is_trusted() {
+    fn socket_is_trusted_only_with_trusted_owner_and_directory() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join(SOCKET);
         let me = getuid().as_raw();
-        assert!(!is_trusted(&path, &[me]), "nothing is there");
+        assert!(!is_trusted(&path, &[me]), "the file does not exist");
         fs::write(&path, "").expect("written");
-        assert!(!is_trusted(&path, &[me]), "it is no socket");
+        assert!(!is_trusted(&path, &[me]), "the file is not a socket");
         fs::remove_file(&path).expect("removed");
         let _listens = UnixListener::bind(&path).expect("bound");
         assert!(is_trusted(&path, &[me]));
         assert!(
             !is_trusted(&path, &[me.wrapping_add(1)]),
-            "it is of another user"
+            "the socket belongs to another user"
         );
         fs::set_permissions(dir.path(), Permissions::from_mode(0o777)).expect("changed");
-        assert!(!is_trusted(&path, &[me]), "anybody can put one there");
+        assert!(!is_trusted(&path, &[me]), "the directory is world-writable");
     }
 
     #[test]
     fn an_agent_does_not_borrow_from_itself() {
         let own = ["unix:/tmp/a.sock".to_owned()];
-        let failure = refuse_ring(&own, &own).expect_err("a ring");
+        let failure = refuse_ring(&own, &own).expect_err("the agent is its own creditor");
         assert_eq!(failure.exit, Exit::CONFIG);
         let other = ["10.0.0.1:7600".to_owned()];
         assert_eq!(refuse_ring(&own, &other), Ok(()));

@@ -12,7 +12,7 @@ use super::parse::{name_of, parse_span};
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct CounterArgs {
-    /// Add N and print the result, which no other caller gets
+    /// Add N and print the result, which is unique to this caller
     #[arg(long, value_name = "N", group = "change")]
     pub(crate) add: Option<u128>,
     /// Subtract N and print the result; fails if the counter is below N
@@ -27,7 +27,8 @@ pub(crate) struct CounterArgs {
     /// Delete the counter, which frees the server's memory, and print 0
     #[arg(long, group = "change")]
     pub(crate) delete: bool,
-    /// Width of the counter: 32, 64, 96 or 128. Adding wraps around. All users must give the same width
+    /// Counter width in bits: 32, 64, 96 or 128. Addition wraps around. All clients must use the
+    /// same width
     #[arg(long, value_name = "N", default_value = "64", value_parser = parse_width)]
     pub(crate) bits: Width,
     /// Wait at most this long for the counter

@@ -1,4 +1,4 @@
-//! The flags by which `rmd` serves programs of `libdlm`, and those of `rmctl dlm`.
+//! The `libdlm` flags of `rmd`, and the flags of `rmctl dlm`.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -13,14 +13,14 @@ use rm_dlm::packet::Name;
 use super::parse::parse_mode;
 use crate::args::agent;
 
-/// The treatment of programs whose locks are lost.
+/// The action to take against a program whose locks are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LossPolicy {
-    /// SIGTERM shortly before, SIGKILL at the end.
+    /// Send SIGTERM shortly before the lease expires, and SIGKILL when it expires.
     Kill,
-    /// Their connection is closed at the end, and no more.
+    /// Only close the program's connection when the lease expires.
     Close,
-    /// As `Kill`, and this command for a shell shortly before.
+    /// Like `Kill`, but also run this shell command shortly before the lease expires.
     Command(String),
 }
 
@@ -36,60 +36,61 @@ impl FromStr for LossPolicy {
     }
 }
 
-/// The path of the daemon's socket, unless told: beside that of the agent.
+/// Returns the default path of the `libdlm` socket, which is in the agent's socket directory.
 pub(crate) fn default_dlm_socket() -> PathBuf {
     agent::own_dir().join("dlm.sock")
 }
 
-/// The flags by which an agent serves programs of `libdlm`.
+/// The flags that configure an agent to serve `libdlm` programs.
 #[derive(Args, Debug)]
 pub(crate) struct ServingArgs {
-    /// Serve programs that were written for libdlm, such as lvmlockd: see 'rmctl dlm exec'
-    #[arg(long, requires = "agent", help_heading = "Programs of libdlm")]
+    /// Serve programs written for libdlm, such as lvmlockd (see 'rmctl dlm exec')
+    #[arg(long, requires = "agent", help_heading = "libdlm programs")]
     pub(crate) dlm: bool,
-    /// Where they connect
+    /// Path of the socket that libdlm programs connect to
     #[arg(
         long,
         env = "RM_DLM_SOCKET",
         value_name = "PATH",
         default_value_os_t = default_dlm_socket(),
-        help_heading = "Programs of libdlm"
+        help_heading = "libdlm programs"
     )]
     pub(crate) dlm_socket: PathBuf,
-    /// Who may connect, as the mode of that file: whoever can may take all locks
+    /// File mode of the libdlm socket. Any process that can connect can take any lock
     #[arg(
         long,
         env = "RM_DLM_SOCKET_MODE",
         value_name = "MODE",
         default_value = "600",
         value_parser = parse_mode,
-        help_heading = "Programs of libdlm"
+        help_heading = "libdlm programs"
     )]
     pub(crate) dlm_socket_mode: u32,
-    /// The name of the cluster that they are told: LVM writes it into each shared volume group
+    /// Cluster name to report to libdlm programs. LVM records it in each shared volume group
     #[arg(
         long,
         env = "RM_DLM_CLUSTER",
         value_name = "NAME",
         default_value = "rm",
-        help_heading = "Programs of libdlm"
+        help_heading = "libdlm programs"
     )]
     pub(crate) dlm_cluster: String,
-    /// What to do with those that hold locks when this host is about to lose them: kill; close, which only ends their
-    /// connection; or a command for a shell, such as one that resets the host
+    /// Action against lock holders when this host is about to lose its locks. One of: kill; close,
+    /// which only closes their connections; or a shell command, for example one that resets the
+    /// host
     #[arg(
         long,
         env = "RM_DLM_ON_LOST",
         value_name = "WHAT",
         default_value = "kill",
-        help_heading = "Programs of libdlm"
+        help_heading = "libdlm programs"
     )]
     pub(crate) dlm_on_lost: LossPolicy,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DlmArgs {
-    /// The socket of this host's daemon [default: dlm.sock beside that of its agent]
+    /// Path of the daemon's libdlm socket [default: dlm.sock in the agent's directory]
     #[arg(long, env = "RM_DLM_SOCKET", value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
     #[command(subcommand)]
@@ -100,24 +101,24 @@ pub(crate) struct DlmArgs {
 pub(crate) enum DlmCommand {
     /// List the lockspaces that this host has joined or still has locks in
     Ls,
-    /// Join a lockspace, and stay in it until it is left as often
+    /// Join a lockspace. Each join must be matched by one leave
     Join {
-        /// Its name
+        /// Name of the lockspace
         #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
         name: Name,
     },
     /// Leave a lockspace
     Leave {
-        /// Also where there are locks: what programs left behind is released
+        /// Leave even if the lockspace has locks, and release those that programs left behind
         #[arg(long)]
         force: bool,
-        /// Its name
+        /// Name of the lockspace
         #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
         name: Name,
     },
-    /// Run a program that takes this host's daemon for the kernel's lock manager, such as lvmlockd
+    /// Run a program such as lvmlockd against rmd instead of the kernel's lock manager
     Exec {
-        /// The directory of our libdlm.so.3
+        /// Directory that contains the replacement libdlm.so.3
         #[arg(
             long,
             env = "RM_DLM_LIBRARY",
@@ -134,5 +135,5 @@ pub(crate) enum DlmCommand {
 fn name_of(name: OsString) -> Result<Name, &'static str> {
     let name = name.into_vec();
     let fits = Name::new(&name).filter(|_| !name.is_empty());
-    fits.ok_or("a lockspace has a name of 1 to 64 bytes")
+    fits.ok_or("a lockspace name must be 1 to 64 bytes long")
 }

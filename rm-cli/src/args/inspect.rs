@@ -1,4 +1,4 @@
-//! The flags of commands that look deeper than `show`, or for longer, and of those about `rmctl` itself.
+//! The flags of the diagnostic and monitoring commands, and of the commands that document `rmctl`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,116 +13,134 @@ use super::parse::{name_of, parse_interval, parse_span};
 #[derive(Args, Debug)]
 #[command(after_help = WHY_HELP)]
 pub(crate) struct WhyArgs {
-    /// Tell the chain of the request that has this in its node or label [default: the youngest]
+    /// Explain the request whose node name or label contains TEXT [default: the newest request]
     #[arg(long, value_name = "TEXT")]
     pub(crate) r#for: Option<String>,
-    /// The name of the lock, or of a resource of another type
+    /// Name of the lock or other resource
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) name: ResourceKey,
 }
 
 const WHY_HELP: &str = "\
-First come the holders, and below each who waits for it; below these, who waits behind them because they asked
-first. Then one request's way to the holders in a sentence; then holders that themselves wait for other names,
-over up to 16 names, and circles among them; then what can be done.
+The output has four parts:
+  1. The holders. Under each holder are the requests that wait for it, and under each request are
+     the newer requests that are queued behind it.
+  2. One sentence that traces a request to the holders that block it.
+  3. Holders that are themselves waiting for other locks (up to 16), and any cycles among them.
+  4. Suggested actions.
 
-A node that holds one name and waits for another may be one task or two: the labels tell, where they are given.
+A node that holds one lock and waits for another may be running one task or two. Use labels to
+distinguish these cases.
 
-Exit codes: 0 it was answered, also where nobody waits; 1 no request is as --for says; 64 usage; 75 no server.";
+Exit status:
+  0   success, even if no request is waiting    64  invalid arguments
+  1   no request matches --for                  75  no server is available";
 
 #[derive(Args, Debug)]
 #[command(after_help = TREE_HELP)]
 pub(crate) struct TreeArgs {
-    /// How many locks are looked at, at most
+    /// Maximum number of locks to inspect
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(crate) limit: u32,
-    /// Only names that start so
+    /// Include only names that start with this prefix
     pub(crate) prefix: Option<OsString>,
 }
 
 const TREE_HELP: &str = "\
-One branch a node, over all locks that begin with PREFIX: below each server its clients, and below a server in
-the middle of a tree those that it lends to. LENT counts the locks of which a node has credit, used or cached;
-HELD its holds; WAITING its requests.
+The tree has one branch per node and covers all locks whose names start with PREFIX. Under each
+server are its clients, and under each relay are the nodes that borrow from it.
 
-Of one lock, 'rmctl show' tells who has what.";
+Columns:
+  LENT     locks for which the node has credit, either in use or cached
+  HELD     holds on the node
+  WAITING  waiting requests on the node
+
+To see the details of one lock, use 'rmctl show'.";
 
 #[derive(Args, Debug)]
 pub(crate) struct WatchArgs {
-    /// How often is looked: what came and went in between is not seen
+    /// Polling interval. Changes that are undone between two polls are not shown
     #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = parse_interval)]
     pub(crate) interval: Duration,
-    /// End, with exit code 0, as soon as this is so
+    /// Exit with status 0 as soon as the lock is in this state
     #[arg(long, value_enum)]
     pub(crate) until: Option<Until>,
-    /// The name of the lock, or of a resource of another type
+    /// Name of the lock or other resource
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) name: ResourceKey,
 }
 
-/// The state of a lock at which a watch may end.
+/// The lock state that ends `rmctl watch --until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Until {
-    /// Nobody holds it, nobody waits
+    /// The lock has no holders and no waiters
     Free,
-    /// Somebody holds it
+    /// The lock has a holder
     Held,
-    /// Somebody waits for it
+    /// The lock has a waiter
     Wanted,
 }
 
 #[derive(Args, Debug)]
 #[command(after_help = WAIT_HELP)]
 pub(crate) struct WaitArgs {
-    /// Wait at most this long, such as 10, 0.5, 250ms or 2m
+    /// Maximum time to wait, such as 10, 0.5, 250ms or 2m
     #[arg(short, long, value_name = "SECS", value_parser = parse_span)]
     pub(crate) wait: Option<Duration>,
-    /// The exit code where the time is over first
+    /// Exit status to use if the wait times out
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 1)]
     pub(crate) conflict_exit_code: u8,
-    /// How often is looked
+    /// Polling interval
     #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = parse_interval)]
     pub(crate) interval: Duration,
-    /// The name of the lock, or of a resource of another type
+    /// Name of the lock or other resource
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) name: ResourceKey,
 }
 
 const WAIT_HELP: &str = "\
-It ends when nobody holds the lock and nobody waits for it, at the moment when it was looked at. Somebody else may have
-it a moment later: to do something while nobody else does, use 'rmctl lock'.
+The command exits when a poll finds that the lock has no holders and no waiters. Another client may
+acquire the lock immediately afterwards. To run a command under mutual exclusion, use 'rmctl lock'.
 
-Exit codes: 0 it is free; 1 (or -E) the time was over first; 64 usage; 75 no server.";
+Exit status:
+  0   the lock is free      64  invalid arguments
+  1   timed out (see -E)    75  no server is available";
 
 #[derive(Args, Debug)]
 #[command(after_help = TOP_HELP)]
 pub(crate) struct TopArgs {
-    /// Print one snapshot, and end
+    /// Print one snapshot and exit
     #[arg(long)]
     pub(crate) once: bool,
-    /// How often is looked; rates are of this time
+    /// Polling interval, over which rates are computed
     #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = parse_interval)]
     pub(crate) interval: Duration,
-    /// In which order the locks stand
+    /// Sort order of the locks
     #[arg(long, value_enum, default_value_t = Sort::Moves)]
     pub(crate) sort: Sort,
-    /// Only names that start so
+    /// Include only names that start with this prefix
     pub(crate) prefix: Option<OsString>,
 }
 
 const TOP_HELP: &str = "\
-Credit moves when it is granted to a node or recalled from it; what nodes serve out of their caches is seen by nobody
-but them. Each server counts the 256 locks of which most has moved.
+A move is a grant of credit to a node or a recall of credit from it. Acquisitions that a node serves
+from its cache never reach the server and are not counted. Each server tracks the 256 locks with
+the most moves.
 
-Keys: q ends; up and down select; Tab goes between locks and requests; Enter tells why; s sorts; / filters by
-prefix; p pauses. With --json, or --once, one snapshot is printed: no terminal is needed.";
+Keys:
+  Up, Down  select a row                         s  change the sort order
+  Tab       switch between locks and requests    /  filter by prefix
+  Enter     explain the selected row             p  pause
+  q         quit
 
-/// An order of locks.
+With --json or --once, the command prints one snapshot and does not need a terminal.";
+
+/// The sort order of the locks in `rmctl top`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Sort {
-    /// Those of which most credit moved first
+    /// Most credit moves first
     Moves,
-    /// Those of which most was recalled first
+    /// Most recalls first
     Recalls,
     /// By name
     Name,
@@ -130,27 +148,27 @@ pub(crate) enum Sort {
 
 #[derive(Args, Debug)]
 pub(crate) struct SchemaArgs {
-    /// How it is written
+    /// Output format
     #[arg(long, value_enum, default_value_t = SchemaFormat::Json)]
     pub(crate) format: SchemaFormat,
-    /// Only the objects of this command
+    /// Describe only the output of this command
     #[arg(value_name = "COMMAND")]
     pub(crate) of: Option<String>,
 }
 
-/// The format in which shapes are written.
+/// The output format of `rmctl schema`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum SchemaFormat {
-    /// One object a line: command, when it is printed, and its JSON Schema
+    /// One object per line: the command, when the output appears, and its JSON Schema
     Json,
-    /// A page to read
+    /// A reference page in Markdown
     Markdown,
 }
 
 #[derive(Args, Debug)]
 #[command(after_help = COMPLETIONS_HELP)]
 pub(crate) struct CompletionsArgs {
-    /// Which shell
+    /// Shell to generate completions for
     #[arg(value_enum)]
     pub(crate) shell: clap_complete::Shell,
 }
@@ -162,7 +180,8 @@ fish: rmctl completions fish > ~/.config/fish/completions/rmctl.fish";
 
 #[derive(Args, Debug)]
 pub(crate) struct ManArgs {
-    /// Where the pages of rmctl, of each of its commands and of rmd go, such as /usr/local/share/man/man1; without it
-    /// the page of rmctl is printed, for 'rmctl man | man -l -'
+    /// Directory to write the pages of rmctl, its commands and rmd to. For example,
+    /// /usr/local/share/man/man1. If omitted, the rmctl page is printed; view it with 'rmctl man |
+    /// man -l -'
     pub(crate) dir: Option<PathBuf>,
 }

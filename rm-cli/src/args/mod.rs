@@ -1,6 +1,8 @@
-//! The flags of `rmctl`. Flags win over the environment. What makes no sense ends with exit code 64.
+//! Command-line flags. Flags override environment variables. Invalid arguments cause exit code 64.
 //!
-//! Those of commands that look on for longer, or deeper, are in `look`, those of `rmd` in `rmd`; what makes a value acceptable is in `parse`.
+//! This file defines the top-level flags and the basic commands of `rmctl`. The diagnostic and
+//! monitoring commands are in `inspect`, the flags of `rmd` are in `rmd`, and the value parsers are
+//! in `parse`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -46,7 +48,7 @@ mod rmd;
 mod tls;
 mod txn;
 
-/// Locks for shells, and a look into a lock server.
+/// Take distributed locks from the shell, and inspect and operate lock servers.
 #[derive(Debug, Parser)]
 #[command(
     name = "rmctl",
@@ -55,8 +57,9 @@ mod txn;
     disable_help_subcommand = true
 )]
 pub(crate) struct Rmctl {
-    /// Addresses of the one server, or of a cluster's members, separated by commas; they are tried in turn. Host and port,
-    /// or unix:PATH [default: the agent of this machine if it has one, else 127.0.0.1:7600]
+    /// Comma-separated addresses of the server or cluster members, tried in order. Each is
+    /// HOST:PORT or unix:PATH [default: this machine's agent if there is one, otherwise
+    /// 127.0.0.1:7600]
     #[arg(
         long,
         global = true,
@@ -66,7 +69,7 @@ pub(crate) struct Rmctl {
         value_parser = parse_address
     )]
     pub(crate) endpoints: Vec<String>,
-    /// Print JSON, one object a line; errors too, on standard error
+    /// Print one JSON object per line, including errors on standard error
     #[arg(long, global = true)]
     pub(crate) json: bool,
     #[command(flatten)]
@@ -79,36 +82,36 @@ pub(crate) struct Rmctl {
 pub(crate) enum RmctlCommand {
     /// Run a command while holding locks
     Lock(LockArgs),
-    /// Take locks and hold them until standard input ends or a signal comes
+    /// Hold locks until standard input is closed or a signal arrives
     Hold(HoldArgs),
-    /// List the locks, and resources of other types, that are held, cached or waited for
+    /// List the locks and other resources that are held, cached or requested
     Ls(LsArgs),
-    /// Show who holds a lock, who has it cached, and who waits
+    /// Show a lock's holders and waiters, and the nodes that cache it
     Show(ShowArgs),
-    /// Tell who waits for whom, over nodes and names, and what can be done
+    /// Explain why requests for a lock are waiting, and suggest what to do
     Why(WhyArgs),
-    /// Show which nodes have borrowed from which, and how much of it they use
+    /// Show which nodes borrow from which, and how much of the credit they use
     Tree(TreeArgs),
-    /// Show the hottest locks, the longest waits and the servers, live
+    /// Show a live view of the hottest locks, the longest waits and the servers
     Top(TopArgs),
-    /// Print a line whenever holders or waiting requests of a lock change, until interrupted
+    /// Print a line whenever a lock's holders or waiters change, until interrupted
     Watch(WatchArgs),
-    /// Wait until nobody holds a lock, without taking it
+    /// Wait until a lock is free, without acquiring it
     Wait(WaitArgs),
-    /// Show how each server is
+    /// Show the status of each server
     Status,
-    /// Show the members of the cluster, as the first server that answers sees them
+    /// Show the cluster's members, as seen by the first server that responds
     Members,
-    /// Take back what is lent of a lock though somebody uses it
+    /// Revoke a lock from its current holders
     Release(ReleaseArgs),
-    /// Let a server hand over what it has, and stop
+    /// Make a server hand over its locks and shut down
     Drain(DrainArgs),
-    /// Serve programs that were written for libdlm, such as lvmlockd: their lockspaces, and how to run them
+    /// Manage lockspaces and run programs written for libdlm, such as lvmlockd
     #[cfg(target_os = "linux")]
     Dlm(DlmArgs),
-    /// Run named work on entities that nobody else may work on meanwhile, and see who is at work
+    /// Run named operations that lock the entities they work on, and list them
     Op(OpArgs),
-    /// Change objects that servers keep, at several of them at once or not at all
+    /// Read and change objects in atomic transactions across servers
     Txn(TxnArgs),
     /// Show or maintain the object databases of servers
     Objects(ObjectsArgs),
@@ -117,59 +120,61 @@ pub(crate) enum RmctlCommand {
     /// Restore a stopped server's objects from a backup
     #[cfg(feature = "objects")]
     Restore(RestoreArgs),
-    /// Print the number of a counter, add to it, set it or raise it
+    /// Read or change a counter
     Counter(CounterArgs),
-    /// Look for what is wrong with the servers, this machine, and what is between them
+    /// Diagnose problems with the servers, this machine and the network
     Doctor(DoctorArgs),
-    /// Measure what locks cost against the server
+    /// Measure the performance of locks against the server
     Bench(BenchArgs),
-    /// Start a server and clients on this machine, do real work under locks, and judge it
+    /// Run a local server and clients that work under locks, and verify the results
     Demo(DemoArgs),
-    /// Print what the objects of --json look like, as JSON Schema or as a page to read
+    /// Describe the --json output as JSON Schema or Markdown
     Schema(SchemaArgs),
-    /// Print the script by which a shell completes what is typed
+    /// Print a shell completion script
     Completions(CompletionsArgs),
-    /// Print the manual page, or write those of all commands and of rmd to a directory
+    /// Print the man page, or write all man pages to a directory
     Man(ManArgs),
-    /// A client process of the demonstration (internal)
+    /// Run a client process of the demo (internal)
     #[command(name = "__demo-client", hide = true)]
     DemoClient(DemoClientArgs),
-    /// The server process of the demonstration (internal)
+    /// Run the server process of the demo (internal)
     #[command(name = "__demo-server", hide = true)]
     DemoServer(DemoServerArgs),
-    /// Add one to the number in a file, in steps that only a lock makes safe (for tests)
+    /// Increment the number in a file non-atomically, to test mutual exclusion
     #[command(name = "__increment", hide = true)]
     Increment(IncrementArgs),
 }
 
-/// In which mode locks are wanted, and for how long.
+/// The flags that select the lock mode and how long to wait.
 #[derive(Args, Debug)]
 pub(crate) struct ModeArgs {
-    /// Take the locks shared: other holders may share them
+    /// Take shared (read) locks
     #[arg(short, long, conflicts_with = "exclusive")]
     pub(crate) shared: bool,
-    /// Take the locks exclusively: the default
+    /// Take exclusive (write) locks; this is the default
     #[arg(short = 'x', short_alias = 'e', long)]
     pub(crate) exclusive: bool,
-    /// Take locks of six modes instead, which are others than those of the same name without it: nl, cr, cw, pr, pw or ex
+    /// Take six-mode locks in this mode: nl, cr, cw, pr, pw or ex. A six-mode lock is independent
+    /// of the read-write lock with the same name
     #[arg(short, long, value_name = "MODE", conflicts_with_all = ["shared", "exclusive"])]
     pub(crate) mode: Option<Mode>,
-    /// Do not wait: fail at once where somebody else is in the way
+    /// Fail immediately instead of waiting for a lock
     #[arg(short, long, alias = "nb", conflicts_with = "wait")]
     pub(crate) nonblock: bool,
-    /// Wait at most this long for all the locks together, such as 10, 0.5, 250ms or 2m
+    /// Maximum total time to wait for all locks, such as 10, 0.5, 250ms or 2m
     #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_span)]
     pub(crate) wait: Option<Duration>,
-    /// The exit code where somebody else is in the way
+    /// Exit status to use if a lock is busy or the wait times out
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 1)]
     pub(crate) conflict_exit_code: u8,
-    /// What the lock is for: shown to whoever asks who holds it
+    /// Purpose of the lock, shown in lists of holders and waiters
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
 }
 
 impl ModeArgs {
-    /// Returns whether it waits for nobody. Like flock: a wait of 0 is a try.
+    /// Returns `true` if the command must not wait for a lock. As in `flock`, a timeout of 0 is
+    /// equivalent to `--nonblock`.
     pub(crate) fn is_try(&self) -> bool {
         self.nonblock || self.wait == Some(Duration::ZERO)
     }
@@ -183,13 +188,14 @@ impl ModeArgs {
 pub(crate) struct LockArgs {
     #[command(flatten)]
     pub(crate) wanted: ModeArgs,
-    /// The names are files of this host, which are locked without a server: beside flock and programs that call fcntl
+    /// Treat the names as local files and lock them without a server. The locks interoperate with
+    /// flock and fcntl locks
     #[arg(long, conflicts_with_all = ["mode", "label"])]
     pub(crate) file: bool,
     /// What to do with the command when the lock is lost
     #[arg(long, value_enum, default_value_t = OnLost::Kill)]
     pub(crate) on_lost: OnLost,
-    /// Let a shell run this text: $SHELL, else /bin/sh
+    /// Run TEXT with $SHELL, or with /bin/sh if SHELL is not set
     #[arg(
         short = 'c',
         long = "command",
@@ -197,46 +203,51 @@ pub(crate) struct LockArgs {
         conflicts_with = "command"
     )]
     pub(crate) text: Option<OsString>,
-    /// With --file: the lock is free when rmctl dies, though the command may go on for a moment
+    /// With --file, release the lock when rmctl dies, even though the command may briefly keep
+    /// running
     #[arg(short = 'o', long, hide = true)]
     pub(crate) close: bool,
-    /// Taken from those who know it from flock: rmctl stays, to renew the lease
+    /// Accepted for compatibility with flock; rmctl must keep running to renew the lease
     #[arg(short = 'F', long, hide = true)]
     pub(crate) no_fork: bool,
-    /// The names of the locks, 1 to 255 bytes each. Several are taken all or none. Where one begins with a dash, write -- in
-    /// front of them all
+    /// Names of the locks, 1 to 255 bytes each. Either all locks are acquired or none. If a name
+    /// starts with a dash, put -- before the list of names
     #[arg(value_name = "NAME", value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) names: Vec<ResourceKey>,
-    /// The command and its arguments. It is run directly, without a shell
+    /// Command to run, and its arguments. It is executed directly, without a shell
     #[arg(last = true, required_unless_present = "text", value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
 
 const LOCK_HELP: &str = "\
-The command finds in its environment:
+The command receives these environment variables:
   RM_LOCK   the name of the lock
-  RM_MODE   read or write; with --mode its two letters, such as PW
-  RM_FENCE  the fencing token: pass it to the store, which must refuse smaller ones
+  RM_MODE   read or write; with --mode, the two-letter mode, such as PW
+  RM_FENCE  the fencing token; pass it to your storage, which must reject lower tokens
   RM_HOLDS  the locks of this and all enclosing calls, for 'rmctl txn put --fenced'
-With several locks, RM_LOCK and RM_FENCE have a line for each, in the same order (sorted by name).
+With several locks, RM_LOCK and RM_FENCE have one line per lock, both sorted by lock name.
 
-Exit codes: the command's own; 128+n if signal n ended it; 1 (or -E) somebody else has the lock;
-64 usage; 71 the system refused something; 75 no server, or one that cannot serve now; 76 the server
-speaks another protocol; 77 not allowed; 113 the lock was lost; 126, 127 the command cannot be run.
+If the server is unreachable and the lock is about to be lost, the command's process group receives
+SIGTERM one eighth of a lease before the lease expires. It receives SIGKILL at expiry, before any
+other client can acquire the lock. If rmctl itself is killed, the process group is killed
+immediately. While rmctl is suspended it cannot send signals, so only the fencing token protects
+your data. Processes that outlive the command keep running without the lock.
 
-When the lock is about to be lost, because the server cannot be reached, the command's process group
-gets SIGTERM an eighth of a lease before the end, and SIGKILL at the end, before anybody else can get
-the lock. When rmctl itself is killed, the command's process group is killed at once. While rmctl is stopped it cannot
-kill: there only the fencing token protects. What the command leaves behind when it ends goes on without the lock.";
+Exit status is that of the command, or one of:
+  1    a lock is busy (see -E)      77     permission denied
+  64   invalid arguments            113    a lock was lost
+  71   operating system error       126    the command cannot be executed
+  75   no server is available       127    the command was not found
+  76   incompatible protocol        128+N  the command was terminated by signal N";
 
-/// The treatment of the command when the lock is lost.
+/// The action to take against the command when the lock is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnLost {
-    /// SIGTERM shortly before, SIGKILL at the end
+    /// Send SIGTERM shortly before the lease expires, and SIGKILL when it expires
     Kill,
-    /// SIGTERM shortly before, and no more
+    /// Send SIGTERM shortly before the lease expires, but never SIGKILL
     Term,
-    /// A line on standard error, and no more
+    /// Only print a warning on standard error
     Notify,
 }
 
@@ -244,20 +255,20 @@ pub(crate) enum OnLost {
 pub(crate) struct HoldArgs {
     #[command(flatten)]
     pub(crate) wanted: ModeArgs,
-    /// The names of the locks, 1 to 255 bytes each. Several are taken all or none
+    /// Names of the locks, 1 to 255 bytes each. Either all locks are acquired or none
     #[arg(required = true, value_name = "NAME", value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) names: Vec<ResourceKey>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct LsArgs {
-    /// Only names that start so
+    /// List only names that start with this prefix
     pub(crate) prefix: Option<OsString>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ShowArgs {
-    /// The name of the lock, or of a resource of another type; of a semaphore also without its number
+    /// Name of the lock or other resource. A semaphore's #UNITS suffix is optional
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) name: ResourceKey,
 }
@@ -265,70 +276,74 @@ pub(crate) struct ShowArgs {
 #[derive(Args, Debug)]
 #[command(after_help = RELEASE_HELP)]
 pub(crate) struct ReleaseArgs {
-    /// Needed: those who hold it lose it
+    /// Confirm that the current holders will lose the lock (required)
     #[arg(long, required = true)]
     pub(crate) force: bool,
-    /// Without asking them: at once, and they may not know it
+    /// Do not wait for the holders to acknowledge
     #[arg(long)]
     pub(crate) now: bool,
-    /// Why: it is logged at the server, and told to the holders
+    /// Reason to record in the audit log and send to the holders
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub(crate) reason: String,
-    /// What it is: rw-lock, dlm, byte-range, semaphore (whose name ends in # and its units), or the number of a type
+    /// Resource type: rw-lock, dlm, byte-range, semaphore or a numeric type ID. Write a semaphore's
+    /// name as NAME#UNITS
     #[arg(long = "type", value_name = "TYPE", default_value = RwLockType::NAME, value_parser = parse_type)]
     pub(crate) type_id: TypeId,
-    /// Its name
+    /// Name of the lock
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
     pub(crate) name: ResourceKey,
 }
 
 const RELEASE_HELP: &str = "\
-The holders are told, lose the lock, and give it back; so two never have it. A node that does not answer keeps
-it until its lease ends, and you are told when that is.
+By default, the server notifies the holders and waits for them to return the lock, which preserves
+mutual exclusion. An unresponsive holder keeps the lock until its lease expires, and the command
+prints when that will be.
 
-With --now nobody is asked. The next one gets the lock at once, with a larger fencing token. Nothing stops the
-former holder: until its lease ends it may believe that it still has the lock, and what it writes is refused only
-by a store that checks the token.
+With --now, the next waiter gets the lock immediately, with a higher fencing token. The previous
+holder may keep running until its lease expires. Use --now only if that holder is dead or your
+storage checks fencing tokens.
 
-Exit codes: 0 nobody has it any more, as far as the server knows; 1 somebody still has; 64 usage; 75 no server, or one
-that cannot do it now; 76 the server is older than the command.";
+Exit status:
+  0   the lock is free          75  no server is available; try again later
+  1   the lock is still held    76  the server is too old for this command
+  64  invalid arguments         77  permission denied";
 
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
-    /// The name of the server
+    /// Name of the server
     #[arg(value_name = "NODE")]
     pub(crate) node: String,
-    /// How long it waits for holders, and this command for it
+    /// How long the server waits for holders, and this command waits for the server
     #[arg(long, value_name = "SPAN", default_value = "30s", value_parser = parse_span)]
     pub(crate) timeout: Duration,
-    /// Why: it is logged at the server
+    /// Reason to record in the server's audit log
     #[arg(long, value_name = "TEXT", default_value = "drain", value_parser = parse_reason)]
     pub(crate) reason: String,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DoctorArgs {
-    /// How long the rates of the clocks are compared
+    /// How long to measure the difference between clock rates
     #[arg(long, value_name = "SPAN", default_value = "3s", value_parser = parse_span)]
     pub(crate) watch: Duration,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct BenchArgs {
-    /// How long to measure in all
+    /// Total duration of the benchmark
     #[arg(long, default_value = "5", value_name = "SECS", value_parser = parse_span)]
     pub(crate) seconds: Duration,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DemoArgs {
-    /// How long to work
+    /// Duration of the demo
     #[arg(long, default_value = "10", value_name = "SECS", value_parser = parse_span)]
     pub(crate) seconds: Duration,
-    /// How many client processes, 3 at least
+    /// Number of client processes (3 to 64)
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(3..=64))]
     pub(crate) clients: u32,
-    /// For tests of the demonstration: skip the locks of the shared files, so that the verdict must be bad
+    /// Skip locking the shared files, to test that the demo detects violations
     #[arg(long, hide = true)]
     pub(crate) sabotage: bool,
 }
@@ -373,13 +388,13 @@ mod tests {
     }
 
     #[test]
-    fn the_definitions_are_sound() {
+    fn command_definition_is_valid() {
         use clap::CommandFactory;
         Rmctl::command().debug_assert();
     }
 
     #[test]
-    fn names_and_command_are_told_apart_by_two_dashes() {
+    fn double_dash_separates_names_from_command() {
         let args = lock(&["-s", "-w", "0.5", "a", "b", "--", "cmd", "-s", "--", "x"]).unwrap();
         assert!(args.wanted.shared);
         assert_eq!(args.wanted.wait, Some(Duration::from_millis(500)));
@@ -418,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_exclude_each_other_and_so_do_ways_to_wait() {
+    fn conflicting_mode_and_wait_flags_are_rejected() {
         assert!(lock(&["-s", "-x", "a", "--", "cmd"]).is_err());
         assert!(lock(&["-n", "-w", "1", "a", "--", "cmd"]).is_err());
         assert!(lock(&["-E", "256", "a", "--", "cmd"]).is_err());

@@ -11,7 +11,7 @@ use super::parse::parse_reason;
 pub(crate) struct BackupArgs {
     /// File to create
     pub(crate) file: PathBuf,
-    /// Back up only these object servers [default: all that the servers know]
+    /// Back up only these object servers [default: all known object servers]
     #[arg(long, value_name = "NAME,..", value_delimiter = ',', value_parser = parse_server)]
     pub(crate) servers: Vec<String>,
     /// Replace the file if it exists, once the new backup is complete
@@ -20,11 +20,12 @@ pub(crate) struct BackupArgs {
 }
 
 const BACKUP_HELP: &str = "\
-The servers keep running. They pause commits together for a moment (at most 2 seconds), so the
-backup has each transaction at all of its servers or at none. The file appears only when it is
+The servers keep running. They all pause commits briefly (for at most 2 seconds), so the backup
+contains each transaction either completely or not at all. The file appears only when it is
 complete, and only its owner can read it.
 
-If there are access rules, a backup needs operate, inspect, and read for every object.
+If access rules are configured, a backup needs the operate and inspect permissions, and the read
+permission for every object.
 
 Exit status:
   0   the backup is complete           75  a server is unavailable; try again later
@@ -68,13 +69,13 @@ pub(crate) struct ObjectsArgs {
 pub(crate) enum ObjectsCommand {
     /// Show the object database of each server
     Status,
-    /// Accept a server's current object database in place of the one that it had
+    /// Accept a server's current object database in place of its previous one
     #[command(after_help = ACCEPT_HELP)]
     Accept(ServerCommandArgs),
-    /// Make all object servers forget a server that was scrapped
+    /// Make all object servers forget a decommissioned server
     #[command(after_help = FORGET_HELP)]
     Forget(ServerCommandArgs),
-    /// Give the objects in a stopped server's data directory to a new server name
+    /// Reassign the objects in a stopped server's data directory to a new server name
     #[cfg(feature = "objects")]
     Rename {
         /// Current name of the server
@@ -100,17 +101,19 @@ pub(crate) struct ServerCommandArgs {
 }
 
 const ACCEPT_HELP: &str = "\
-A server suspends its objects when it finds that its database is blank, outdated, or another one
-than it had. This command accepts the loss of everything that the database lacks, and ends the
-suspension. Versions skip ahead, so that none repeats.";
+A server suspends access to its objects if it finds that its database is empty, outdated or has been
+replaced. This command accepts the loss of all data that is missing from the database, and ends the
+suspension. Object versions skip ahead, so that no version is reused.";
 
 const FORGET_HELP: &str = "\
-Stop the server and settle its transactions first ('rmctl txn settle'). Remove it from --homes as
-well, or the other servers know it again after a restart.";
+First stop the server and settle its transactions ('rmctl txn settle'). Also remove it from --homes,
+or the other servers will add it again when they restart.";
 
 fn parse_server(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > 255 || text.contains(':') {
-        return Err("the name of an object server has 1 to 255 bytes and no colon".into());
+        return Err(
+            "an object server name must be 1 to 255 bytes long and must not contain a colon".into(),
+        );
     }
     Ok(text.into())
 }

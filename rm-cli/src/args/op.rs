@@ -18,17 +18,17 @@ pub(crate) struct OpArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OpCommand {
-    /// Run a command while holding entities; refused immediately if one of them is in use
+    /// Run a command while holding entities; fails immediately if one is in use
     #[command(after_help = RUN_HELP)]
     Run(RunArgs),
     /// List the journal entries of running and unfinished operations
     Ls,
     /// Show the journal entries of one operation
     Show {
-        /// The operation's ID, as printed by a refusal or by 'rmctl op ls'
+        /// ID of the operation, as printed in an error message or by 'rmctl op ls'
         id: TransactionId,
     },
-    /// Record the operation's progress; for use in the command of 'rmctl op run --journal'
+    /// Record an operation's progress, from inside 'rmctl op run --journal'
     Phase {
         /// Name of the phase, such as prepare, commit or clean up
         name: String,
@@ -60,13 +60,14 @@ pub(crate) struct RunArgs {
     /// Wait up to this long for entities that are in use
     #[arg(short, long, value_name = "SPAN", value_parser = parse_span)]
     pub(crate) wait: Option<Duration>,
-    /// Use the journal at this object server: refuse entities of unfinished operations, and record this operation
+    /// Object server that stores the journal. The operation is recorded there, and is refused if an
+    /// unfinished operation used one of its entities
     #[arg(long, value_name = "NODE")]
     pub(crate) journal: Option<String>,
-    /// Begin although the operation with this ID did not finish
+    /// Start even though the operation with this ID did not finish
     #[arg(long, value_name = "ID")]
     pub(crate) after: Vec<TransactionId>,
-    /// Name of the operation, shown to those that it blocks
+    /// Name of the operation, shown to the operations that it blocks
     pub(crate) name: String,
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
@@ -76,16 +77,18 @@ pub(crate) struct RunArgs {
 const RUN_HELP: &str = "\
   rmctl op run --alone vol/v0 --beside cluster --limit 10m 'delete volume' -- ./delete.sh v0
 
-The command's environment has the operation's ID in RM_OP, and RM_LOCK and RM_FENCE as under
-'rmctl lock', so the command can use 'rmctl txn put --fenced'.
+The command receives the operation's ID in RM_OP. It also receives RM_LOCK and RM_FENCE, as with
+'rmctl lock', so it can use 'rmctl txn put --fenced'.
 
 With --journal, a command that fails or is killed leaves an entry for each --alone entity. The
 entry blocks later operations on that entity, with --alone or --beside. A command that succeeds,
 or that never starts, leaves no entry.
 
 All operations must use the same server, or members of one cluster (rmd --coordinator).
-Standalone servers do not know each other's operations.
+Standalone servers do not know about each other's operations.
 
-Exit codes: the command's own; 1 an entity is in use, or an earlier operation did not finish;
-75 a server is unreachable or recovering; 113 the time limit was reached, or a lock was lost;
-others as for 'rmctl lock'.";
+Exit status is that of the command, or one of:
+  1    an entity is in use, or an earlier operation did not finish
+  75   a server is unreachable or recovering
+  113  the time limit was reached, or a lock was lost
+For other values, see 'rmctl lock --help'.";

@@ -1,5 +1,5 @@
-//! The parsers of arguments: flags, names, types, reasons and spans of time. What is wrong is said in one sentence, to people and
-//! to programs.
+//! Parsers for flags and their values: names, types, reasons and durations. Each error is a single
+//! sentence, so that it fits both text and JSON output.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -19,12 +19,13 @@ use rm_types::{ByteRangeType, SemaphoreType};
 use crate::io::exit::Exit;
 use crate::io::output;
 
-/// The longest span a flag takes: a year. Longer ones are typing errors.
+/// Maximum duration that a flag accepts: one year. A longer duration is assumed to be a typo.
 const SPAN_SECS_MAX: f64 = 366.0 * 86_400.0;
-/// How often a server may be looked at: each look is a question to it and to all who have credit.
+/// The allowed polling intervals. Each poll queries the server and every node that has credit.
 const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(3_600);
 
-/// The arguments of this process, or the code to end with after help, a version or a complaint.
+/// Parses the arguments of this process. Returns the exit code as the error after printing help,
+/// the version or a usage error.
 pub(crate) fn parse<P: Parser>() -> Result<P, Exit> {
     let matches = without_empty(P::command()).try_get_matches();
     matches
@@ -32,8 +33,8 @@ pub(crate) fn parse<P: Parser>() -> Result<P, Exit> {
         .map_err(|error| refuse(&error))
 }
 
-/// The flags of a program, for which a variable with nothing in it is not set: compose files, units of systemd and CI set
-/// those that nobody filled in.
+/// Makes `command` treat empty environment variables as unset. Compose files, systemd units and CI
+/// systems often set unconfigured variables to the empty string.
 pub(crate) fn without_empty(command: Command) -> Command {
     let is_empty = |arg: &Arg| {
         let value = arg.get_env().and_then(std::env::var_os);
@@ -45,11 +46,11 @@ pub(crate) fn without_empty(command: Command) -> Command {
     })
 }
 
-/// Says what is wrong with the arguments of this process, and returns the code to end with; help and a version are
-/// printed, and nothing is wrong.
+/// Prints a clap error and returns the exit code. Clap also reports `--help` and `--version` as
+/// errors; for those, the exit code is 0.
 pub(crate) fn refuse(error: &clap::Error) -> Exit {
     if !error.use_stderr() {
-        // If nobody reads it, so be it.
+        // Ignore write errors, such as a closed pipe.
         drop(error.print());
         return Exit::OK;
     }
@@ -81,7 +82,7 @@ pub(crate) fn variable_name(flag: &str) -> String {
     format!("RM_{}", flag.to_ascii_uppercase().replace('-', "_"))
 }
 
-/// The fault, without the usage that follows it.
+/// Formats `error` as one line, without the usage text that follows it.
 pub(crate) fn in_one_line(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let text = text.strip_prefix("error: ").unwrap_or(&text);
@@ -96,12 +97,13 @@ pub(crate) fn name_of(name: OsString) -> Result<ResourceKey, BadName> {
     ResourceKey::new(&name.into_vec())
 }
 
-/// An address as it was meant: lists are written with spaces, and files from elsewhere end lines with a carriage return.
+/// Trims an address. Lists often contain spaces, and lines from Windows files end in a carriage
+/// return.
 pub(super) fn parse_address(text: &str) -> Result<String, Infallible> {
     Ok(text.trim().into())
 }
 
-/// The types that can be named; others have a number.
+/// The resource types that can be selected by name. Other types are selected by numeric ID.
 const TYPES: [(TypeId, &str); 4] = [
     (RwLockType::ID, RwLockType::NAME),
     (DlmType::ID, DlmType::NAME),
@@ -109,26 +111,26 @@ const TYPES: [(TypeId, &str); 4] = [
     (SemaphoreType::ID, SemaphoreType::NAME),
 ];
 
-/// A type, by name or number.
+/// Parses a resource type from its name or numeric ID.
 pub(crate) fn parse_type(text: &str) -> Result<TypeId, &'static str> {
     let named = TYPES.iter().find(|(_, name)| *name == text);
     let number = || text.parse().ok().map(TypeId);
     let found = named.map(|(id, _)| *id).or_else(number);
-    found.ok_or("write rw-lock, dlm, byte-range, semaphore, or the number of a type")
+    found.ok_or("expected rw-lock, dlm, byte-range, semaphore or a numeric type ID")
 }
 
-/// A type as [`parse_type`] reads it.
+/// Formats a resource type in the form that [`parse_type`] accepts.
 pub(crate) fn type_in_words(id: TypeId) -> String {
     let named = TYPES.iter().find(|(known, _)| *known == id);
     named.map_or_else(|| id.0.to_string(), |(_, name)| (*name).to_owned())
 }
 
-/// The name of a server that keeps objects, and its address.
+/// Parses `NAME=ADDRESS` into the name and address of an object server.
 #[cfg(feature = "objects")]
 pub(super) fn parse_home(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('=');
     let parts = parts.filter(|(name, _)| !name.trim().is_empty() && !name.contains(':'));
-    let (name, address) = parts.ok_or("say NAME=HOST:PORT, such as n2=10.0.0.2:7600")?;
+    let (name, address) = parts.ok_or("expected NAME=HOST:PORT, such as n2=10.0.0.2:7600")?;
     let address = address.trim();
     address
         .parse::<rm_node::Address>()
@@ -138,28 +140,30 @@ pub(super) fn parse_home(text: &str) -> Result<(String, String), String> {
 
 pub(super) fn parse_reason(text: &str) -> Result<String, String> {
     if text.trim().is_empty() {
-        return Err("say why: others will want to know".into());
+        return Err("the reason must not be empty".into());
     }
     if text.len() > REASON_BYTES_MAX {
         return Err(format!(
-            "it has {} bytes: at most {REASON_BYTES_MAX}",
+            "the reason is {} bytes long, but the limit is {REASON_BYTES_MAX}",
             text.len()
         ));
     }
     Ok(text.into())
 }
 
-/// The mode of a file, in octal: permissions alone.
+/// Parses an octal file mode. Only the permission bits are allowed.
 pub(super) fn parse_mode(text: &str) -> Result<u32, &'static str> {
     let text = text.trim();
     let mode = u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8).ok();
     mode.filter(|mode| *mode <= 0o777)
-        .ok_or("write permissions in octal, such as 600, 660 or 666")
+        .ok_or("expected permissions in octal, such as 600, 660 or 666")
 }
 
-/// A span: a number, with `ms`, `s`, `m` or `h` behind it; seconds without.
+/// Parses a duration: a number with an optional unit of `ms`, `s`, `m` or `h`. The default unit is
+/// seconds.
 pub(super) fn parse_span(text: &str) -> Result<Duration, &'static str> {
-    const WRONG: &str = "not a span of time: write such as 10, 0.5, 250ms, 15s or 2m, up to a year";
+    const WRONG: &str =
+        "expected a duration of at most one year, such as 10, 0.5, 250ms, 15s or 2m";
     let text = text.trim();
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = match &text[digits.len()..] {
@@ -171,20 +175,20 @@ pub(super) fn parse_span(text: &str) -> Result<Duration, &'static str> {
     };
     let number: f64 = digits.trim_end().parse().map_err(|_| WRONG)?;
     let seconds = number * unit;
-    // Also refuses what is no number.
+    // This also rejects NaN.
     if !(0.0..=SPAN_SECS_MAX).contains(&seconds) {
         return Err(WRONG);
     }
     Duration::try_from_secs_f64(seconds).map_err(|_| WRONG)
 }
 
-/// Reads how often something is looked at: a span within [`INTERVALS`].
+/// Parses a polling interval, which is a duration within [`INTERVALS`].
 pub(super) fn parse_interval(text: &str) -> Result<Duration, &'static str> {
     let span = parse_span(text)?;
     if INTERVALS.contains(&span) {
         Ok(span)
     } else {
-        Err("look no more often than every 50ms, and at least once an hour")
+        Err("the interval must be between 50ms and 1h")
     }
 }
 
@@ -194,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_complaint_for_programs_names_what_is_missing() {
+    fn one_line_error_names_the_offending_argument() {
         let complaint = |args: &[&str]| {
             let all = ["rmctl", "lock"].iter().chain(args);
             in_one_line(&Rmctl::try_parse_from(all).unwrap_err())
@@ -204,11 +208,11 @@ mod tests {
             "the following required arguments were not provided: <CMD>..."
         );
         let text = complaint(&["-w", "x", "a", "--", "cmd"]);
-        assert!(text.starts_with("invalid value 'x' for '--wait <SECS>': not a span"));
+        assert!(text.starts_with("invalid value 'x' for '--wait <SECS>': expected a duration"));
     }
 
     #[test]
-    fn spans_take_decimals_and_units_and_refuse_the_rest() {
+    fn durations_accept_units_and_reject_invalid_input() {
         assert_eq!(parse_span("15s"), Ok(Duration::from_secs(15)));
         assert_eq!(parse_span("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse_span("2m"), Ok(Duration::from_secs(120)));

@@ -1,4 +1,4 @@
-//! The flags of `rmd`. Each is a key of its configuration file too: see `serve/settings`.
+//! The flags of `rmd`. Each flag is also a key in the configuration file; see `rmd::settings`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,35 +15,37 @@ use super::parse::parse_home;
 use super::parse::{parse_address, parse_mode, parse_span};
 use crate::args::agent;
 
-/// A lock server that stands alone: it lends locks to clients and keeps its epoch on disk. With --coordinator etcd=.. it is
-/// one of several, each of which lends a share of all locks; when one dies, the others take over its share. With
-/// --creditor it stands in the middle of a tree: it borrows from another server what it lends. With --agent too it does so
-/// for the processes of one machine.
+/// A distributed lock server. By default it runs standalone, lends locks to clients and stores its
+/// epoch on disk. With --coordinator etcd=.. it joins a cluster, in which each member serves a
+/// share of the locks and the others take over that share if it fails. With --creditor it is a
+/// relay, which borrows locks from another server and lends them to its own clients. With
+/// --creditor and --agent it is a relay for the processes of one machine.
 #[derive(Debug, Parser)]
 #[command(name = "rmd", version, max_term_width = 100, after_help = RMD_HELP)]
 pub(crate) struct Rmd {
-    /// Read settings from this file; flags and the environment win over it
+    /// Read settings from this file. Flags and environment variables override it
     #[arg(long, env = "RM_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Print each setting and its source, check that the server could start, and exit
     #[arg(long)]
     pub(crate) check_config: bool,
-    /// The name by which people know the server [default: the name of the host]
+    /// Human-readable name of the server [default: the host name]
     #[arg(long, env = "RM_NAME")]
     pub(crate) name: Option<String>,
-    /// The addresses to listen on: host and port, where port 0 lets the system choose, or unix:PATH
+    /// Addresses to listen on: HOST:PORT or unix:PATH. Port 0 selects a free port
     #[arg(long, env = "RM_LISTEN", value_name = "ADDR,..", value_delimiter = ',', value_parser = parse_address,
           default_value = DEFAULT_ENDPOINT,
           default_value_if("agent", "true", Some(agent::own_address())))]
     pub(crate) listen: Vec<String>,
-    /// Serve the processes of this machine, over a Unix socket unless --listen says otherwise: what they are done with stays
-    /// cached here, so that the next one need not ask the cluster
+    /// Serve the processes of this machine, by default over a Unix socket. Released locks stay
+    /// cached here, so the next process does not need to contact the cluster
     #[arg(long, requires = "creditor")]
     pub(crate) agent: bool,
-    /// Who may connect to the Unix sockets, as the mode of their files
+    /// File mode of the Unix sockets, which controls who can connect
     #[arg(long, env = "RM_SOCKET_MODE", value_name = "MODE", default_value = "600", value_parser = parse_mode)]
     pub(crate) socket_mode: u32,
-    /// Borrow all that is lent from the server at these addresses, which are tried in turn; no data directory is used
+    /// Run as a relay that borrows from the server at these addresses. The addresses are tried in
+    /// order. A relay does not use a data directory
     #[arg(
         long,
         env = "RM_CREDITOR",
@@ -55,14 +57,16 @@ pub(crate) struct Rmd {
     #[cfg(feature = "etcd")]
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
-    /// Where the epoch is kept [default: $STATE_DIRECTORY, else rmd in the user's state directory]
+    /// Directory that stores the epoch [default: $STATE_DIRECTORY, or rmd in the user's state
+    /// directory]
     #[arg(long, env = "RM_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Keep objects in the data directory, which clients change in transactions: see 'rmctl txn'
+    /// Store transactional objects in the data directory (see 'rmctl txn')
     #[cfg(feature = "objects")]
     #[arg(long, conflicts_with = "creditor", help_heading = "Objects")]
     pub(crate) objects: bool,
-    /// Other servers that keep objects, by name; members of a cluster know each other without
+    /// Names and addresses of other object servers. Members of a cluster discover each other
+    /// automatically
     #[cfg(feature = "objects")]
     #[arg(
         long,
@@ -74,24 +78,26 @@ pub(crate) struct Rmd {
         help_heading = "Objects"
     )]
     pub(crate) homes: Vec<(String, String)>,
-    /// How long a client that falls silent keeps its locks
+    /// How long an unresponsive client keeps its locks
     #[arg(long, env = "RM_LEASE", value_name = "SPAN", default_value = "15s", value_parser = parse_span)]
     pub(crate) lease: Duration,
-    /// When it is told to stop: how long it waits for holders, and calls home what clients have; 0: not at all
+    /// How long to wait at shutdown for clients to return their locks. 0 disables the wait
     #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "SPAN", default_value = "5s", value_parser = parse_span)]
     pub(crate) drain_timeout: Duration,
-    /// Sleep at once after a request instead of polling 100 µs for the next: less processor time, slower answers
+    /// Sleep after each request instead of polling for 100 µs. This saves CPU time but increases
+    /// latency
     #[arg(long, env = "RM_NO_BUSY_POLL", value_parser = BoolishValueParser::new())]
     pub(crate) no_busy_poll: bool,
     #[cfg(target_os = "linux")]
     #[command(flatten)]
     pub(crate) serving: super::ServingArgs,
-    /// Who may do what: a file with [[allow]] and [[deny]] sections [default: everything is allowed to whoever can connect]
+    /// File of access rules, with [[allow]] and [[deny]] sections [default: any client that can
+    /// connect has full access]
     #[arg(long, env = "RM_RULES", value_name = "FILE", help_heading = "Security")]
     pub(crate) rules: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
-    /// Let those in whose certificates these authorities sign, and nobody else over TCP
+    /// Accept only TCP clients whose certificates are signed by a CA in this file
     #[cfg(feature = "tls")]
     #[arg(
         long,
@@ -101,14 +107,15 @@ pub(crate) struct Rmd {
         help_heading = "Security"
     )]
     pub(crate) tls_client_ca: Option<PathBuf>,
-    /// Serve a page about locks and members, metrics and health over HTTP at this address, such as 127.0.0.1:7680
+    /// Serve the status page, metrics and health checks over HTTP at this address. For example,
+    /// 127.0.0.1:7680
     #[cfg(feature = "http")]
     #[arg(long, env = "RM_HTTP", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) http: Option<String>,
     /// Log level (off, error, warn, info, debug or trace), or a filter such as info,rm_net=debug
     #[arg(long, env = "RUST_LOG", value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
-    /// How to write the log
+    /// Log format
     #[arg(
         long,
         env = "RM_LOG_FORMAT",
@@ -117,7 +124,7 @@ pub(crate) struct Rmd {
         ignore_case = true
     )]
     pub(crate) log_format: LogFormat,
-    /// Print JSON, one object a line; errors too, on standard error
+    /// Print one JSON object per line, including errors on standard error
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -142,7 +149,7 @@ impl Rmd {
         self.listen.iter().any(|it| it.starts_with("unix:"))
     }
 
-    /// Returns the address to advertise, if one is set and the server has peers to tell.
+    /// Returns the address to advertise, if one is set and the server has peers.
     #[cfg(feature = "etcd")]
     pub(crate) fn advertised(&self) -> Option<&str> {
         let has_peers = self.is_member();
@@ -155,17 +162,17 @@ impl Rmd {
 /// The format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// A line for people.
+    /// Human-readable text
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line
     Json,
 }
 
-/// The flags by which a server is a member of a cluster.
+/// The flags that make a server a member of a cluster.
 #[cfg(feature = "etcd")]
 #[derive(Args, Debug)]
 pub(crate) struct ClusterArgs {
-    /// Who keeps the list of members: standalone, where this is the only server, or etcd=HOST:PORT,..
+    /// Cluster coordinator: standalone for a single server, or etcd=HOST:PORT,.. for a cluster
     #[arg(
         long,
         env = "RM_COORDINATOR",
@@ -175,7 +182,7 @@ pub(crate) struct ClusterArgs {
         conflicts_with = "creditor"
     )]
     pub(crate) coordinator: String,
-    /// The name of the cluster, the same for all members: its keys at etcd are under /rm/NAME/
+    /// Name of the cluster, the same on all members. Its etcd keys are under /rm/NAME/
     #[arg(
         long,
         env = "RM_CLUSTER",
@@ -183,25 +190,25 @@ pub(crate) struct ClusterArgs {
         default_value = "default"
     )]
     pub(crate) cluster: String,
-    /// Where other members and clients reach this one [default: the address it listens on]
+    /// Address at which clients and other members reach this server [default: the listen address]
     #[arg(long, env = "RM_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
     pub(crate) advertise: Option<String>,
-    /// Its share of the locks, beside the others': 1 to 16
+    /// This server's share of the locks, relative to the other members (1 to 16)
     #[arg(long, env = "RM_WEIGHT", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) weight: u32,
-    /// Another prefix of the keys at etcd
+    /// Prefix of the etcd keys, in place of /rm/NAME/
     #[arg(long, env = "RM_ETCD_PREFIX", value_name = "PREFIX")]
     pub(crate) etcd_prefix: Option<String>,
-    /// Speak TLS to etcd: the file with the authorities that sign its certificates
+    /// Connect to etcd over TLS, and verify it with the CA certificates in this file
     #[arg(long, env = "RM_ETCD_CA", value_name = "FILE")]
     pub(crate) etcd_ca: Option<PathBuf>,
-    /// The certificate by which etcd knows this server
+    /// Client certificate to present to etcd
     #[arg(long, env = "RM_ETCD_CERT", value_name = "FILE", requires_all = ["etcd_ca", "etcd_key"])]
     pub(crate) etcd_cert: Option<PathBuf>,
-    /// Its key
+    /// Private key for --etcd-cert
     #[arg(long, env = "RM_ETCD_KEY", value_name = "FILE", requires = "etcd_cert")]
     pub(crate) etcd_key: Option<PathBuf>,
-    /// The user that etcd knows
+    /// User name for etcd authentication
     #[arg(
         long,
         env = "RM_ETCD_USER",
@@ -209,7 +216,7 @@ pub(crate) struct ClusterArgs {
         requires = "etcd_password_file"
     )]
     pub(crate) etcd_user: Option<String>,
-    /// The file with the password of that user, on its first line
+    /// File whose first line is the password for --etcd-user
     #[arg(
         long,
         env = "RM_ETCD_PASSWORD_FILE",
@@ -220,25 +227,32 @@ pub(crate) struct ClusterArgs {
 }
 
 const RMD_HELP: &str = "\
-It prints a line when it is ready. SIGTERM and SIGINT stop it: it refuses new requests, calls all credit
-home and waits for holders, at most for --drain-timeout; a second signal ends that wait. It prints what was
-in the way. A restart need not wait for leases if all credit had come back. SIGHUP makes it read its file again
-and take over what can change while it runs; it logs what cannot.
+The server prints one line when it is ready.
 
-Settings come from flags, then the environment, then the file of --config, in which each flag is a key:
---data-dir is data-dir, --etcd-ca is ca in the section [etcd].
+SIGTERM and SIGINT start a graceful shutdown. The server refuses new requests, recalls all credit
+and waits for holders for at most --drain-timeout. A second signal ends the wait. The server then
+prints any holders that blocked the shutdown. If all credit was returned, the next start does not
+have to wait for leases to expire.
 
-The log, on standard error, is as --log-format says, also with --json.
+SIGHUP reloads the configuration file. The server applies the settings that can change at run time,
+and logs those that require a restart.
 
-Exit codes: 0 stopped as told; 64 usage; 71 the address cannot be listened on; 73 the data directory
-cannot be used; 78 a setting makes no sense.";
+Flags override environment variables, which override the --config file. Each flag is also a key in
+that file: --data-dir is data-dir, and --etcd-ca is ca in the [etcd] section.
+
+The log goes to standard error. Its format is set by --log-format, not by --json.
+
+Exit status:
+  0   shut down on request          73  the data directory cannot be used
+  64  invalid arguments             78  invalid configuration
+  71  cannot listen on an address";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_definitions_are_sound() {
+    fn command_definition_is_valid() {
         use clap::CommandFactory;
         Rmd::command().debug_assert();
     }

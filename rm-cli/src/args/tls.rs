@@ -1,4 +1,4 @@
-//! The flags that secure connections, which `rmctl` and `rmd` have in common.
+//! The transport security flags that `rmctl` and `rmd` share.
 
 #[cfg(feature = "tls")]
 use std::path::PathBuf;
@@ -12,36 +12,39 @@ use rm_node::{TlsConfig, TlsFiles};
 use crate::io::exit::Exit;
 use crate::io::exit::Failure;
 
-/// Certificates, and whether plain text may leave the machine.
+/// TLS certificates, and whether to allow plaintext connections to other machines.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Security")]
 pub(crate) struct TlsArgs {
-    /// The certificate by which others know this process, in PEM form, with those up to its authority
+    /// PEM file with this process's certificate and any intermediate certificates
     #[cfg(feature = "tls")]
     #[arg(long, global = true, env = "RM_TLS_CERT", value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// The key of that certificate
+    /// Private key for --tls-cert
     #[cfg(feature = "tls")]
     #[arg(long, global = true, env = "RM_TLS_KEY", value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// Speak TLS to servers: the authorities that sign their certificates
+    /// Connect to servers over TLS, and verify them with the CA certificates in this file
     #[cfg(feature = "tls")]
     #[arg(long, global = true, env = "RM_TLS_CA", value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// The name in the certificates of servers [default: the host that is dialled]
+    /// Name to expect in server certificates [default: the host in the server's address]
     #[cfg(feature = "tls")]
     #[arg(long, global = true, env = "RM_TLS_SERVER_NAME", value_name = "NAME")]
     pub(crate) tls_server_name: Option<String>,
-    /// Speak plain text beyond this machine where there is no TLS: whoever is on the way can read and change it all
+    /// Allow connections to and from other machines without TLS. Anyone on the network path can
+    /// read or modify the traffic
     #[arg(long, global = true)]
     pub(crate) insecure: bool,
 }
 
 impl TlsArgs {
-    /// Returns what they come to, with the authorities of clients where there are any.
+    /// Builds the transport that these flags describe. `client_ca` is the CA file for verifying
+    /// clients, if any.
     ///
     /// # Errors
-    /// Where a file cannot be used.
+    ///
+    /// Fails if a file cannot be loaded, or if only one of the certificate and the key is set.
     #[cfg(feature = "tls")]
     pub(crate) fn transport(&self, client_ca: Option<&PathBuf>) -> Result<Transport, Failure> {
         let mut files = TlsFiles::default();
@@ -84,12 +87,13 @@ impl TlsArgs {
     }
 }
 
-/// A certificate and its key go together, whether each comes as a flag or as a variable.
+/// Returns the error for a certificate without a key, or a key without a certificate. `what` names
+/// the missing flag and its environment variable.
 #[cfg(feature = "tls")]
 fn missing(what: &str) -> Failure {
     Failure::new(
         Exit::USAGE,
-        "a certificate and its key are needed together, and there is only one of them",
+        "a TLS certificate and its key must be set together, but only one of them is set",
     )
-    .hint(format!("give {what} too, or neither"))
+    .hint(format!("also set {what}, or set neither"))
 }

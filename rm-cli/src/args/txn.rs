@@ -26,20 +26,22 @@ pub(crate) enum TxnCommand {
     /// Print a consistent snapshot of objects
     #[command(after_help = GET_HELP)]
     Get(GetArgs),
-    /// List the transactions that are under way
+    /// List the transactions that are in progress
     Ls,
-    /// Tell what became of a transaction, and what each server knows of it
+    /// Show a transaction's outcome, and its state at each server
     Show {
-        /// Its identity: 32 hexadecimal digits
+        /// ID of the transaction (32 hexadecimal digits)
         id: TransactionId,
-        /// Ask its coordinator alone, which knows best: the server that whoever made it was told of
+        /// Query only the transaction coordinator, whose answer is authoritative. This is the
+        /// server that was reported to the client that started the transaction
         #[arg(long, value_name = "NODE")]
         at: Option<String>,
     },
-    /// End a transaction whose coordinator, or one of whose participants, is gone for good
+    /// Resolve a transaction whose coordinator or participant is permanently lost
     #[command(after_help = SETTLE_HELP)]
     Settle(SettleArgs),
-    /// List, reset or raise fencing marks: the highest token that a server has seen for each lock
+    /// List, reset or raise fencing marks. A mark is the highest fencing token that a server has
+    /// seen for a lock
     #[command(after_help = MARK_HELP)]
     Mark(MarkArgs),
 }
@@ -97,21 +99,21 @@ pub(crate) struct GetArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct SettleArgs {
-    /// Its identity
+    /// ID of the transaction
     pub(crate) id: TransactionId,
-    /// A participant whose disk is lost: its coordinator waits for it no longer
+    /// Participant whose disk is lost. The transaction coordinator stops waiting for it
     #[arg(long, value_name = "HOME", conflicts_with_all = ["commit", "abort"])]
     pub(crate) gone: Option<String>,
-    /// Where nobody knows how it ended: say that it was carried out
+    /// Commit the transaction if no server knows its outcome
     #[arg(long, requires = "force")]
     pub(crate) commit: bool,
-    /// Where nobody knows how it ended: say that it was not
+    /// Abort the transaction if no server knows its outcome
     #[arg(long, requires = "force", conflicts_with = "commit")]
     pub(crate) abort: bool,
-    /// Needed with --commit, --abort and --gone: nobody can take it back
+    /// Confirm that this cannot be undone (required with --commit, --abort and --gone)
     #[arg(long)]
     pub(crate) force: bool,
-    /// Why: it is logged at the servers
+    /// Reason to record in the servers' audit logs
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub(crate) reason: String,
 }
@@ -186,12 +188,15 @@ Exit status:
   77  permission denied";
 
 const SETTLE_HELP: &str = "\
-A transaction blocks its objects, for reads too, until its coordinator reports the outcome. If the
-coordinator is only down, wait for it. If its disk is lost, this command asks all other servers: if
-one has committed, the others commit too. Otherwise find out what the transaction's client was
-told. Use --force --commit if it saw a commit, and --force --abort if it did not.
+A transaction blocks its objects, even for reads, until its coordinator reports the outcome. If the
+coordinator is only down, wait for it to restart. If its disk is lost, this command queries all
+other servers, and if one of them has committed, the others commit too. Otherwise, find out which
+result the transaction's client received. Use --force --commit if the client saw a commit, and
+--force --abort if it did not.
 
-Exit codes: 0 settled; 1 no server knows the outcome; 64 usage; 75 no server answers.";
+Exit status:
+  0   the transaction is settled     64  invalid arguments
+  1   no server knows the outcome    75  no server is available";
 
 fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
     let timeout = Some(parse_span(text)?).filter(|timeout| !timeout.is_zero());

@@ -1,4 +1,5 @@
-//! The operator's tool: locks for shells, a look into a server, a benchmark and a demonstration.
+//! The `rmctl` command-line tool: locks for shell scripts, server inspection, a benchmark and a
+//! demo.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The daemon: a standalone server.
+//! The `rmd` lock server.
 
 use std::process::ExitCode;
 

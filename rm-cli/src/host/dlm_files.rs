@@ -1,27 +1,31 @@
-//! The files by which programs learn of the kernel's lock manager: its name, its hosts, its lockspaces.
+//! An emulation of the configfs files that describe the kernel's lock manager: its cluster name,
+//! hosts and lockspaces.
 //!
-//! `lvmlockd` looks for them in `/sys/kernel/config/dlm/cluster`. The daemon keeps the same beside its socket, and `rmctl dlm
-//! exec` shows them to a program at that place.
+//! `lvmlockd` reads these files from `/sys/kernel/config/dlm/cluster`. The daemon maintains an
+//! equivalent tree next to its socket, and `rmctl dlm exec` makes that tree appear at the kernel's
+//! path.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The number of this host, as its own programs see it. All others together are the next one.
+/// The node ID of this host, as seen by local programs. The next ID represents all other hosts
+/// together.
 pub(crate) const HOST_NUMBER: i32 = 1;
 
-/// The files. They go with it.
+/// The emulated file tree, which is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Files {
     root: PathBuf,
 }
 
 impl Files {
-    /// The directory of the files of the daemon that listens at `socket`. It stands for `/sys/kernel/config`.
+    /// Returns the directory that replaces `/sys/kernel/config` for the daemon that listens on
+    /// `socket`.
     pub(crate) fn root(socket: &Path) -> PathBuf {
         socket.with_extension("config")
     }
 
-    /// Writes them anew, without lockspaces.
+    /// Creates the tree without any lockspaces, replacing an existing tree.
     pub(crate) fn create(socket: &Path, cluster: &str) -> io::Result<Self> {
         let root = Self::root(socket);
         let files = Self { root };
@@ -35,7 +39,8 @@ impl Files {
         Ok(files)
     }
 
-    /// The directory in which all is ours. Beside it there may be files of others, who chose that name before.
+    /// Returns the subdirectory that the daemon owns. The root directory may have existed before
+    /// and contain unrelated files.
     fn own(&self) -> PathBuf {
         self.root.join("dlm")
     }
@@ -48,7 +53,8 @@ impl Files {
         self.cluster().join("spaces")
     }
 
-    /// Shows a lockspace, and whether other hosts are in it.
+    /// Creates or updates the entry for a lockspace. `is_alone` is `true` if no other host has
+    /// joined it.
     pub(crate) fn show(&self, name: &str, is_alone: bool) -> io::Result<()> {
         let nodes = self.spaces().join(name).join("nodes");
         let others = nodes.join((HOST_NUMBER + 1).to_string());
@@ -60,7 +66,7 @@ impl Files {
         fs::create_dir_all(nodes.join(HOST_NUMBER.to_string()))
     }
 
-    /// Removes a lockspace.
+    /// Removes the entry for a lockspace.
     pub(crate) fn hide(&self, name: &str) -> io::Result<()> {
         ignore_absent(fs::remove_dir_all(self.spaces().join(name)))
     }
@@ -77,7 +83,7 @@ fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
 impl Drop for Files {
     fn drop(&mut self) {
         drop(fs::remove_dir_all(self.own()));
-        // It stays if it is not empty.
+        // This fails, as intended, if the directory contains other files.
         drop(fs::remove_dir(&self.root));
     }
 }
@@ -87,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lockspace_has_one_host_or_two_and_goes_when_it_is_left() {
+    fn lockspace_lists_one_or_two_hosts_until_it_is_left() {
         let dir = tempfile::tempdir().expect("a directory");
         let socket = dir.path().join("dlm.sock");
         let files = Files::create(&socket, "rm").expect("written");
@@ -104,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_have_at_that_place_stays() {
+    fn unrelated_files_in_the_root_directory_are_preserved() {
         let dir = tempfile::tempdir().expect("a directory");
         let socket = dir.path().join("app.sock");
         let theirs = dir.path().join("app.config/settings");

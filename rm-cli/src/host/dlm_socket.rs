@@ -1,4 +1,4 @@
-//! Unix sockets of sequenced packets, for a runtime of `tokio`, which knows those of streams.
+//! `SOCK_SEQPACKET` Unix sockets for tokio, which only supports stream sockets for connections.
 
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -16,10 +16,10 @@ use rustix::process::Pid;
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 
-/// Connections that wait to be accepted.
+/// Maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 128;
 
-/// A socket that programs connect to. Its file goes with it.
+/// A listener for `libdlm` programs. The socket file is removed on drop.
 #[derive(Debug)]
 pub(crate) struct DlmListener {
     socket: UnixListener,
@@ -49,18 +49,19 @@ impl DlmListener {
     }
 }
 
-/// A connection with a program. A read takes one packet, and a write makes one.
+/// A connection to a program. Each read or write transfers exactly one packet.
 #[derive(Debug)]
 pub(crate) struct PacketSocket(UnixStream);
 
 impl PacketSocket {
-    /// The process at the other end.
+    /// Returns the process ID of the peer.
     pub(crate) fn process(&self) -> io::Result<Pid> {
         let process = self.0.peer_cred()?.pid().and_then(Pid::from_raw);
-        process.ok_or_else(|| io::Error::other("the program is in another world of processes"))
+        process.ok_or_else(|| io::Error::other("the program runs in another PID namespace"))
     }
 
-    /// The next packet, as far as it has room. An empty one: the other end has closed.
+    /// Receives the next packet, truncated to the size of `room`. An empty result means that the
+    /// peer has closed the connection.
     pub(crate) async fn receive<'a>(&self, room: &'a mut [u8]) -> io::Result<&'a [u8]> {
         loop {
             self.0.readable().await?;
@@ -93,7 +94,7 @@ impl PacketSocket {
         Ok((&room[..len], origin))
     }
 
-    /// Sends a packet, and waits while the other end reads none.
+    /// Sends a packet, waiting if the socket's buffer is full.
     pub(crate) async fn send(&self, packet: &[u8]) -> io::Result<()> {
         loop {
             self.0.writable().await?;
@@ -122,7 +123,7 @@ impl PacketOrigin {
     }
 }
 
-/// A connection of a command to the daemon, for one call after the other.
+/// A blocking connection from `rmctl` to the daemon, which makes one call at a time.
 #[derive(Debug)]
 pub(crate) struct DlmCaller(OwnedFd);
 
@@ -134,7 +135,7 @@ impl DlmCaller {
         Ok(Self(socket))
     }
 
-    /// Sends a packet, and returns the answer.
+    /// Sends a packet and returns the reply.
     pub(crate) fn call<'a>(&self, packet: &[u8], room: &'a mut [u8]) -> io::Result<&'a [u8]> {
         send(&self.0, packet, SendFlags::NOSIGNAL)?;
         let len = loop {

@@ -1,8 +1,11 @@
-//! The decision when to warn, end or kill the command, which follows from how long the locks are still good.
+//! Decides when to warn, terminate or kill a command, based on the remaining validity of its locks.
 //!
-//! **Invariants.** The command is told to end an eighth of a lease before the locks are lost, and killed when they
-//! are: nobody else can have them before. Time comes in as an argument. It is asked for at least every
-//! 250 ms, whatever the runtime's timers say: those stand still while the machine sleeps.
+//! # Invariants
+//!
+//! The command receives SIGTERM one eighth of a lease before the locks are lost, and SIGKILL when
+//! they are lost. No other node can acquire the locks before then. The caller passes the time as an
+//! argument. It reads the clock at least every 250 ms instead of relying on the runtime's timers,
+//! which stop while the machine is suspended.
 //!
 //! An operation's command can also have a time limit. It gets SIGTERM at the limit, never earlier,
 //! and SIGKILL after a grace period, during which the locks are still held.
@@ -13,9 +16,9 @@ use rustix::process::Signal;
 
 use crate::args::OnLost;
 
-/// The longest time between two looks.
+/// Maximum interval between two checks.
 const LOOK_MAX: Duration = Duration::from_millis(250);
-/// The shortest: a timer is no more exact.
+/// Minimum interval between two checks, which is the timer resolution.
 const LOOK_MIN: Duration = Duration::from_millis(1);
 
 /// The state of a running command's locks.
@@ -41,14 +44,14 @@ enum LeaseHealth {
 /// The action to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WatchAction {
-    /// What the command's process group gets.
+    /// The signal to send to the command's process group.
     pub(crate) signal: Option<Signal>,
-    /// What people are told.
+    /// The message to show to the user.
     pub(crate) notice: &'static str,
 }
 
 impl LeaseWatch {
-    /// For locks under a lease of this length.
+    /// Creates a watch for locks with the given lease duration.
     pub(crate) fn new(on_lost: OnLost, lease: Duration) -> Self {
         Self {
             on_lost,
@@ -74,17 +77,19 @@ impl LeaseWatch {
         self.is_lost() && self.on_lost == OnLost::Kill
     }
 
-    /// Returns whether the locks were lost, or were about to be and the command was told to end.
+    /// Returns `true` if the locks are lost or about to be lost. Once the command has been sent a
+    /// signal, this stays `true`.
     pub(crate) fn is_lost(&self) -> bool {
         self.stage != LeaseHealth::Good
     }
 
-    /// Returns whether the locks were lost for good: nothing can change any more.
+    /// Returns `true` if the locks are permanently lost, which is the final state.
     pub(crate) fn is_over(&self) -> bool {
         self.stage == LeaseHealth::Lost
     }
 
-    /// Decides what to do now that the locks are good for `left`; `None`: for ever.
+    /// Returns the action to take, given that the locks remain valid for `left`. If `left` is
+    /// `None`, the locks never expire.
     pub(crate) fn look(&mut self, left: Option<Duration>) -> Option<WatchAction> {
         self.longest_validity = self.longest_validity.max(left.unwrap_or_default());
         let stage = match left {
@@ -93,7 +98,8 @@ impl LeaseWatch {
             _ => LeaseHealth::Good,
         };
         if stage < self.stage {
-            // The server is back. But a command that was told to end was told for good.
+            // The server is reachable again, but a signal that was already sent cannot be taken
+            // back.
             let may_go_on = self.on_lost == OnLost::Notify && self.stage != LeaseHealth::Lost;
             if may_go_on {
                 self.stage = stage;
@@ -123,24 +129,25 @@ impl LeaseWatch {
             OnLost::Notify => None,
         };
         let notice = match (self.on_lost, is_lost) {
-            _ if self.is_operation && is_lost => "the operation is over: killing the command",
+            _ if self.is_operation && is_lost => "the operation has ended: killing the command",
             _ if self.is_operation => {
-                "the operation is about to lose a lock: telling the command to end"
+                "the operation is about to lose a lock: terminating the command"
             }
             (OnLost::Kill, true) => "the lock is lost: killing the command",
-            (OnLost::Term, true) => "the lock is lost: the command was told to end",
-            (OnLost::Notify, true) => "the lock is lost: the command goes on without it",
+            (OnLost::Term, true) => "the lock is lost: the command was sent SIGTERM",
+            (OnLost::Notify, true) => "the lock is lost: the command keeps running without it",
             (OnLost::Kill | OnLost::Term, false) => {
-                "the server does not answer and the lock is about to be lost: telling the command to end"
+                "the server is not responding and the lock is about to be lost: terminating \
+                 the command"
             }
             (OnLost::Notify, false) => {
-                "the server does not answer and the lock is about to be lost"
+                "the server is not responding and the lock is about to be lost"
             }
         };
         WatchAction { signal, notice }
     }
 
-    /// The time to wait before the next look.
+    /// Returns how long to wait before the next check.
     pub(crate) fn pause(&self, left: Option<Duration>) -> Duration {
         let left = left.unwrap_or(LOOK_MAX);
         let to_next = match self.stage {
@@ -162,7 +169,7 @@ impl LeaseWatch {
         let (term, kill) = self.limits()?;
         let (signal, notice) = if elapsed >= term && self.stage == LeaseHealth::Good {
             self.stage = LeaseHealth::AboutToBeLost;
-            let notice = "the time limit is reached: telling the command to end";
+            let notice = "the time limit is reached: terminating the command";
             (Signal::TERM, notice)
         } else if elapsed >= kill && self.stage == LeaseHealth::AboutToBeLost {
             self.stage = LeaseHealth::Lost;
@@ -208,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_gets_term_an_eighth_before_the_end_and_kill_at_the_end_each_once() {
+    fn command_gets_one_term_before_expiry_and_one_kill_at_expiry() {
         let mut watch = renewed(OnLost::Kill);
         assert_eq!(signal(&mut watch, secs(1.1)), None);
         assert!(!watch.is_lost());
@@ -220,20 +227,20 @@ mod tests {
     }
 
     #[test]
-    fn a_command_whose_lock_is_found_lost_is_killed_at_once() {
+    fn command_is_killed_immediately_if_lock_is_already_lost() {
         let mut watch = renewed(OnLost::Kill);
         assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::KILL));
     }
 
     #[test]
-    fn with_term_nothing_is_killed() {
+    fn term_policy_never_sends_kill() {
         let mut watch = renewed(OnLost::Term);
         assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
         assert_eq!(signal(&mut watch, secs(0.0)), Some(Signal::TERM));
     }
 
     #[test]
-    fn with_notify_people_are_told_and_a_server_that_comes_back_in_time_is_forgiven() {
+    fn notify_policy_only_warns_and_recovers_if_server_returns_in_time() {
         let mut watch = renewed(OnLost::Notify);
         assert_eq!(
             watch.look(secs(0.5)).map(|action| action.signal),
@@ -247,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_was_told_to_end_counts_as_lost_even_if_the_server_comes_back() {
+    fn lock_counts_as_lost_after_term_even_if_server_returns() {
         let mut watch = renewed(OnLost::Kill);
         assert_eq!(signal(&mut watch, secs(0.5)), Some(Signal::TERM));
         assert_eq!(watch.look(secs(8.0)), None);
@@ -269,14 +276,14 @@ mod tests {
     }
 
     #[test]
-    fn locks_without_a_lease_are_good_for_ever() {
+    fn locks_without_a_lease_never_expire() {
         let mut watch = renewed(OnLost::Kill);
         assert_eq!(watch.look(None), None);
         assert!(!watch.is_lost());
     }
 
     #[test]
-    fn the_next_look_is_when_something_is_due_and_never_later_than_250_ms() {
+    fn next_check_is_at_next_deadline_or_within_250_ms() {
         let mut watch = renewed(OnLost::Kill);
         assert_eq!(watch.pause(secs(8.0)), LOOK_MAX);
         assert_eq!(watch.pause(secs(1.1)), Duration::from_millis(100));

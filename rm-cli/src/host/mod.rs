@@ -1,4 +1,5 @@
-//! Local mechanisms that both programs use: lease supervision, and the socket and files of `libdlm`.
+//! Local mechanisms that both programs use: lease supervision, and the socket and files of
+//! `libdlm`.
 
 #[cfg(target_os = "linux")]
 pub(crate) mod dlm_files;

@@ -1,11 +1,12 @@
-//! Backslash escapes, by which scripts pass arbitrary bytes in arguments, variables and lines.
+//! Backslash escapes, which let scripts pass arbitrary bytes in arguments, variables and lines of
+//! text.
 
 use std::fmt::Write as _;
 
 use super::output::is_unseen;
 
-/// Encodes `bytes` as one word of printable text. Spaces, backslashes, invisible characters, invalid
-/// UTF-8 and the ASCII characters in `separators` become `\xNN`.
+/// Encodes `bytes` as one word of printable text. Spaces, backslashes, invisible characters,
+/// invalid UTF-8 and the ASCII characters in `separators` become `\xNN`.
 pub(crate) fn escape(bytes: &[u8], separators: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let push_hex = |text: &mut String, bytes: &[u8]| {

@@ -1,6 +1,7 @@
-//! Exit codes, and failures as sentences that say what to do.
+//! Exit codes, and failures with an error message and a hint.
 //!
-//! The codes are those of `sysexits.h`, which `flock` uses too, and the shell's for commands.
+//! Like `flock`, the programs use the codes from `sysexits.h`. Failures to run a command use the
+//! shell's codes.
 
 use std::process::ExitCode;
 use std::{fmt, io};
@@ -14,36 +15,36 @@ use rm_rwlock::AcquireError;
 pub(crate) struct Exit(pub(crate) u8);
 
 impl Exit {
-    /// All went well.
+    /// Success.
     pub(crate) const OK: Self = Self(0);
-    /// The check failed: the demonstration saw a violation.
+    /// The demo detected a violation.
     pub(crate) const VIOLATED: Self = Self(1);
-    /// It was not done, or not whole: somebody was in the way.
+    /// The action was blocked, and was not completed or only partly completed.
     pub(crate) const NOT_DONE: Self = Self(1);
-    /// The arguments make no sense.
+    /// The arguments are invalid.
     pub(crate) const USAGE: Self = Self(64);
-    /// The system refused something: a port, a process, a terminal.
+    /// An operating system call failed, for example for a port, a process or a terminal.
     pub(crate) const SYSTEM: Self = Self(71);
     /// The data directory cannot be used.
     pub(crate) const DATA_DIR: Self = Self(73);
-    /// No server, or none that can serve now. Trying again later may help.
+    /// No server is reachable or able to serve the request. Retrying later may help.
     pub(crate) const UNAVAILABLE: Self = Self(75);
-    /// The server speaks another protocol. Trying again does not help.
+    /// The server uses an incompatible protocol. Retrying does not help.
     pub(crate) const PROTOCOL: Self = Self(76);
-    /// Not allowed.
+    /// Permission was denied.
     pub(crate) const DENIED: Self = Self(77);
-    /// The configuration cannot be used.
+    /// The configuration is invalid.
     pub(crate) const CONFIG: Self = Self(78);
     /// The lock was lost, or was about to be, while the command ran.
     pub(crate) const LOST: Self = Self(113);
-    /// Whether it was done is not known.
+    /// The outcome is unknown.
     pub(crate) const UNKNOWN: Self = Self(114);
-    /// The command was found and could not be run.
+    /// The command was found but could not be executed.
     pub(crate) const NOT_EXECUTABLE: Self = Self(126);
     /// The command was not found.
     pub(crate) const NOT_FOUND: Self = Self(127);
 
-    /// Ended by a signal, as shells report it: 128 + n.
+    /// Returns the code that shells use for termination by a signal: 128 plus the signal number.
     pub(crate) fn signalled(signal: i32) -> Self {
         Self(u8::try_from(signal).map_or(u8::MAX, |signal| 128_u8.saturating_add(signal)))
     }
@@ -55,7 +56,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// The failure of a command: what happened, what to do about it, and the exit code.
+/// A failed command's error message, suggested remedy and exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
@@ -77,17 +78,19 @@ impl Failure {
         self
     }
 
-    /// The system refused something.
+    /// Creates a failure from an operating system error. `what` describes the failed operation.
     pub(crate) fn system(what: &str, error: &io::Error) -> Self {
         Self::new(Exit::SYSTEM, format_args!("{what}: {error}"))
     }
 
-    /// The lock named `name` was not had; `conflict` is the code for a lock that others have.
+    /// Creates a failure for the lock `name`, which could not be acquired. `conflict` is the exit
+    /// code to use if other requests blocked it.
     pub(crate) fn acquire(name: &str, error: &AcquireError, conflict: Exit) -> Self {
         Self::not_had(&format!("lock '{name}'"), error, conflict)
     }
 
-    /// The same of what is called `what`: a word for its type, and its name.
+    /// Like [`acquire`](Self::acquire), but for any resource. `what` consists of the resource's
+    /// type and name.
     pub(crate) fn not_had(what: &str, error: &AcquireError, conflict: Exit) -> Self {
         let of_lock = |exit| Self::new(exit, format_args!("{what}: {error}"));
         match error {
@@ -95,18 +98,21 @@ impl Failure {
             AcquireError::Busy { .. }
             | AcquireError::Timeout { .. }
             | AcquireError::WouldDeadlock { .. } => of_lock(conflict).hint(
-                "'rmctl show' with the lock's name tells who holds it and who waits; \
-                     'rmctl status', whether the server has just started and lends nothing yet",
+                "run 'rmctl show' with the lock's name to see its holders and waiters, or \
+                 'rmctl status' to check whether the server has just started and is not \
+                 granting locks yet",
             ),
             AcquireError::NotAllowed { .. } => of_lock(Exit::DENIED).hint(
-                "ask whoever runs the server for a rule that allows it, or use another certificate or user",
+                "ask the server's administrator for a rule that allows this, or use another \
+                 certificate or user",
             ),
-            AcquireError::Mismatch { .. } => of_lock(Exit::UNAVAILABLE)
-                .hint("give 'rmctl' and the server the same version and the same types"),
+            AcquireError::Mismatch { .. } => of_lock(Exit::UNAVAILABLE).hint(
+                "use the same version and the same resource types for 'rmctl' and the server",
+            ),
             AcquireError::Refused => of_lock(Exit::UNAVAILABLE)
-                .hint("the server has reached a limit: look at 'rmctl status', try again later"),
+                .hint("the server has reached a limit: check 'rmctl status' and try again later"),
             AcquireError::SessionLost(_) => {
-                of_lock(Exit::UNAVAILABLE).hint("the connection to the server broke: try again")
+                of_lock(Exit::UNAVAILABLE).hint("the connection to the server was lost: try again")
             }
             _ => of_lock(Exit::UNAVAILABLE),
         }
@@ -134,7 +140,8 @@ impl From<ConnectError> for Failure {
         let failure = Self::new(exit, &error);
         match &error {
             ConnectError::Unreachable { .. } => failure.hint(
-                "start a server with 'rmd', or name a running one with --endpoints or RM_ENDPOINTS",
+                "start a server with 'rmd', or specify a running one with --endpoints or \
+                 RM_ENDPOINTS",
             ),
             _ => failure,
         }
@@ -181,13 +188,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signal_becomes_128_and_its_number() {
+    fn signal_exit_code_is_128_plus_signal_number() {
         assert_eq!(Exit::signalled(9), Exit(137));
         assert_eq!(Exit::signalled(15), Exit(143));
     }
 
     #[test]
-    fn each_way_not_to_get_a_lock_has_its_code() {
+    fn acquire_errors_map_to_exit_codes() {
         let code = |error: AcquireError| Failure::acquire("n", &error, Exit(42)).exit;
         let busy = AcquireError::Busy { holders: vec![] };
         let late = AcquireError::Timeout {
@@ -207,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_client_learns_whether_to_try_again() {
+    fn refusal_exit_code_shows_whether_to_retry() {
         let code = |code| {
             let refused = ConnectError::Refused {
                 endpoint: "e".into(),
@@ -222,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_system_denies_is_no_reason_to_try_again() {
+    fn os_permission_errors_map_to_denied() {
         let (endpoint, why) = (String::from("e"), String::from("w"));
         let socket = ConnectError::SocketDenied {
             endpoint: endpoint.clone(),
@@ -235,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_not_to_start_has_its_code() {
+    fn start_errors_map_to_exit_codes() {
         let refused = || io::Error::from(io::ErrorKind::AddrInUse);
         let code = |error: StartError| Failure::from(error).exit;
         let listen = StartError::Listen {

@@ -1,6 +1,6 @@
-//! The output of the programs: text for people, or JSON for programs, one object a line.
+//! Program output: human-readable text, or one JSON object per line.
 //!
-//! A reader that closes the pipe early (`rmctl ls | head`) has seen enough: that is no error.
+//! It is not an error if the reader closes the pipe early, as in `rmctl ls | head`.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -12,37 +12,38 @@ use serde::Serialize;
 
 use super::exit::{Exit, Failure};
 
-/// Styles, for terminals: [`line`] and [`complain`] strip them where there is none, or where `NO_COLOR` is set.
+/// Terminal styles. [`line`] and [`complain`] strip them if the stream is not a terminal or
+/// `NO_COLOR` is set.
 pub(crate) const GOOD: &str = "\u{1b}[1;32m";
 pub(crate) const BAD: &str = "\u{1b}[1;31m";
 pub(crate) const PLAIN: &str = "\u{1b}[0m";
 
-/// The manner of printing.
+/// The output mode.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
     is_json: bool,
-    /// Notices are not printed: something else has the terminal.
+    /// Suppresses notices, because a full-screen view is using the terminal.
     is_quiet: bool,
 }
 
-/// An error as JSON.
+/// An error.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct ErrorLine<'a> {
-    /// What happened.
+    /// The error message.
     error: &'a str,
-    /// What to do about it; null where the error says so.
+    /// The suggested remedy, or null if there is none apart from the error message.
     hint: Option<&'a str>,
 }
 
-/// A notice about what is going on, as JSON.
+/// An informational message.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct NoticeLine<'a> {
-    /// What is going on, or what to think of when reading the result.
+    /// A progress report, or a caveat about the result.
     notice: &'a str,
 }
 
 impl Output {
-    /// `json`: whether `--json` was given.
+    /// Creates the output mode. `json` is `true` if `--json` was given.
     pub(crate) const fn new(json: bool) -> Self {
         Self {
             is_json: json,
@@ -50,7 +51,7 @@ impl Output {
         }
     }
 
-    /// The same without notices, for who draws on the terminal.
+    /// Returns a copy that suppresses notices, for commands that draw on the terminal.
     pub(crate) const fn quiet(self) -> Self {
         Self {
             is_quiet: true,
@@ -58,12 +59,12 @@ impl Output {
         }
     }
 
-    /// Returns whether JSON is wanted.
+    /// Returns `true` if the output is JSON.
     pub(crate) const fn is_json(self) -> bool {
         self.is_json
     }
 
-    /// Prints `text`, or `object` where JSON is wanted.
+    /// Prints `object` in JSON mode, and the result of `text` otherwise.
     pub(crate) fn print<T: Serialize>(
         self,
         object: &T,
@@ -76,7 +77,7 @@ impl Output {
         }
     }
 
-    /// A line about what is going on, to standard error: text, or `{"notice": ..}`.
+    /// Prints an informational message to standard error, as text or as `{"notice": ..}`.
     pub(crate) fn notice(self, program: &str, text: &str) {
         if self.is_quiet {
             return;
@@ -103,7 +104,7 @@ impl Output {
         }
     }
 
-    /// The exit code of the program, after the report of a failure.
+    /// Reports the failure, if any, and returns the program's exit code.
     pub(crate) fn finish(self, program: &str, done: Result<Exit, Failure>) -> ExitCode {
         let exit = done.unwrap_or_else(|failure| {
             self.fail(program, &failure);
@@ -113,12 +114,13 @@ impl Output {
     }
 }
 
-/// An object as one line of JSON.
+/// Serializes `object` as one line of JSON.
 pub(crate) fn json<T: Serialize>(object: &T) -> String {
-    serde_json::to_string(object).expect("our own structs have string keys and no failing parts")
+    serde_json::to_string(object).expect("output types have string keys and always serialize")
 }
 
-/// A line on standard output, at once. Styles are stripped where nobody can see them.
+/// Writes a line to standard output and flushes it. Styles are stripped unless the output is a
+/// terminal.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
     let mut out = anstream::stdout();
     let written = writeln!(out, "{text}").and_then(|()| out.flush());
@@ -130,12 +132,15 @@ pub(crate) fn line(text: &str) -> Result<(), Failure> {
     }
 }
 
-/// A line on standard error. If nobody can hear it, there is nobody to tell.
+/// Writes a line to standard error. Write errors are ignored, because there is nowhere to report
+/// them.
 pub(crate) fn complain(text: &str) {
     drop(writeln!(anstream::stderr(), "{text}"));
 }
 
-/// A name for people and for JSON: readable bytes as they are, the others as `\xNN`.
+/// Formats a name for text or JSON output. Printable UTF-8 without backslashes is unchanged. In any
+/// other name, backslashes and all bytes other than printable ASCII are escaped, for example as
+/// `\xNN`.
 pub(crate) fn readable(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if !text.chars().any(is_unseen) && !text.contains('\\') => text.into(),
@@ -143,8 +148,9 @@ pub(crate) fn readable(name: &[u8]) -> String {
     }
 }
 
-/// Returns whether a character is not seen, or changes how others are: control characters, those of format (Unicode's category Cf,
-/// such as the direction of writing and joiners of no width), and separators of lines and paragraphs.
+/// Returns `true` if `character` is invisible or changes how other characters are displayed. This
+/// covers control characters, line and paragraph separators, and format characters (Unicode
+/// category Cf) such as bidirectional controls and zero-width joiners.
 pub(crate) const fn is_unseen(character: char) -> bool {
     matches!(
         character,
@@ -172,8 +178,8 @@ pub(crate) const fn is_unseen(character: char) -> bool {
     )
 }
 
-/// Text that a stranger chose, such as a label: without what is not seen, and control characters, which a terminal would
-/// obey.
+/// Escapes invisible and control characters in untrusted text, such as a label, so that the text
+/// cannot control the terminal.
 pub(crate) fn tame(text: &str) -> String {
     let mut tamed = String::with_capacity(text.len());
     for character in text.chars() {
@@ -186,7 +192,8 @@ pub(crate) fn tame(text: &str) -> String {
     tamed
 }
 
-/// A mode after "holds it" or "waits": a verb, or one of the six modes by its letters.
+/// Formats a mode to follow "holds it" or "waits": for example "to read", or "in PW" for a six-mode
+/// lock.
 pub(crate) fn mode_in_words(mode: &str) -> String {
     let mode = tame(mode);
     if mode.chars().all(|letter| letter.is_ascii_uppercase()) {
@@ -196,16 +203,16 @@ pub(crate) fn mode_in_words(mode: &str) -> String {
     }
 }
 
-/// The bytes of a name in hexadecimal.
+/// Formats a name as hexadecimal bytes.
 pub(crate) fn hex(name: &[u8]) -> String {
     let mut text = String::with_capacity(2 * name.len());
     for byte in name {
-        write!(text, "{byte:02x}").expect("a string takes everything");
+        write!(text, "{byte:02x}").expect("writing to a string cannot fail");
     }
     text
 }
 
-/// A span for people: two significant parts at most.
+/// Formats a duration for display, using at most two units.
 pub(crate) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
     match seconds {
@@ -218,24 +225,25 @@ pub(crate) fn span(span: Duration) -> String {
     }
 }
 
-/// Milliseconds for JSON.
+/// Converts a duration to milliseconds for JSON output, saturating on overflow.
 pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Rows in columns, each as wide as its widest cell; the last is not padded.
+/// Formats rows as a table. Each column is as wide as its widest cell, and the last column is not
+/// padded.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let mut columns = Columns::default();
     columns.fit(rows);
     columns.table(rows)
 }
 
-/// The widths of columns, for a table that is written in parts.
+/// The column widths of a table that is printed in several parts.
 #[derive(Debug, Default)]
 pub(crate) struct Columns(Vec<usize>);
 
 impl Columns {
-    /// Makes room for these rows.
+    /// Widens the columns to fit `rows`.
     pub(crate) fn fit(&mut self, rows: &[Vec<String>]) {
         for row in rows {
             self.0.resize(self.0.len().max(row.len()), 0);
@@ -245,7 +253,7 @@ impl Columns {
         }
     }
 
-    /// Rows for which there is room.
+    /// Formats `rows`, which must already have been passed to `fit`.
     pub(crate) fn table(&self, rows: &[Vec<String>]) -> String {
         let mut text = String::new();
         for (index, row) in rows.iter().enumerate() {
@@ -254,13 +262,13 @@ impl Columns {
             }
             for (column, (cell, width)) in row.iter().zip(&self.0).enumerate() {
                 let is_last = column + 1 == row.len();
-                // The formatter takes no wider ones.
+                // The formatter does not accept widths above `u16::MAX`.
                 let pad = if is_last {
                     0
                 } else {
                     (width + 2).min(usize::from(u16::MAX))
                 };
-                write!(text, "{cell:<pad$}").expect("a string takes everything");
+                write!(text, "{cell:<pad$}").expect("writing to a string cannot fail");
             }
         }
         text
@@ -280,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_cannot_drive_the_terminal() {
+    fn label_cannot_inject_terminal_escapes() {
         assert_eq!(tame("ok \u{1b}[2Jgone"), "ok \\u{1b}[2Jgone");
         assert_eq!(
             tame("a\u{202e}b\u{200b}\u{2028}"),
@@ -290,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_short() {
+    fn durations_are_formatted_compactly() {
         assert_eq!(span(Duration::from_micros(7)), "7 us");
         assert_eq!(span(Duration::from_millis(7)), "7 ms");
         assert_eq!(span(Duration::from_millis(7_700)), "7.7 s");

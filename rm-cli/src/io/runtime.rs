@@ -4,12 +4,12 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::exit::Failure;
 
-/// A runtime for a command that waits more than it works: it starts no threads.
+/// Creates a single-threaded runtime, for commands that mostly wait.
 pub(crate) fn one_thread() -> Result<Runtime, Failure> {
     start(Builder::new_current_thread())
 }
 
-/// A runtime with a thread for each core.
+/// Creates a runtime with one thread per core.
 pub(crate) fn threads() -> Result<Runtime, Failure> {
     start(Builder::new_multi_thread())
 }

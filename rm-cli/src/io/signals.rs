@@ -1,4 +1,4 @@
-//! Signals that somebody sends to the programs.
+//! Signal handling.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -7,20 +7,22 @@ use nix::sys::signal::SigSet;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The signals by which people and systems ask a program to end.
+/// The signals that ask a program to terminate.
 pub(crate) const ENDING: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
 
-/// Signals, one after another.
+/// A stream of received signals.
 #[derive(Debug)]
 pub(crate) struct Signals {
     streams: Vec<(Signal, tokio::signal::unix::Signal)>,
 }
 
 impl Signals {
-    /// Listens for `wanted` from here on, except those that were ignored when the program started.
+    /// Starts listening for the `wanted` signals, except those that were ignored when the program
+    /// started.
     ///
-    /// Whoever started it with a signal ignored (`nohup`, a script's `&`) meant that, for its children too; and a
-    /// signal that is listened for would be back at its default in a child.
+    /// A parent that ignores a signal (`nohup`, or `&` in a script) intends that to apply to this
+    /// program's children too. Installing a handler would reset the signal to its default action in
+    /// those children.
     pub(crate) fn listen(wanted: &[Signal]) -> io::Result<Self> {
         let ignored = ignored_mask();
         let is_heard = |signal: &Signal| ignored >> (signal.as_raw() - 1) & 1 == 0;
@@ -28,7 +30,8 @@ impl Signals {
         Self::listen_even_if_ignored(&heard)
     }
 
-    /// Listens for `wanted` however the program was started.
+    /// Starts listening for the `wanted` signals, even if they were ignored when the program
+    /// started.
     ///
     /// The signals are unblocked in the calling thread, because a process inherits the signal mask
     /// of the thread that started it. One thread that accepts a signal is enough to receive it.
@@ -39,12 +42,13 @@ impl Signals {
             streams.push((wanted, signal(SignalKind::from_raw(wanted.as_raw()))?));
             mask.add(wanted.as_raw().try_into()?);
         }
-        // After the handlers are installed, because a pending signal is delivered immediately.
+        // Unblock only after the handlers are installed, because a pending signal is delivered
+        // immediately.
         mask.thread_unblock()?;
         Ok(Self { streams })
     }
 
-    /// The next one. Cancel safe.
+    /// Waits for the next signal. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -59,7 +63,8 @@ impl Signals {
     }
 }
 
-/// The signals that the process ignores: bit `n - 1` for signal `n`. None where the system does not tell.
+/// Returns the mask of ignored signals, in which bit `n - 1` stands for signal `n`. Returns 0 if
+/// the system does not report the mask.
 fn ignored_mask() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     parse_ignored(&status).unwrap_or(0)
@@ -77,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mask_of_ignored_signals_is_read_as_linux_writes_it() {
+    fn ignored_signal_mask_is_parsed_from_proc_status() {
         let status = "Name:\trmctl\nSigIgn:\t0000000000001001\nSigCgt:\t0\n";
         assert_eq!(parse_ignored(status), Some(0x1001));
         assert_eq!(parse_ignored("Name:\trmctl\n"), None);

@@ -1,4 +1,5 @@
-//! Files of text that people write: settings, rules. One that is too large was meant for somebody else.
+//! Reads hand-written text files, such as settings and access rules. An oversized file is assumed
+//! to be the wrong file.
 
 use std::fmt::Display;
 use std::io::Read as _;
@@ -6,13 +7,15 @@ use std::path::Path;
 
 use super::exit::{Exit, Failure};
 
-/// The most bytes of such a file.
+/// Maximum size of a text file, in bytes.
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// All of it. `what` is in it, and `hint` says how to name another.
+/// Reads the whole file. In error messages, `what` describes the contents and `hint` explains how
+/// to specify another file.
 ///
 /// # Errors
-/// Where it cannot be read, is no text, or is too large.
+///
+/// Fails if the file cannot be read, is not valid UTF-8 or is too large.
 pub(crate) fn read(path: &Path, what: &str, hint: &str) -> Result<String, Failure> {
     let unreadable = |error: &dyn Display| {
         let error = format_args!("cannot read the {what} in {}: {error}", path.display());
@@ -23,7 +26,7 @@ pub(crate) fn read(path: &Path, what: &str, hint: &str) -> Result<String, Failur
     let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
     if read.map_err(|error| unreadable(&error))? as u64 > FILE_BYTES_MAX {
         return Err(unreadable(&format_args!(
-            "it has more than {FILE_BYTES_MAX} bytes"
+            "the file is larger than {FILE_BYTES_MAX} bytes"
         )));
     }
     String::from_utf8(bytes).map_err(|error| {
@@ -31,7 +34,9 @@ pub(crate) fn read(path: &Path, what: &str, hint: &str) -> Result<String, Failur
             .iter()
             .filter(|byte| **byte == b'\n')
             .count();
-        unreadable(&format_args!("line {line} is not in the encoding UTF-8"))
-            .hint("save it as UTF-8: editors offer that beside the name, and PowerShell with -Encoding utf8")
+        unreadable(&format_args!("line {line} is not valid UTF-8")).hint(
+            "save the file as UTF-8: select the encoding in your editor, or use -Encoding \
+             utf8 in PowerShell",
+        )
     })
 }

@@ -1,4 +1,4 @@
-//! A client for one command.
+//! Connects the client that a command uses.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -15,23 +15,24 @@ use crate::args::ModeArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 
-/// Who does not want to wait for a lock still waits so long for a server.
+/// Minimum connection timeout, which applies even if the command does not wait for locks.
 const CONNECT_LEAST: Duration = Duration::from_secs(1);
-/// And so long at most.
+/// Maximum connection timeout.
 const CONNECT_MOST: Duration = Duration::from_secs(5);
 
-/// After so long without a session, the servers are asked for the reason.
+/// How long to wait for a session before querying the servers for the cause of the delay.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
-/// That takes no longer.
+/// Timeout for that query.
 const LOOK_MAX: Duration = Duration::from_secs(1);
 
-/// Connects to the first of `endpoints` that answers, under a name of its own.
+/// Connects to the first of `endpoints` that responds, using `name` as the node name.
 pub(crate) async fn connect_as(endpoints: &[String], name: String) -> Result<Client, Failure> {
     let quiet = Output::new(false).quiet();
     connect(builder(endpoints)?.name(name), endpoints, quiet).await
 }
 
-/// The same, for as long as the locks may be waited for. Where that takes a moment, people are told why.
+/// Connects with a timeout derived from the lock wait in `wanted`. If connecting is slow, prints a
+/// notice with the reason.
 ///
 /// A cluster that was reset admits no clients for a while, but is certain to return. Connecting is
 /// then repeated for the whole time that the command may wait.
@@ -60,7 +61,8 @@ pub(crate) async fn connect_for(
     }
 }
 
-/// A suspended server opens no session, but tells operators why.
+/// Connects the client. If that is slow, also asks the server for the cause, because a suspended
+/// server opens no sessions but still answers operator queries.
 async fn connect(
     builder: ClientBuilder,
     endpoints: &[String],
@@ -82,28 +84,29 @@ async fn connect(
         },
         found = &mut looking => {
             if let Some(why) = found.as_ref().map_or_else(|failure| Some(&failure.error), Option::as_ref) {
-                output.notice("rmctl", &format!("trying again for some seconds: {why}"));
+                output.notice("rmctl", &format!("retrying for a few seconds: {why}"));
             }
             (connecting.await, found)
         }
     };
     match (connected, found) {
         (Err(error), Ok(Some(why))) if !is_for_good(&error) => {
-            let hint = "'rmctl doctor' tells what is wrong; once that is mended, the server lends again by itself";
+            let hint = "run 'rmctl doctor' to find the cause; once it is fixed, the server resumes \
+             automatically";
             Err(Failure::new(Exit::UNAVAILABLE, why).hint(hint))
         }
         (Err(ConnectError::Unreachable { last, .. }), _) if has_answered.get() => {
             let error =
-                format_args!("the server is running, but opened no session in time: {last}");
+                format_args!("the server is running, but did not open a session in time: {last}");
             let hint =
-                "it may be joining its cluster: try again in a few seconds, or ask 'rmctl doctor'";
+                "it may be joining its cluster: try again in a few seconds, or run 'rmctl doctor'";
             Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint))
         }
         (connected, _) => Ok(connected?),
     }
 }
 
-/// Returns whether trying again is of no use.
+/// Returns `true` if the error is permanent, so that retrying cannot help.
 fn is_for_good(error: &ConnectError) -> bool {
     !matches!(error, ConnectError::Unreachable { .. }) && !error.may_pass()
 }

@@ -1,4 +1,4 @@
-//! One server, for commands that ask or order each server by itself.
+//! Operator connections, for commands that send queries or commands to individual servers.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use super::endpoints::transport;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::tame;
 
-/// A server answers within so long.
+/// Timeout for a server's response.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(3);
-/// So often an order is passed on: more would be a ring.
+/// Maximum number of servers to try when a command is redirected. More redirects indicate a loop.
 const HOPS_MAX: usize = 4;
 
 /// Connects to one server.
@@ -21,7 +21,7 @@ pub(crate) async fn open(address: &str) -> Result<Operator, Failure> {
     Ok(Operator::connect_over(transport(), address, PATIENCE).await?)
 }
 
-/// Connects to the first that answers.
+/// Connects to the first of `addresses` that responds, and returns that address too.
 pub(crate) async fn open_first(addresses: &[String]) -> Result<(String, Operator), Failure> {
     let mut last = None;
     for address in addresses {
@@ -33,7 +33,7 @@ pub(crate) async fn open_first(addresses: &[String]) -> Result<(String, Operator
     Err(last.unwrap_or_else(|| Failure::new(Exit::USAGE, "no address was given")))
 }
 
-/// The cluster as one server sees it.
+/// Returns the server's view of its cluster.
 pub(crate) async fn members(operator: &mut Operator) -> Result<MembersView, Failure> {
     match operator.ask(Query::Members).await? {
         Answer::Members(view) => Ok(*view),
@@ -41,8 +41,8 @@ pub(crate) async fn members(operator: &mut Operator) -> Result<MembersView, Fail
     }
 }
 
-/// Gives an order to the first server that answers, and where that names another one, to that one. Returns what became
-/// of it, and the address where that was.
+/// Sends a command to the first server that responds, and follows redirects to other servers.
+/// Returns the outcome and the address of the server that executed the command.
 pub(crate) async fn order(
     addresses: &[String],
     action: Action,
@@ -65,7 +65,7 @@ pub(crate) async fn order(
                 operator = open(&next).await.map_err(|failure| {
                     let node = tame(&node);
                     failure.hint(format!(
-                        "{node} at {next} has to be told, and does not answer"
+                        "the command must be sent to {node} at {next}, which is not responding"
                     ))
                 })?;
                 address = next;
@@ -73,27 +73,27 @@ pub(crate) async fn order(
             Outcome::Refused { text } => {
                 return Err(Failure::new(Exit::UNAVAILABLE, tame(&text)));
             }
-            // The second is said as an error.
+            // `NotAllowed` is not expected here, because the operator connection reports it as an
+            // error.
             Outcome::Unknown | Outcome::NotAllowed { .. } => return Err(not_understood()),
             outcome @ (Outcome::Draining | Outcome::Released { .. }) => {
                 return Ok((outcome, address));
             }
         }
     }
-    let error = "the servers pass the order on to each other: their views differ at the moment";
+    let error = "the servers keep redirecting the command to each other, because their views currently differ";
     Err(Failure::new(Exit::UNAVAILABLE, error).hint("try again in a few seconds"))
 }
 
-/// The failure where an answer is none to what was asked.
+/// Returns the failure for a response that does not match the query.
 pub(crate) fn not_understood() -> Failure {
-    Failure::new(
-        Exit::PROTOCOL,
-        "the server does not understand the question",
+    Failure::new(Exit::PROTOCOL, "the server does not understand the query").hint(
+        "the server may be older than rmctl: compare 'rmctl --version' with the version in \
+     'rmctl status'",
     )
-    .hint("'rmctl --version' and 'rmctl status' tell the versions: the server's may be older")
 }
 
-/// The name of the one who gives the orders: user and host.
+/// Returns `user@host`, which identifies the sender of a command.
 fn me() -> String {
     let user = ["USER", "LOGNAME"]
         .into_iter()

@@ -1,4 +1,4 @@
-//! The endpoints of a command, and the transport by which it reaches them.
+//! The endpoints that a command connects to, and the transport that it uses.
 
 use std::sync::OnceLock;
 
@@ -8,23 +8,25 @@ use rm_node::{Address, Transport};
 use crate::args::agent;
 use crate::io::exit::{Exit, Failure};
 
-/// How this process makes connections: its flags say so once, before there are any.
+/// The transport for all connections of this process. It is set once from the flags, before the
+/// first connection.
 static TRANSPORT: OnceLock<Transport> = OnceLock::new();
 
-/// All connections of this process are made like that.
+/// Sets the transport for all connections of this process.
 pub(crate) fn set_transport(transport: Transport) {
-    // The second of two would be that of another process.
+    // This is called once per process, so a second value can be ignored.
     let _ = TRANSPORT.set(transport);
 }
 
-/// Returns how connections are made: in plain text on this machine, unless said otherwise.
+/// Returns the transport. The default allows only plaintext connections within this machine.
 pub(crate) fn transport() -> &'static Transport {
     TRANSPORT.get_or_init(Transport::default)
 }
 
-/// The addresses that were given; else that of the agent of this machine, or where a server is when nobody says otherwise.
+/// Returns the given addresses. If there are none, returns the address of this machine's agent, or
+/// the default server address if there is no agent.
 pub(crate) fn addresses(endpoints: &[String]) -> Result<Vec<String>, Failure> {
-    // An empty one stands for none, as where RM_ENDPOINTS is set to nothing.
+    // Skip empty entries, which occur if `RM_ENDPOINTS` is set to the empty string.
     let mut addresses = Vec::new();
     for endpoint in endpoints.iter().filter(|endpoint| !endpoint.is_empty()) {
         is_address(endpoint)?;
@@ -36,11 +38,13 @@ pub(crate) fn addresses(endpoints: &[String]) -> Result<Vec<String>, Failure> {
     Ok(addresses)
 }
 
-/// Refuses what is no address: that is a typing error, and no reason to try for seconds.
+/// Checks the syntax of an address, so that a typo fails immediately instead of after seconds of
+/// retries.
 fn is_address(endpoint: &str) -> Result<(), Failure> {
     endpoint.parse::<Address>().map(drop).map_err(|error| {
         Failure::new(Exit::USAGE, error).hint(format!(
-            "give --endpoints or RM_ENDPOINTS host and port, such as {DEFAULT_ENDPOINT}, or unix: and a path"
+            "set --endpoints or RM_ENDPOINTS to HOST:PORT, such as {DEFAULT_ENDPOINT}, or to \
+             unix:PATH"
         ))
     })
 }
@@ -50,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_address_is_a_usage_error_that_says_what_to_write() {
+    fn invalid_address_is_a_usage_error_with_a_hint() {
         for wrong in ["foo", "foo:", ":7600", "foo:http", "foo:70000"] {
             let failure = is_address(wrong).expect_err(wrong);
             assert_eq!(failure.exit, Exit::USAGE);

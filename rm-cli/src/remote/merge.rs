@@ -1,6 +1,7 @@
-//! A merge of what several servers list: one list in the order that each of them has, by type and then by name.
+//! Merges the resource lists of several servers into one list, sorted by type and then by name like
+//! each input.
 //!
-//! No more than a page of each server is kept.
+//! At most one page per server is buffered.
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::Summary;
@@ -8,7 +9,7 @@ use rm_core::inspect::Summary;
 use super::pages::{Inspector, Pages};
 use crate::io::exit::Failure;
 
-/// The lists of several servers, read as one.
+/// A merged stream of several servers' resource lists.
 #[derive(Debug)]
 pub(crate) struct Merge<'a, A>(Vec<ServerList<'a, A>>);
 
@@ -17,12 +18,12 @@ pub(crate) struct Merge<'a, A>(Vec<ServerList<'a, A>>);
 struct ServerList<'a, A> {
     server: &'a mut A,
     pages: Pages,
-    /// Listed, and not handed on.
+    /// Entries that have been fetched but not yet returned.
     ahead: Vec<Summary>,
 }
 
 impl<'a, A: Inspector> Merge<'a, A> {
-    /// Begins with the first resource of these servers whose name starts with `prefix`.
+    /// Creates a merge of the resources on `servers` whose names start with `prefix`.
     pub(crate) fn new(servers: impl Iterator<Item = &'a mut A>, prefix: &[u8]) -> Self {
         let list = |server| ServerList {
             server,
@@ -32,7 +33,8 @@ impl<'a, A: Inspector> Merge<'a, A> {
         Self(servers.map(list).collect())
     }
 
-    /// Returns the resources that come next; none after the end. One that moves may be known to two servers, and is there once.
+    /// Returns the next batch of resources, or an empty batch at the end. A resource that is
+    /// migrating may be listed by two servers, but is returned only once.
     pub(crate) async fn next(&mut self) -> Result<Vec<Summary>, Failure> {
         for list in &mut self.0 {
             while list.ahead.is_empty()
@@ -41,7 +43,7 @@ impl<'a, A: Inspector> Merge<'a, A> {
                 list.ahead = page;
             }
         }
-        // Up to here nobody has anything that is not ahead.
+        // Every server's entries up to the smallest of the last buffered entries have been fetched.
         let last = self.0.iter().filter_map(|list| list.ahead.last());
         let Some(last) = last.min_by_key(|last| place(last)).cloned() else {
             return Ok(Vec::new());
@@ -58,7 +60,7 @@ impl<'a, A: Inspector> Merge<'a, A> {
         Ok(next)
     }
 
-    /// Returns what is known of those that come after that.
+    /// Returns the entries that have been fetched but not yet returned.
     pub(crate) fn ahead(&self) -> impl Iterator<Item = &Summary> {
         self.0.iter().flat_map(|list| &list.ahead)
     }
@@ -75,7 +77,7 @@ mod tests {
     use super::*;
     use rm_node::error::InspectError;
 
-    /// A server that has these, and tells two at a time.
+    /// A mock server that lists these resources in pages of two.
     struct Lists(Vec<(u32, &'static str)>);
 
     impl Inspector for Lists {
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_lists_of_all_servers_become_one_in_order_and_each_resource_is_there_once() {
+    async fn merged_list_is_sorted_and_has_no_duplicates() {
         let mut servers = [
             Lists(vec![(1, "a"), (1, "d"), (1, "e"), (1, "f"), (2, "a")]),
             Lists(vec![]),
@@ -112,7 +114,7 @@ mod tests {
         let mut merge = Merge::new(servers.iter_mut(), b"");
         let mut merged = Vec::new();
         loop {
-            let next = merge.next().await.expect("all answer");
+            let next = merge.next().await.expect("all servers respond");
             if next.is_empty() {
                 break;
             }

@@ -1,7 +1,7 @@
-//! Recognition of servers that predate counters and six-mode locks.
+//! Detects servers that predate counters and six-mode locks.
 //!
-//! Such a server refuses an unknown resource type without a reason, exactly as it refuses a request
-//! beyond its limits. Only its status tells the two cases apart.
+//! Such a server refuses an unknown resource type without giving a reason, exactly as it refuses a
+//! request that exceeds its limits. Only its status distinguishes the two cases.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ const MARKER: &str = "grants";
 /// Maximum time that the query adds to a refusal.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs `command`. If it uses `feature` and is refused by a server that is too old for that, the
-/// failure says so, with an exit code that does not invite a retry.
+/// Runs `command`. If the command uses `feature` and is refused by a server that predates it,
+/// returns a failure that explains this, with an exit code that discourages retries.
 pub(crate) async fn explain(
     endpoints: &[String],
     feature: Option<&str>,

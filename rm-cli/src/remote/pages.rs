@@ -1,7 +1,7 @@
-//! The list of a server's resources, read a page at a time; and those of a certain name, of whatever type.
+//! Paged listing of a server's resources, and lookup of a name across all resource types.
 //!
-//! A server lists by type, then by name. It is not trusted to come to an end: a page that brings nothing is the last
-//! one, and no more than [`TYPES_MAX`] types are looked through for a name.
+//! A server lists resources by type and then by name. A faulty server might never end its list, so
+//! an empty page counts as the last page, and a lookup searches at most [`TYPES_MAX`] types.
 
 use rm_core::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
 use rm_core::inspect::{Answer, LIST_MAX, Query, Summary};
@@ -13,12 +13,12 @@ use rm_types::SemaphoreType;
 use super::contact::not_understood;
 use crate::io::exit::Failure;
 
-/// The most types that are looked through for a name.
+/// Maximum number of resource types to search for a name.
 const TYPES_MAX: usize = 256;
 
-/// A connection over which a server can be asked.
+/// A connection that can query a server.
 pub(crate) trait Inspector {
-    /// Asks something.
+    /// Sends a query and returns the response.
     async fn ask(&mut self, query: Query) -> Result<Answer, InspectError>;
 }
 
@@ -34,7 +34,7 @@ impl Inspector for &Client {
     }
 }
 
-/// The list, a page at a time.
+/// A cursor over the pages of a server's resource list.
 #[derive(Debug)]
 pub(crate) struct Pages {
     prefix: Vec<u8>,
@@ -43,7 +43,7 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    /// All resources whose name starts with `prefix`.
+    /// Creates a cursor over all resources whose names start with `prefix`.
     pub(crate) const fn new(prefix: Vec<u8>) -> Self {
         Self {
             prefix,
@@ -52,7 +52,7 @@ impl Pages {
         }
     }
 
-    /// The next page; `None` after the last.
+    /// Fetches the next page. Returns `None` after the last page.
     pub(crate) async fn next(
         &mut self,
         server: &mut impl Inspector,
@@ -69,13 +69,15 @@ impl Pages {
         self.after = resources
             .last()
             .map(|last| (last.type_id, last.key.clone()));
-        // A server that says "more" after an empty page would keep us here for ever.
+        // Stop at an empty page even if `more` is set, or a faulty server could cause an endless
+        // loop.
         self.is_done = !more || resources.is_empty();
         Ok(Some(resources))
     }
 }
 
-/// All that is called `name`: of every type the resource of that name, and semaphores of any number of units.
+/// Returns the resources of any type that are named `name`, including semaphores with any number of
+/// units.
 pub(crate) async fn called(
     server: &mut impl Inspector,
     name: &ResourceKey,
@@ -83,7 +85,8 @@ pub(crate) async fn called(
     let mut found = Vec::new();
     let mut after = None;
     for _ in 0..TYPES_MAX {
-        // A name comes before all others that begin with it. So the first of a type tells.
+        // A name sorts before all other names that it is a prefix of, so only the first entry of
+        // each type can match.
         let query = Query::List {
             prefix: name.as_bytes().to_vec(),
             after,
@@ -102,7 +105,7 @@ pub(crate) async fn called(
     Ok(found)
 }
 
-/// Semaphores called `name`, whose resources have the number of units behind it.
+/// Returns the semaphores named `name`. Their resource keys have the form `name#units`.
 async fn semaphores(
     server: &mut impl Inspector,
     name: &ResourceKey,
@@ -115,7 +118,7 @@ async fn semaphores(
     }
     let units_at = prefix.len();
     let mut pages = Pages {
-        // From the end of the type before on.
+        // Start after the last possible name of the preceding type.
         after: Some((TypeId(SemaphoreType::ID.0 - 1), last_name())),
         ..Pages::new(prefix)
     };
@@ -142,7 +145,7 @@ async fn list(server: &mut impl Inspector, query: Query) -> Result<(Vec<Summary>
     }
 }
 
-/// No name comes after it.
+/// Returns the name that sorts after all other names.
 fn last_name() -> ResourceKey {
-    ResourceKey::new(&[0xff; NAME_BYTES_MAX]).expect("as long as a name may be")
+    ResourceKey::new(&[0xff; NAME_BYTES_MAX]).expect("the name has exactly the maximum length")
 }

@@ -1,10 +1,11 @@
-//! All servers that a question about locks concerns, however the first one was found.
+//! Connections to all servers that a query about locks involves, starting from any one server.
 //!
-//! A server that stands alone is the only one. Of a cluster each member is asked, since each knows the locks that it is the
-//! root of and no others. A server in the middle of a tree knows what is below it, so its creditor is asked instead,
-//! which asks it in turn.
+//! A standalone server is queried alone. In a cluster every member is queried, because each member
+//! knows only the locks that it is the root of. A relay knows only its own subtree, so the query
+//! goes to its creditor instead, which queries the relay in turn.
 //!
-//! A member that does not answer is told of, and the others are asked: half an answer is better than none at night.
+//! An unresponsive member is reported and the others are still queried, because a partial result is
+//! more useful than none during an incident.
 
 use std::sync::Arc;
 
@@ -27,44 +28,44 @@ use crate::args::agent;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, span, tame};
 
-/// So many creditors are gone up to: more would be a ring.
+/// Maximum number of creditors to follow up the tree. A longer chain indicates a cycle.
 const HOPS_MAX: usize = 8;
 
-/// Resources in order, and whether there are more.
+/// A sorted page of resources, and whether more follow.
 #[cfg(feature = "http")]
 type Listed = (Vec<Summary>, bool);
 
-/// A sentence that the state of a server adds to its answers.
+/// A warning about a server's state that qualifies its responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caveat {
-    /// It lends nothing, whoever has what.
+    /// The server grants nothing, regardless of who holds the lock.
     Closed(String),
-    /// It does not know all that was lent.
+    /// The server has just started or taken over, and does not yet know about all earlier loans.
     Anew(String),
 }
 
-/// Connections to all of them.
+/// Connections to all servers that a query involves.
 #[derive(Debug)]
 pub(crate) struct Servers {
     view: Option<Arc<View>>,
     all: Vec<ServerConnection>,
-    /// The creditors of a server in the middle of a tree, where none of them answers.
+    /// The addresses of a relay's creditors, if none of them responds.
     silent_above: Option<String>,
-    /// The caveat of a server in the middle of a tree by way of which these were found.
+    /// The caveat of a relay through which these servers were discovered.
     on_the_way: Option<Caveat>,
 }
 
-/// A connection to one of them.
+/// A connection to one server.
 #[derive(Debug)]
 pub(crate) struct ServerConnection {
     pub(crate) name: String,
-    /// Its registration in the view; 0: it has none.
+    /// The server's registration in the view, or 0 if it has none.
     reg: u64,
     pub(crate) asked: AskedServer,
 }
 
 impl Servers {
-    /// Connects to all of them, from the first of `endpoints` that answers.
+    /// Discovers and connects to all servers, starting from the first of `endpoints` that responds.
     pub(crate) async fn open(endpoints: &[String], output: Output) -> Result<Self, Failure> {
         let mut known = addresses(endpoints)?;
         let mut on_the_way = None;
@@ -93,7 +94,7 @@ impl Servers {
                 Err(failure) => output.notice(
                     "rmctl",
                     &format!(
-                        "member {} at {} does not answer, so its locks are not told of: {}",
+                        "member {} at {} is not responding, so its locks are not shown: {}",
                         tame(&name),
                         tame(&member.address),
                         failure.error
@@ -104,8 +105,9 @@ impl Servers {
         Ok(servers)
     }
 
-    /// The server itself, and the other members of its cluster, which it asks over the sessions that it has with them anyway.
-    /// With the names of those that do not answer, or may not tell it.
+    /// Returns connections to `node` itself and to the other members of its cluster, which are
+    /// queried over the node's existing sessions. Also returns the names of the members that did
+    /// not respond or denied the query.
     #[cfg(feature = "http")]
     pub(crate) async fn of_node(node: &Node, members: &MembersView) -> (Self, Vec<String>) {
         let own = ServerConnection {
@@ -128,7 +130,7 @@ impl Servers {
                 reg: member.reg,
                 asked: AskedServer::Member(node.clone(), member.id()),
             };
-            // All at once: one that hangs is waited for, but not one after the other.
+            // Query concurrently, so that the timeouts of unresponsive members do not add up.
             questions.spawn(async move {
                 let answer = server.asked.ask(Query::Members).await;
                 (answer.is_ok(), server)
@@ -145,7 +147,8 @@ impl Servers {
         (servers, silent)
     }
 
-    /// Returns what all of them list after that name, in order, and whether there is more.
+    /// Runs a list query on all servers. Returns at most `limit` resources in sorted order, and
+    /// whether more follow.
     #[cfg(feature = "http")]
     pub(crate) async fn list(&mut self, query: &Query, limit: usize) -> Result<Listed, Failure> {
         let (mut all, mut more) = (Vec::new(), false);
@@ -162,14 +165,14 @@ impl Servers {
             }
         }
         all.sort_by(|one, other| (one.type_id, &one.key).cmp(&(other.type_id, &other.key)));
-        // One that moves may be known to two.
+        // A resource that is migrating may be listed by two servers.
         all.dedup_by(|one, other| (one.type_id, &one.key) == (other.type_id, &other.key));
         more |= all.len() > limit;
         all.truncate(limit);
         Ok((all, more))
     }
 
-    /// None at all.
+    /// Returns an empty set of servers.
     #[cfg(test)]
     pub(crate) const fn none() -> Self {
         Self {
@@ -180,7 +183,7 @@ impl Servers {
         }
     }
 
-    /// Returns whether the servers are no longer those of the view by which these were found.
+    /// Returns `true` if the view has changed since these servers were discovered.
     pub(crate) async fn is_stale(&mut self) -> Result<bool, Failure> {
         let now = match self.all[0].asked.ask(Query::Members).await {
             Ok(Answer::Members(members)) => members.view,
@@ -192,16 +195,18 @@ impl Servers {
         Ok(epoch(now.as_deref()) != epoch(self.view.as_deref()))
     }
 
-    /// Returns whether somebody did not answer when these were found.
+    /// Returns `true` if a server did not respond during discovery.
     pub(crate) fn is_partial(&self) -> bool {
         let members = self.view.as_ref().map_or(0, |view| view.members().len());
         self.silent_above.is_some() || self.all.len() < members
     }
 
-    /// Returns why `name`, of one of those types, may be held without anybody here telling of it: its root does not answer, or has
-    /// started anew and does not know yet. In sentences; none where all is known.
+    /// Returns the reasons why `name`, as any of `types`, could be held even though no server
+    /// reports it. For example, its root may be unresponsive, or may have restarted and not yet
+    /// know all loans. Each reason is a sentence. The list is empty if the information is complete.
     ///
-    /// Whoever may not look at servers is not told how they are, and has no such doubts.
+    /// A caller without permission to inspect servers cannot see their state, and so gets no
+    /// reasons that depend on it.
     pub(crate) async fn doubts(
         &mut self,
         types: &[TypeId],
@@ -209,7 +214,9 @@ impl Servers {
     ) -> Result<Vec<String>, Failure> {
         let mut doubts = Vec::new();
         if let Some(above) = &self.silent_above {
-            doubts.push(format!("{above}, which lends it, does not answer"));
+            doubts.push(format!(
+                "{above}, which serves this lock, is not responding"
+            ));
         }
         let regs: Vec<u64> = self.all.iter().map(|server| server.reg).collect();
         let (places, silent) = roots(self.view.as_deref(), &regs, types, name);
@@ -224,8 +231,9 @@ impl Servers {
             };
             if !members.grace.is_zero() || members.standing == Standing::Gathering {
                 doubts.push(format!(
-                    "{}, which lends it, has just started, or taken over from another: for another {} it may be held \
-                     without its knowing",
+                    "{}, which serves this lock, has just started or taken over from another \
+                     server: for another {}, the lock may have holders that the server does \
+                     not know about",
                     server.name,
                     span(members.grace)
                 ));
@@ -235,12 +243,12 @@ impl Servers {
         Ok(doubts)
     }
 
-    /// Each by itself.
+    /// Returns an iterator over the individual connections.
     pub(crate) fn each(&mut self) -> impl Iterator<Item = &mut ServerConnection> {
         self.all.iter_mut()
     }
 
-    /// All that is called `name`, of whatever type.
+    /// Returns the resources of any type that are named `name`.
     pub(crate) async fn called(&mut self, name: &ResourceKey) -> Result<Vec<Summary>, Failure> {
         let mut found: Vec<Summary> = Vec::new();
         for server in &mut self.all {
@@ -257,7 +265,7 @@ impl Servers {
         Ok(found)
     }
 
-    /// One resource as its root sees it, if anything is known of it.
+    /// Returns the root's view of a resource, or `None` if the root has no state for it.
     pub(crate) async fn show(
         &mut self,
         type_id: TypeId,
@@ -274,17 +282,17 @@ impl Servers {
         }
     }
 
-    /// Returns what is called `name`, of every type.
+    /// Returns the views of the resources of any type that are named `name`.
     pub(crate) async fn views(&mut self, name: &ResourceKey) -> Result<Vec<ResourceView>, Failure> {
         let mut views = Vec::new();
         for Summary { type_id, key, .. } in self.called(name).await? {
-            // It may have been let go of since it was listed.
+            // The resource may have been released since it was listed.
             views.extend(self.show(type_id, &key).await?);
         }
         Ok(views)
     }
 
-    /// Returns what goes on at each of them. One that does not know the question is left out.
+    /// Returns the activity of each server. Servers that do not support the query are omitted.
     pub(crate) async fn top(&mut self, prefix: &[u8], limit: u32) -> Result<Vec<TopView>, Failure> {
         let mut views = Vec::new();
         for server in &mut self.all {
@@ -298,7 +306,7 @@ impl Servers {
         Ok(views)
     }
 
-    /// Returns how each of them is.
+    /// Returns the status of each server.
     pub(crate) async fn statuses(&mut self) -> Result<Vec<StatusView>, Failure> {
         let mut statuses = Vec::new();
         for server in &mut self.all {
@@ -310,7 +318,8 @@ impl Servers {
         Ok(statuses)
     }
 
-    /// Says of each that lends nothing, or has started anew and does not know yet what was lent before, that it is so.
+    /// Prints a notice for each server that grants nothing, or that has restarted and does not yet
+    /// know about all earlier loans.
     pub(crate) async fn warn_of_caveats(&mut self, output: Output) {
         let mut caveats: Vec<_> = self.on_the_way.clone().into_iter().collect();
         for server in &mut self.all {
@@ -321,7 +330,7 @@ impl Servers {
         }
     }
 
-    /// Returns what the state of those by way of which `name` is lent has to do with it, if anything.
+    /// Returns the caveat, if any, of the relays and the root through which `name` is lent.
     pub(crate) async fn caveat_of(
         &mut self,
         type_id: TypeId,
@@ -336,7 +345,7 @@ impl Servers {
         }
     }
 
-    /// Says goodbye to all.
+    /// Closes all connections.
     pub(crate) async fn close(self) {
         for server in self.all {
             server.asked.close().await;
@@ -356,19 +365,19 @@ impl Servers {
         let reg = root.reg;
         let found = self.all.iter_mut().find(|server| server.reg == reg);
         found.ok_or_else(|| {
-            let error = format_args!("{}, which lends it, does not answer", tame(&name));
+            let error = format_args!("{}, which serves this lock, is not responding", tame(&name));
             Failure::new(Exit::UNAVAILABLE, error)
-                .hint("'rmctl members' tells who is there; try again in a few seconds")
+                .hint("run 'rmctl members' to list the members, and try again in a few seconds")
         })
     }
 }
 
 impl ServerConnection {
-    /// Returns what its state adds to its answers, if anything.
+    /// Returns the caveat for this server's current state, if any.
     async fn caveat(&mut self) -> Option<Caveat> {
         match self.asked.ask(Query::Members).await {
             Ok(Answer::Members(members)) => caveat(&members),
-            // Nothing is said then: what was asked for has been answered.
+            // Omit the caveat on errors, because the main query has already succeeded.
             _ => None,
         }
     }
@@ -376,26 +385,26 @@ impl ServerConnection {
 
 fn caveat(members: &MembersView) -> Option<Caveat> {
     let name = tame(&members.node);
-    // Of a member that leaves, others take over what it lends.
+    // A departing cluster member needs no caveat, because the other members take over its locks.
     let is_leaving = members.standing == Standing::Leaving && members.role != NodeRole::Member;
     if let Some(text) = suspension(members) {
         return Some(Caveat::Closed(text));
     }
     if is_leaving {
         return Some(Caveat::Closed(format!(
-            "server {name} is leaving, and lends nothing new: the one that is started in its place will"
+            "server {name} is shutting down and grants no new locks: its replacement will grant them"
         )));
     }
     (!members.grace.is_zero()).then(|| {
         Caveat::Anew(format!(
-            "server {name} has just started, or taken over from another: for another {} locks that it does not \
-             show may still be held",
+            "server {name} has just started or taken over from another server: for another \
+             {}, locks that it does not show may still be held",
             span(members.grace)
         ))
     })
 }
 
-/// Says that a server is suspended, and why, if it is.
+/// Returns a message with the reason if the server is suspended.
 fn suspension(members: &MembersView) -> Option<String> {
     let coordinator = &members.coordinator;
     let why = match (members.standing, members.role) {
@@ -404,7 +413,7 @@ fn suspension(members: &MembersView) -> Option<String> {
         }
         (Standing::Suspended, _) if coordinator.last_error.is_empty() => {
             format!(
-                "{} does not confirm that it is a member",
+                "{} has not confirmed its membership",
                 tame(&coordinator.kind)
             )
         }
@@ -413,11 +422,12 @@ fn suspension(members: &MembersView) -> Option<String> {
     };
     let name = tame(&members.node);
     Some(format!(
-        "server {name} is suspended and lends nothing: {why}"
+        "server {name} is suspended and grants no locks: {why}"
     ))
 }
 
-/// Says that the first of these servers that answers is suspended, and why, if it is. Fails where none answers.
+/// Queries the first server that responds, and returns a message with the reason if it is
+/// suspended. Fails if no server responds.
 pub(crate) async fn find_suspension(addresses: &[String]) -> Result<Option<String>, Failure> {
     let (_, mut operator) = contact::open_first(addresses).await?;
     let members = contact::members(&mut operator).await;
@@ -425,8 +435,8 @@ pub(crate) async fn find_suspension(addresses: &[String]) -> Result<Option<Strin
     Ok(members.ok().as_ref().and_then(suspension))
 }
 
-/// Returns where among the servers with those registrations those are that lend `name`, of one of those types; of those that are
-/// not among them it says so.
+/// Finds the roots of `name` for each of `types`. Returns the indexes in `regs` of the connected
+/// roots, and a message for each root that is not connected.
 fn roots(
     view: Option<&View>,
     regs: &[u64],
@@ -439,14 +449,14 @@ fn roots(
     let (mut places, mut silent) = (Vec::new(), Vec::new());
     for &type_id in types {
         let Some(root) = view.root(type_id, name) else {
-            silent.push("no member lends it at the moment".into());
+            silent.push("no member currently serves this lock".into());
             continue;
         };
         match regs.iter().position(|reg| *reg == root.reg) {
             Some(place) => places.push(place),
             None => {
                 let name = String::from_utf8_lossy(&root.name);
-                silent.push(format!("{name}, which lends it, does not answer"));
+                silent.push(format!("{name}, which serves this lock, is not responding"));
             }
         }
     }
@@ -457,7 +467,8 @@ fn roots(
     (places, silent)
 }
 
-/// The cluster as a server sees it. Who may look at locks and not at servers is not told, and asks that one alone.
+/// Returns the server's view of its cluster. A caller that may inspect locks but not servers gets
+/// an empty view, and so queries only this server.
 async fn look_around(operator: &mut Operator) -> Result<MembersView, Failure> {
     match contact::members(operator).await {
         Err(failure) if failure.exit == Exit::DENIED => Ok(MembersView {
@@ -468,8 +479,8 @@ async fn look_around(operator: &mut Operator) -> Result<MembersView, Failure> {
     }
 }
 
-/// The addresses to go to for what servers keep, and nobody in the middle of a tree does: past the agent of this machine, if that is
-/// what nobody has said otherwise about.
+/// Returns the addresses to use for data that servers store and relays do not. If no endpoint was
+/// given and this machine has an agent, these are the addresses of the server above the agent.
 pub(crate) async fn past_agent(endpoints: &[String]) -> Result<Vec<String>, Failure> {
     let mut known = addresses(endpoints)?;
     if endpoints.iter().all(String::is_empty) && agent::found().is_some() {
@@ -480,8 +491,9 @@ pub(crate) async fn past_agent(endpoints: &[String]) -> Result<Vec<String>, Fail
     Ok(known)
 }
 
-/// The first server that answers, or the one at the top of the tree in which it is in the middle; and the creditors that
-/// are above that one and do not answer.
+/// Connects to the first server that responds and, if it is a relay, follows its creditors to the
+/// top of the tree. Returns the last server reached, its view, and the addresses of its creditors
+/// if they did not respond.
 async fn look_up(
     known: &mut Vec<String>,
     on_the_way: &mut Option<Caveat>,
@@ -504,8 +516,8 @@ async fn look_up(
             }
             Err(failure) => {
                 let text = format!(
-                    "{} is in the middle of a tree, and its creditor does not answer, so only what is below it is told \
-                     of: {}",
+                    "{} is a relay and its creditor is not responding, so only the relay's \
+                     own clients are shown: {}",
                     tame(&members.node),
                     failure.error
                 );
@@ -527,7 +539,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_whose_root_does_not_answer_is_in_doubt_and_the_others_are_not() {
+    fn only_names_with_an_unresponsive_root_are_in_doubt() {
         let member = |name: &str, reg| Member {
             name: name.as_bytes().into(),
             reg,

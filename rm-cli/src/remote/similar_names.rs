@@ -7,19 +7,19 @@ use super::servers::Servers;
 use crate::io::exit::Failure;
 use crate::io::output::{Output, readable};
 
-/// Says which name may have been meant, where nothing is called `name`.
+/// Prints a suggestion for a similar name. Call this if no resource is named `name`.
 pub(crate) async fn notice_similar(servers: &mut Servers, name: &ResourceKey, output: Output) {
-    // Without an answer there is no guess: what was asked for has been answered.
+    // Omit the suggestion on errors, because the main query has already succeeded.
     if let Ok(Some(similar)) = similar(servers, name).await {
         output.notice("rmctl", &format!("did you mean {similar}?"));
     }
 }
 
-/// The name in use that is most like `name`, if one is.
+/// Returns the name in use that is most similar to `name`, if any is similar enough.
 async fn similar(servers: &mut Servers, name: &ResourceKey) -> Result<Option<String>, Failure> {
     let wanted = readable(name.as_bytes());
     let most = (wanted.chars().count() / 4).clamp(1, 4);
-    // Who mistypes the first letter gets no guess: the server lists by what names begin with.
+    // Servers list names by prefix, so a typo in the first byte gets no suggestion.
     let prefix = name.as_bytes()[..1].to_vec();
     let mut best: Option<(usize, String)> = None;
     for server in servers.each() {

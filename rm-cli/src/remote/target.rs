@@ -1,5 +1,5 @@
-//! A server that is asked: over a connection of an operator's; or by another member of its cluster, which has a session with it
-//! anyway, and by itself.
+//! The target of a query: a server behind an operator connection, another cluster member behind an
+//! existing session, or the local server.
 
 use rm_core::inspect::{Answer, Query};
 #[cfg(feature = "http")]
@@ -15,14 +15,14 @@ use rm_node::node::Node;
 use super::contact;
 use super::pages::Inspector;
 
-/// One of them.
+/// A server that can be queried.
 #[derive(Debug)]
 pub(crate) enum AskedServer {
     Operators(Box<Operator>),
-    /// The server asks itself.
+    /// The local server.
     #[cfg(feature = "http")]
     Own(Node),
-    /// The server asks that other member.
+    /// Another member, queried through the local server.
     #[cfg(feature = "http")]
     Member(Node, RootId),
 }
@@ -35,7 +35,8 @@ impl AskedServer {
                 let Err(InspectError::Unavailable) = asked else {
                     return asked;
                 };
-                // The server gives up who is silent for long, as while a pager keeps this process waiting.
+                // The server closes idle connections, for example while this process is blocked on
+                // a pager. Reconnect once.
                 let Ok(anew) = contact::open(operator.address()).await else {
                     return asked;
                 };

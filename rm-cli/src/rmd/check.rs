@@ -1,7 +1,7 @@
 //! `rmd --check-config`: prints each setting with its source, and checks that the server could
 //! start. Warnings go to standard error and do not change the exit code.
 //!
-//! JSON shape, stable: a [`SettingLine`] for each setting.
+//! The JSON output is stable: one [`SettingLine`] per setting.
 
 use rm_node::internal::TypeList;
 use serde::Serialize;
@@ -12,24 +12,25 @@ use super::settings::{DaemonSettings, Setting, SettingSource};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, tame};
 
-/// A line about one setting.
+/// One setting, with its value and source.
 #[derive(Serialize)]
 struct SettingLine<'a> {
-    /// As the flag is called.
+    /// The name of the flag.
     key: &'a str,
-    /// What it comes to, as text; several with commas between them. Null: nothing was said, and nothing is built in.
+    /// The effective value as text. Multiple values are separated by commas. Null if the setting is
+    /// unset and has no default.
     value: Option<String>,
     /// `default`, `file`, `environment` or `flag`.
     source: &'static str,
-    /// The file, or the variable.
+    /// The file or environment variable that the value comes from.
     from: Option<String>,
-    /// Where in the file.
+    /// The line number in the file.
     line: Option<usize>,
-    /// Whether it takes effect without a restart.
+    /// Whether a change takes effect without a restart.
     live: bool,
 }
 
-/// Prints all settings, and fails if they make no sense together.
+/// Prints all settings, and fails if they are inconsistent.
 pub(super) fn run(
     settings: &DaemonSettings,
     types: &TypeList,
@@ -64,7 +65,7 @@ pub(super) fn run(
     Ok(Exit::OK)
 }
 
-/// The value that a setting comes to of which nothing was said.
+/// Returns the computed default of a setting that was not set.
 fn implied(key: &str, plan: Option<&ServePlan>) -> Option<String> {
     match key {
         "name" => Some(rm_node::internal::host_name()),

@@ -1,4 +1,5 @@
-//! The events that `rmd` prints: when it is ready, what was in the way of its end, and when it has stopped.
+//! The events that `rmd` prints: that it is ready, which holds and loans blocked its shutdown, and
+//! that it has stopped.
 
 use rm_core::runtime::InTheWay;
 use schemars::JsonSchema;
@@ -6,90 +7,91 @@ use serde::Serialize;
 
 use crate::io::output::{hex, millis, readable, tame};
 
-/// One line of it.
+/// An event that `rmd` prints as one line.
 #[derive(JsonSchema, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[schemars(rename = "Event")]
 pub(crate) enum ServeEvent {
-    /// It was not back when the time was over.
+    /// A hold or loan that was not returned before the drain timeout.
     InTheWay {
-        /// The name, of the server or of the lock; bytes that are no text as `\xNN`.
+        /// The name of the server or lock. Unprintable bytes are escaped as `\xNN`.
         name: String,
-        /// The name exactly: its bytes in hexadecimal.
+        /// The exact name, as hexadecimal bytes.
         name_hex: String,
         /// The type of the lock, such as `rw-lock`.
         r#type: &'static str,
-        /// `held` here, or `lent` to a client.
+        /// `held` if the lock is held on this server, or `lent` if it is lent to a client.
         what: String,
-        /// The node that has it; empty where it is not known.
+        /// The node that has the lock, or empty if unknown.
         node: String,
-        /// What the request called itself; empty if nothing.
+        /// The request's label, or empty if it has none.
         label: String,
-        /// The mode, such as `read`; empty where it is not known.
+        /// The mode, such as `read`, or empty if unknown.
         mode: String,
-        /// For how long; null where it is not known.
+        /// The age of the hold or loan in milliseconds, or null if unknown.
         age_ms: Option<u64>,
         #[serde(skip)]
         text: String,
     },
-    /// There was more than what was named.
+    /// More holds or loans blocked the shutdown than were listed.
     MoreInTheWay {
-        /// How many.
+        /// The number that were not listed.
         count: u64,
     },
-    /// It serves: alone, or as the one that others borrow from.
+    /// The server is running standalone, possibly as the creditor of relays.
     Listening {
-        /// Where it listens.
+        /// The listen addresses.
         address: String,
-        /// The name, of the server or of the lock; bytes that are no text as `\xNN`.
+        /// The name of the server or lock. Unprintable bytes are escaped as `\xNN`.
         name: String,
-        /// Its epoch.
+        /// The server's epoch.
         epoch: u32,
-        /// Where it keeps its epoch.
+        /// The directory that stores the epoch.
         data_dir: String,
     },
-    /// One of several, or about to be: whether etcd answers is another matter.
+    /// The server is a cluster member or is joining a cluster. This does not imply that etcd is
+    /// reachable.
     #[cfg(feature = "etcd")]
     Joining {
-        /// Where it listens.
+        /// The listen addresses.
         address: String,
-        /// The name, of the server or of the lock; bytes that are no text as `\xNN`.
+        /// The name of the server or lock. Unprintable bytes are escaped as `\xNN`.
         name: String,
-        /// Who keeps the list of members.
+        /// The cluster coordinator.
         coordinator: String,
         /// The name of the cluster.
         cluster: String,
     },
-    /// In the middle of a tree. Whether its creditor answers is another matter.
+    /// The server is running as a relay. This does not imply that its creditor is reachable.
     Relaying {
-        /// Where it listens.
+        /// The listen addresses.
         address: String,
-        /// The name, of the server or of the lock; bytes that are no text as `\xNN`.
+        /// The name of the server or lock. Unprintable bytes are escaped as `\xNN`.
         name: String,
-        /// Where it borrows.
+        /// The addresses of the server that it borrows from.
         creditor: String,
     },
-    /// The page, metrics and health are there too.
+    /// The HTTP interface is serving the status page, metrics and health checks.
     #[cfg(feature = "http")]
     Page {
-        /// Where it listens.
+        /// The HTTP address.
         address: String,
     },
-    /// It was told to stop, and has. The last line.
+    /// The server has shut down on request. This is the last event.
     Stopped {
-        /// Whether everything had come back.
+        /// Whether all credit was returned.
         clean: bool,
-        /// Loans that were still out.
+        /// The number of loans that were still outstanding.
         loans: u64,
     },
 }
 
 impl ServeEvent {
-    /// The same for people.
+    /// Returns the human-readable form of the event.
     pub(super) fn in_words(&self) -> String {
         match self {
-            Self::InTheWay { text, .. } => format!("not back in time: {text}"),
-            Self::MoreInTheWay { count } => format!("not back in time: {count} more"),
+            Self::InTheWay { text, .. } => format!("not returned in time: {text}"),
+            Self::MoreInTheWay { count } => format!("not returned in time: {count} more"),
             Self::Listening {
                 address,
                 name,
@@ -108,7 +110,8 @@ impl ServeEvent {
             } => {
                 let name = tame(name);
                 format!(
-                    "listening on {address} as {name}, a member of cluster {cluster} by {coordinator}"
+                    "listening on {address} as {name}, a member of cluster {cluster} with \
+                     coordinator {coordinator}"
                 )
             }
             Self::Relaying {
@@ -117,15 +120,16 @@ impl ServeEvent {
                 creditor,
             } => {
                 let name = tame(name);
-                format!("listening on {address} as {name}, borrows from {creditor}")
+                format!("listening on {address} as {name}, borrowing from {creditor}")
             }
             #[cfg(feature = "http")]
             Self::Page { address } => {
-                format!("page, metrics and health at http://{address}/")
+                format!("status page, metrics and health at http://{address}/")
             }
-            Self::Stopped { clean: true, .. } => "stopped: all credit had come back".into(),
+            Self::Stopped { clean: true, .. } => "stopped: all credit was returned".into(),
             Self::Stopped { loans, .. } => format!(
-                "stopped, loans still out: {loans}; the next start lends nothing until the leases of all clients are over"
+                "stopped with outstanding loans: {loans}; after a restart, the server grants \
+                 no locks until all client leases have expired"
             ),
         }
     }

@@ -1,7 +1,9 @@
-//! The health check of the server: its threads work off tasks, and the locks inside its books can be taken.
+//! The server's liveness check, which verifies that its threads run tasks and that the mutexes of
+//! its ledgers can be locked.
 //!
-//! One look at a time: where one is stuck, whoever comes later waits for it, finds that it takes too long, and leaves
-//! no further thread behind. One look answers all who asked before it began, however many they are.
+//! Only one check runs at a time. If a check is stuck, later callers wait for it and time out,
+//! instead of each blocking another thread. One check serves all callers that arrived before it
+//! started.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,16 +13,17 @@ use rm_node::Node;
 use rm_node::internal::NodeExt as _;
 use tokio::sync::Mutex;
 
-/// Sums over millions of resources take a part of this.
+/// Timeout of a check. It leaves enough time to compute totals over millions of resources.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A check that looks whether a node is alive.
+/// A liveness check for a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Pulse {
     node: Node,
-    /// The number of the last look that ended. Who has the lock looks.
+    /// The sequence number of the last completed check. The holder of this mutex runs the next
+    /// check.
     turn: Arc<Mutex<u64>>,
-    /// How many looks have begun.
+    /// The number of checks that have started.
     begun: Arc<AtomicU64>,
     patience: Duration,
 }
@@ -35,10 +38,12 @@ impl Pulse {
         }
     }
 
-    /// Returns whether the server is healthy. Cancel safe: a look that has begun goes on.
+    /// Returns `true` if the server is alive. This method is cancel safe: a check that has started
+    /// runs to completion.
     pub(crate) async fn beats(&self) -> bool {
         let look = async {
-            // Relaxed: a look that begins later is seen with the lock, or not counted.
+            // Relaxed is enough: the result of a check that starts later is read under the mutex,
+            // or is not used.
             let asked = self.begun.load(Ordering::Relaxed);
             let mut turn = Arc::clone(&self.turn).lock_owned().await;
             if *turn > asked {
@@ -63,7 +68,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_look_answers_all_who_asked_before_it_began() {
+    async fn one_check_serves_all_callers_that_arrived_before_it() {
         let pulse = Pulse::of(&Node::standalone());
         let stuck = Arc::clone(&pulse.turn).lock_owned().await;
         let beats: Vec<_> = (0..100)
@@ -72,7 +77,7 @@ mod tests {
                 tokio::spawn(async move { pulse.beats().await })
             })
             .collect();
-        // All have asked by then.
+        // Let all callers start waiting.
         tokio::task::yield_now().await;
         drop(stuck);
         for beat in beats {
@@ -82,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_is_alive_but_while_a_look_at_it_is_stuck() {
+    async fn node_is_alive_unless_a_check_is_stuck() {
         let mut pulse = Pulse::of(&Node::standalone());
         assert!(pulse.beats().await);
         pulse.patience = Duration::from_millis(1);

@@ -1,8 +1,8 @@
-//! Log filters: the syntax of `RUST_LOG`, read so that a typing error cannot silence the log.
+//! Log filters in `RUST_LOG` syntax, parsed so that a typo cannot disable logging.
 //!
-//! [`EnvFilter`] takes every unknown word for the name of a target, and logs nothing about targets
-//! that a filter does not name. Here common level names are translated, unknown words are
-//! reported, and warnings and errors are logged unless the filter sets another default level.
+//! [`EnvFilter`] treats every unknown word as a target name, and disables all targets that a filter
+//! does not name. This module instead translates common level names, reports unknown words, and
+//! logs warnings and errors unless the filter sets another default level.
 
 use std::fmt::Display;
 
@@ -63,7 +63,7 @@ impl LogFilter {
     pub(super) fn parse(text: &str) -> Result<Self, Failure> {
         if text.len() > FILTER_BYTES_MAX {
             let error = format_args!(
-                "the log filter has {} bytes: at most {FILTER_BYTES_MAX}",
+                "the log filter is {} bytes long, but the limit is {FILTER_BYTES_MAX}",
                 text.len()
             );
             return Err(Failure::new(Exit::CONFIG, error).hint("name fewer targets"));

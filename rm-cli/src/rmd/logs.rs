@@ -1,9 +1,10 @@
-//! The log of `rmd`: to standard error, as text or as JSON, and what is in it can be changed while the server runs.
+//! The log of `rmd`, which goes to standard error as text or JSON. The filter can be changed at run
+//! time.
 //!
-//! Lines are written by a thread of their own: where nobody reads standard error, the server goes on, and lines beyond
-//! [`LINES_MAX`] are dropped and counted.
+//! A dedicated thread writes the lines, so the server keeps running if standard error is not being
+//! read. Once [`LINES_MAX`] lines are queued, further lines are dropped and counted.
 //!
-//! **Invariant.** What operators ordered (`rm::audit`) is in it, whatever the filter says.
+//! **Invariant.** Operator commands (target `rm::audit`) are logged regardless of the filter.
 
 use std::env;
 use std::fmt::{self, Formatter};
@@ -23,25 +24,28 @@ use super::log_filter::LogFilter;
 use crate::args::LogFormat;
 use crate::io::exit::{Exit, Failure};
 
-/// Lines that wait to be written: some megabytes.
+/// Maximum number of queued lines, which take a few megabytes.
 const LINES_MAX: usize = 16_384;
 
 /// The log of this process.
 pub(crate) struct Logs {
-    /// What is in force, as it was given. Held while it changes, so that both say the same.
+    /// The current filter, as the user wrote it. The mutex is held during a change, so that this
+    /// text always matches the active filter.
     filter: Mutex<String>,
     handle: reload::Handle<EnvFilter, Registry>,
     #[cfg(feature = "http")]
     dropped: ErrorCounter,
-    /// Writes what is left when it is dropped, if somebody reads.
+    /// Flushes the queued lines on drop, provided that standard error is being read.
     _writer: WorkerGuard,
 }
 
 impl Logs {
-    /// Logs from here on.
+    /// Installs the global logger.
     ///
     /// # Errors
-    /// Where the filter is none, there is no thread for it, or this process logs already.
+    ///
+    /// Fails if the filter is invalid, the writer thread cannot be started, or a logger is already
+    /// installed.
     pub(crate) fn start(filter: &str, format: LogFormat) -> Result<Self, Failure> {
         let (layer, handle) = reload::Layer::new(LogFilter::parse(filter)?.filter);
         let colours = stderr().is_terminal() && env::var_os("NO_COLOR").is_none();
@@ -71,22 +75,23 @@ impl Logs {
         })
     }
 
-    /// Lines that were dropped, as nobody read those before them.
+    /// Returns the number of lines that were dropped because the queue was full.
     #[cfg(feature = "http")]
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped.dropped_lines() as u64
     }
 
-    /// The filter of the log, as it was given.
+    /// Returns the current filter, as the user wrote it.
     pub(crate) fn filter(&self) -> String {
         let filter = self.filter.lock();
         filter.unpoisoned().clone()
     }
 
-    /// Logs that from now on.
+    /// Replaces the log filter.
     ///
     /// # Errors
-    /// Where it is no filter: then nothing changes.
+    ///
+    /// Fails if the filter is invalid. The current filter then stays in effect.
     pub(crate) fn change(&self, filter: &str) -> Result<(), Failure> {
         let parsed = LogFilter::parse(filter)?;
         parsed.check_words(filter)?;

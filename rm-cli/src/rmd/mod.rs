@@ -1,20 +1,24 @@
-//! `rmd`: a server as a daemon, standalone, a member of a cluster, or in the middle of a tree.
+//! The `rmd` daemon, which runs as a standalone server, a cluster member or a relay.
 //!
-//! ```text
-//! settings  flags, environment, file: what was said, and by whom
-//! values    validation of each setting; warnings: settings without effect
-//! plan      whether it makes sense together
-//! check     --check-config: prints both; preflight: whether this host allows a start
-//! logs      the log; log_filter: which events it contains
-//! event     what is printed
-//! notify    what the service manager is told
-//! liveness  whether the server is alive
-//! reload    SIGHUP
-//! stop      the end in good order
-//! ```
+//! | Module | Contents |
+//! |---|---|
+//! | `settings` | The settings from flags, environment and file, with their sources |
+//! | `values`, `warnings` | Validation of single settings; warnings about settings that have no effect |
+//! | `plan` | Consistency checks across settings |
+//! | `check`, `preflight` | `--check-config`; checks that the server could start on this host |
+//! | `logs`, `log_filter` | The log and its filter |
+//! | `event` | The events that the daemon prints |
+//! | `notify` | Notifications to the service manager |
+//! | `liveness` | The liveness check |
+//! | `reload` | Reloading on SIGHUP |
+//! | `stop` | Graceful shutdown |
 //!
-//! **Order.** First what can be refused without touching anything; then the log and the signals, so that none is lost;
-//! then addresses; and only when all of them listen is anybody told that the server is ready.
+//! # Startup order
+//!
+//! 1. Run all checks that have no side effects.
+//! 2. Set up the log and the signal handlers, so that no message or signal is lost.
+//! 3. Bind the addresses.
+//! 4. Report readiness, only after all addresses are listening.
 
 use std::env;
 use std::ffi::OsString;
@@ -55,10 +59,11 @@ mod stop;
 mod values;
 mod warnings;
 
-/// Beyond the wait for holders, a stop takes no longer.
+/// Maximum duration of a shutdown, not counting the wait for holders.
 const STOP_BEYOND: Duration = Duration::from_secs(5);
 
-/// Returns what this process was told, and how it prints; or the code to end with after help, a version or a complaint.
+/// Loads the settings and the output mode of this process. Returns the exit code as the error after
+/// printing help, the version or an error message.
 pub(crate) fn settings() -> Result<(Invocation, Output), Exit> {
     let argv: Vec<_> = env::args_os().collect();
     match DaemonSettings::load(&argv) {
@@ -75,7 +80,7 @@ pub(crate) fn settings() -> Result<(Invocation, Output), Exit> {
     }
 }
 
-/// The settings, and the arguments that lead to them again.
+/// The settings, and the arguments that are needed to reload them.
 #[derive(Debug)]
 pub(crate) struct Invocation {
     argv: Vec<OsString>,
@@ -84,7 +89,7 @@ pub(crate) struct Invocation {
 
 #[expect(
     clippy::too_many_lines,
-    reason = "the steps of start and stop, in their order"
+    reason = "lists the startup and shutdown steps in order"
 )]
 pub(crate) async fn run(
     told: Invocation,
@@ -95,7 +100,7 @@ pub(crate) async fn run(
     if settings.args.check_config {
         return check::run(&settings, &types, output);
     }
-    // Before the rules are read, so that a change after that is not missed.
+    // Listen before reading the rules, so that a reload request after that point is not missed.
     let deaf = |error| Failure::system("cannot listen for signals", &error);
     let mut hangups = Signals::listen_even_if_ignored(&[Signal::HUP]).map_err(deaf)?;
     let plan = checked_plan(&settings, &types)?;
@@ -104,7 +109,7 @@ pub(crate) async fn run(
         settings.args.log_format,
     )?);
     plan.remark();
-    // From here on: a signal that comes during the start is not lost.
+    // Listen now, so that a signal that arrives during startup is not lost.
     let mut signals = Signals::listen(&[Signal::INT, Signal::TERM]).map_err(deaf)?;
     #[cfg(feature = "http")]
     let page = match &settings.args.http {
@@ -169,7 +174,7 @@ pub(crate) async fn run(
     } else {
         stop::drain(&node, within, &mut signals).await
     };
-    // Standard output may be closed, and the programs must be ended even then.
+    // Standard output may be closed, but the programs must be terminated even then.
     let mut lines = in_the_way.iter();
     let printed = lines.try_for_each(|still| output.print(still, || still.in_words()));
     #[cfg(target_os = "linux")]
@@ -182,7 +187,7 @@ pub(crate) async fn run(
     end(&node, output).await
 }
 
-/// Serves programs of `libdlm`, where that is wanted.
+/// Starts the server for `libdlm` programs, if `--dlm` is set.
 #[cfg(target_os = "linux")]
 async fn serve_programs(
     node: &Node,
@@ -198,11 +203,12 @@ async fn serve_programs(
     let server = dlm::DlmServer::start(node.domain(), args, output).await;
     server.map(Some).map_err(|error| {
         let what = format!("cannot listen at {}", args.dlm_socket.display());
-        Failure::system(&what, &error).hint("name another place with --dlm-socket or RM_DLM_SOCKET")
+        Failure::system(&what, &error)
+            .hint("choose another path with --dlm-socket or RM_DLM_SOCKET")
     })
 }
 
-/// Returns the plan for the settings, if a node accepts it too.
+/// Returns the plan for the settings, after checking that the node builder also accepts them.
 fn checked_plan(settings: &DaemonSettings, types: &TypeList) -> Result<ServePlan, Failure> {
     let plan = ServePlan::of(settings, types)?;
     let Err(error) = builder(&settings.args, &plan, types.clone()).check() else {
@@ -217,7 +223,7 @@ fn checked_plan(settings: &DaemonSettings, types: &TypeList) -> Result<ServePlan
     settings.locate(key, Err(error.into()))
 }
 
-/// A node as the settings want it.
+/// Returns a node builder configured from the settings.
 fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     let mut builder = Node::builder()
         .types(types)
@@ -236,7 +242,7 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     }
     #[cfg(target_os = "linux")]
     if args.serving.dlm {
-        // LKF_HEADQUE and LKF_NOORDER pass waiting requests of any age.
+        // `LKF_HEADQUE` and `LKF_NOORDER` overtake waiting requests of any age.
         builder = builder.priority_max(Duration::MAX);
     }
     if let Some(name) = &args.name {
@@ -263,7 +269,7 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     }
 }
 
-/// Says that it listens. Returns it in a few words, for the service manager.
+/// Prints the startup event, and returns a short status line for the service manager.
 fn tell(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<String, Failure> {
     let status = node.status();
     let addresses = node.addresses().iter().map(ToString::to_string);
@@ -293,7 +299,7 @@ fn tell(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<Str
     Ok(in_short)
 }
 
-/// Tells the service manager that the server is alive, for as long as it is.
+/// Sends watchdog notifications to the service manager while the liveness check succeeds.
 async fn keep_telling(pulse: liveness::Pulse, every: Duration) {
     let mut turns = tokio::time::interval(every);
     loop {

@@ -1,6 +1,6 @@
-//! Notifications to the service manager: ready, reloading, stopping; and that the server is alive, where it watches.
+//! Notifications to the service manager: ready, reloading, stopping and watchdog.
 //!
-//! It follows the protocol of `sd_notify`. Without a service manager all of it is silent.
+//! This module implements the `sd_notify` protocol. Without a service manager, it does nothing.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use sd_notify::NotifyState;
 
 const LOG_TARGET: &str = "rm_net::cli::serve::notify";
 
-/// The server lends, or will as soon as it may; its addresses can be connected to.
+/// Reports that the server accepts connections, and grants locks or will do so as soon as it may.
 pub(super) fn ready(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
-/// The settings are read again. [`ready`] ends it.
+/// Reports that a reload has started. Call [`ready`] when it has finished.
 pub(super) fn reloading() {
     match NotifyState::monotonic_usec_now() {
         Ok(now) => tell(&[NotifyState::Reloading, now]),
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot tell the service manager of the reload")
+            tracing::warn!(target: LOG_TARGET, %error, "cannot notify the service manager of the reload")
         }
     }
 }
 
-/// Tells the service manager that the server stops, and may take so long.
+/// Reports that the server is shutting down, which may take up to `within`.
 pub(super) fn stopping(within: Duration) {
     let within = u32::try_from(within.as_micros()).unwrap_or(u32::MAX);
     tell(&[
@@ -32,19 +32,20 @@ pub(super) fn stopping(within: Duration) {
     ]);
 }
 
-/// Tells the service manager that the server is alive.
+/// Sends a watchdog notification.
 pub(super) fn alive() {
     tell(&[NotifyState::Watchdog]);
 }
 
-/// The interval at which the service manager wants to hear that it is alive; `None`: it does not.
+/// Returns the interval between watchdog notifications, or `None` if the watchdog is disabled.
 pub(super) fn watched_every() -> Option<Duration> {
-    // Twice as often as it asks for, so that one late turn is no death.
+    // Notify twice as often as required, so that one late notification does not get the server
+    // killed.
     sd_notify::watchdog_enabled().map(|every| every / 2)
 }
 
 fn tell(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(target: LOG_TARGET, %error, "cannot tell the service manager");
+        tracing::warn!(target: LOG_TARGET, %error, "cannot notify the service manager");
     }
 }

@@ -1,6 +1,8 @@
-//! The plan that the settings come to: each is acceptable by itself; here they must make sense together.
+//! Checks that individually valid settings are consistent with each other, and derives the startup
+//! plan from them.
 //!
-//! Nothing is opened but the file with a password and the one with the rules. What cannot be is an error that names the setting to change.
+//! This module only reads the files that the settings refer to, such as the password and rules
+//! files. Each error names the setting to change.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, ToSocketAddrs as _};
@@ -28,29 +30,32 @@ use crate::rmd::rules::{self, RuleContext};
 
 const LOG_TARGET: &str = "rm_net::cli::serve::plan";
 
-/// Settings that make sense together.
+/// The startup plan, derived from a consistent set of settings.
 pub(super) struct ServePlan {
-    /// Where the epoch is kept, or what saves a member a wait after a crash.
+    /// The data directory. A standalone server stores its epoch there, and a member stores state
+    /// that avoids a wait after a crash.
     pub(super) data_dir: Option<PathBuf>,
     pub(super) coordinator: Coordinator,
-    /// How connections are made and accepted.
+    /// The transport for outgoing and incoming connections.
     pub(super) transport: Transport,
-    /// Who may do what.
+    /// The access rules.
     pub(super) rules: Rules,
-    /// Settings that have no effect, or probably not the intended one.
+    /// Warnings about settings that have no effect, or probably not the intended effect.
     pub(super) setting_warnings: Vec<String>,
-    /// Entries of the rules that can match nothing.
+    /// Warnings about rules that cannot match anything.
     pub(super) rule_warnings: Vec<String>,
-    /// The files for TLS with etcd, as they were when they were looked at.
+    /// The TLS files for etcd, as loaded when the plan was created.
     #[cfg(all(feature = "etcd", feature = "tls"))]
     etcd_files: Option<TlsConfig>,
 }
 
 impl ServePlan {
-    /// Returns what the settings come to.
+    /// Derives the plan from the settings.
     ///
     /// # Errors
-    /// Where they make no sense together, or the file with a password or that with the rules cannot be used.
+    ///
+    /// Fails if the settings are inconsistent, or if the password file or rules file cannot be
+    /// used.
     pub(super) fn of(settings: &DaemonSettings, types: &TypeList) -> Result<Self, Failure> {
         let args = &settings.args;
         values::check(settings)?;
@@ -79,7 +84,7 @@ impl ServePlan {
         let data_dir = match (&coordinator, &*args.creditor) {
             (Coordinator::Standalone, []) => Some(data_dir(args.data_dir.clone(), variable)?),
             (Coordinator::Standalone, _) => None,
-            // It saves a wait after a crash: where none is given, there is none.
+            // For a member, the data directory only avoids a wait after a crash, so it is optional.
             #[cfg(feature = "etcd")]
             (Coordinator::Etcd(_), _) => {
                 let given = args.data_dir.is_some() || env::var_os("STATE_DIRECTORY").is_some();
@@ -103,7 +108,7 @@ impl ServePlan {
         })
     }
 
-    /// The certificates of which metrics tell.
+    /// Returns the certificates whose expiry times the metrics report.
     #[cfg(feature = "http")]
     pub(super) fn certificates(&self) -> Certificates {
         #[cfg(not(feature = "tls"))]
@@ -119,7 +124,7 @@ impl ServePlan {
         }
     }
 
-    /// Logs what is no error and has to change all the same, and what the node does not log by itself.
+    /// Logs warnings about the configuration, except those that the node logs itself.
     pub(super) fn remark(&self) {
         for warning in &self.setting_warnings {
             tracing::warn!(target: LOG_TARGET, "{warning}");
@@ -146,8 +151,8 @@ fn rule_context(args: &Rmd, transport: &Transport) -> RuleContext {
     }
 }
 
-/// Looks at the files for etcd as at all others. They are read again at each connection, where an error would only say
-/// that etcd cannot be reached.
+/// Loads the TLS files for etcd to validate them like all other TLS files. They are read again for
+/// each connection, but an error at that point would only be reported as etcd being unreachable.
 #[cfg(all(feature = "etcd", feature = "tls"))]
 fn etcd_files(args: &Rmd) -> Result<Option<TlsConfig>, Failure> {
     let cluster = &args.cluster;
@@ -166,7 +171,7 @@ fn etcd_files(args: &Rmd) -> Result<Option<TlsConfig>, Failure> {
     Ok(Some(files))
 }
 
-/// The keeper of the list of members.
+/// The cluster coordinator, which stores the member list.
 pub(super) enum Coordinator {
     Standalone,
     #[cfg(feature = "etcd")]
@@ -186,22 +191,27 @@ impl Coordinator {
             return Ok(Self::Standalone);
         }
         let Some(endpoints) = cluster.coordinator.strip_prefix("etcd=") else {
-            let error = format_args!("'{}' is no coordinator", cluster.coordinator);
+            let error = format_args!("'{}' is not a valid coordinator", cluster.coordinator);
             let failure = Failure::new(Exit::CONFIG, error).hint(
-                "give --coordinator standalone, or etcd=HOST:PORT with commas between several",
+                "set --coordinator to standalone or to etcd=HOST:PORT, with commas between \
+                 several endpoints",
             );
             return settings.locate("coordinator", Err(failure));
         };
-        // Those that are no host and port are not where others look first.
+        // Peers connect to the first TCP address, so skip addresses that are not `HOST:PORT`.
         let listens = args
             .listen
             .iter()
             .find_map(|one| one.to_socket_addrs().ok());
         let is_anywhere = listens.is_some_and(|mut all| all.any(|one| one.ip().is_unspecified()));
         if is_anywhere && cluster.advertise.is_none() {
-            let error = format_args!("others cannot reach a member at {}", args.listen.join(","));
-            let failure = Failure::new(Exit::CONFIG, error)
-                .hint("say where they can with --advertise or RM_ADVERTISE, such as 10.0.0.1:7600");
+            let error = format_args!(
+                "other nodes cannot reach a member at {}",
+                args.listen.join(",")
+            );
+            let failure = Failure::new(Exit::CONFIG, error).hint(
+                "set a reachable address with --advertise or RM_ADVERTISE, such as 10.0.0.1:7600",
+            );
             return settings.locate("listen", Err(failure));
         }
         let mut config = etcd_config(args, endpoints).or_else(|error| {
@@ -248,7 +258,7 @@ fn etcd_config(args: &Rmd, endpoints: &str) -> Result<EtcdConfig, CoordinatorErr
 /// Returns the first line of the file, without a byte order mark.
 #[cfg(feature = "etcd")]
 fn read_password(path: &std::path::Path) -> Result<String, Failure> {
-    let hint = "name a file that has the password on its first line";
+    let hint = "specify a file that has the password on its first line";
     let text = crate::io::text_file::read(path, "password", hint)?;
     match text.trim_start_matches('\u{feff}').lines().next() {
         Some(password) if !password.is_empty() => Ok(password.into()),
@@ -277,8 +287,9 @@ fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
     settings.args.tls.transport()
 }
 
-/// Refuses strangers: where callers need not prove who they are, a server serves its own machine only. It would refuse to start otherwise:
-/// here that is found out without listening.
+/// Rejects listen addresses that other machines can reach. A server that does not authenticate its
+/// clients may serve only its own machine. The node would also refuse to start, but this check does
+/// not need to bind the address.
 fn refuse_strangers(listen: &[String]) -> Result<(), Failure> {
     for text in listen {
         let address: Address = text.parse().map_err(StartError::from)?;
@@ -292,21 +303,22 @@ fn refuse_strangers(listen: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// HTTP is not encrypted, and asks nobody who they are.
+/// Rejects an HTTP address that other machines can reach, because HTTP is neither encrypted nor
+/// authenticated.
 #[cfg(feature = "http")]
 fn refuse_readers(http: &str) -> Result<(), Failure> {
     if is_here(http, "http")? {
         return Ok(());
     }
     let error = format_args!(
-        "{http} can be reached from other machines, and whoever reaches it can read the names of all locks and who uses them"
+        "{http} is reachable from other machines, so anyone who can connect could read the \
+         names and users of all locks"
     );
-    Err(Failure::new(Exit::CONFIG, error).hint(
-        "serve HTTP on 127.0.0.1 or [::1], or add --insecure where the network itself is trusted",
-    ))
+    Err(Failure::new(Exit::CONFIG, error)
+        .hint("serve HTTP on 127.0.0.1 or [::1], or add --insecure if the network is trusted"))
 }
 
-/// Refuses two addresses of which only one can be listened on.
+/// Rejects addresses that conflict with each other.
 fn refuse_clash(listen: &[String], http: Option<&str>) -> Result<(), Failure> {
     let listen = listen.iter().map(|address| ("listen", &**address));
     let all: Vec<_> = listen.chain(http.map(|http| ("http", http))).collect();
@@ -314,15 +326,16 @@ fn refuse_clash(listen: &[String], http: Option<&str>) -> Result<(), Failure> {
         let mut others = all[..index].iter();
         if let Some((other_key, other)) = others.find(|(_, other)| is_same(address, other)) {
             let error = format_args!(
-                "--{key} {address} and --{other_key} {other} are one address, and only one of them can listen there"
+                "--{key} {address} conflicts with --{other_key} {other}: only one listener \
+                 can use an address"
             );
-            return Err(Failure::new(Exit::CONFIG, error).hint("give each a port of its own"));
+            return Err(Failure::new(Exit::CONFIG, error).hint("use a different port for each"));
         }
     }
     Ok(())
 }
 
-/// Returns whether nobody can listen on one address while the other is listened on.
+/// Returns `true` if the two addresses cannot both be bound.
 fn is_same(one: &str, other: &str) -> bool {
     let port = |text: &str| {
         let (_, port) = text.rsplit_once(':')?;
@@ -330,17 +343,17 @@ fn is_same(one: &str, other: &str) -> bool {
     };
     match (port(one), port(other)) {
         (None, None) => return one == other,
-        // The system finds a port for 0.
+        // Port 0 makes the operating system choose a free port.
         (one, other) if one != other || one == Some(0) => return false,
         _ => {}
     }
-    // What has several addresses is listened on at the first that is free.
+    // A name that resolves to several addresses is bound to the first free one.
     let ips = |text: &str| -> Vec<IpAddr> {
         let resolved = text.to_socket_addrs().into_iter().flatten();
         resolved.map(|it| it.ip().to_canonical()).collect()
     };
     let (ones, others) = (ips(one), ips(other));
-    // Whether [::] takes the port of IPv4 too is a setting of the system.
+    // Whether `[::]` also binds the IPv4 port depends on a system setting.
     let clash = |one: &IpAddr, other: &IpAddr| {
         let is_any = one.is_unspecified() || other.is_unspecified();
         one == other || is_any && one.is_ipv4() == other.is_ipv4()
@@ -352,28 +365,30 @@ fn is_same(one: &str, other: &str) -> bool {
             .all(|one| others.iter().all(|it| clash(one, it)))
 }
 
-/// Returns whether all that an address may mean is on this machine.
+/// Returns `true` if `address` resolves only to loopback addresses.
 fn is_here(address: &str, key: &str) -> Result<bool, Failure> {
     let resolved = address.to_socket_addrs().map_err(|error| {
         if error.kind() != io::ErrorKind::InvalidInput {
-            // Names may not be known yet while the machine starts: a service manager is to try again.
-            let what = format!("cannot look up '{address}' to listen there");
+            // Name resolution may fail early in boot, so use an exit code that lets the service
+            // manager retry.
+            let what = format!("cannot resolve the listen address '{address}'");
             return Failure::system(&what, &error)
-                .hint("mend the name, or /etc/hosts or the DNS; an IP address needs neither");
+                .hint("fix the name, /etc/hosts or DNS, or use an IP address");
         }
         Failure::new(
             Exit::CONFIG,
-            format_args!("'{address}' is no address to listen on: {error}"),
+            format_args!("'{address}' is not a valid listen address: {error}"),
         )
         .hint(format!(
-            "give --{key} an address and a port, such as 127.0.0.1:7600"
+            "set --{key} to an address and a port, such as 127.0.0.1:7600"
         ))
     })?;
     let is_local = |ip: IpAddr| ip.to_canonical().is_loopback();
     Ok(resolved.into_iter().all(|address| is_local(address.ip())))
 }
 
-/// Returns where the epoch is kept: as told, else where the system's service manager or the user keeps state.
+/// Returns the data directory: `given` if it is set, otherwise the service manager's state
+/// directory, otherwise `rmd` in the user's state directory.
 fn data_dir(
     given: Option<PathBuf>,
     variable: impl Fn(&str) -> Option<OsString>,
@@ -385,7 +400,7 @@ fn data_dir(
     if let Some(given) = given {
         return Ok(given);
     }
-    // A service manager gives several, separated by colons, if the service asks for several.
+    // If the service requests several directories, the service manager separates them with colons.
     if let Some(dirs) = variable("STATE_DIRECTORY")
         && let Some(first) = env::split_paths(&dirs).next()
         && first.is_absolute()
@@ -395,9 +410,9 @@ fn data_dir(
     let state = absolute("XDG_STATE_HOME")
         .or_else(|| absolute("HOME").map(|home| home.join(".local/state")));
     state.map(|state| state.join("rmd")).ok_or_else(|| {
-        let error = "no data directory: --data-dir is not given, and neither STATE_DIRECTORY, \
-                     XDG_STATE_HOME nor HOME is set. The server keeps its epoch there, so that a restart is safe";
-        Failure::new(Exit::CONFIG, error).hint("give a directory with --data-dir or RM_DATA_DIR")
+        let error = "no data directory: none of --data-dir, STATE_DIRECTORY, XDG_STATE_HOME and HOME is \
+         set, and the server must store its epoch to restart safely";
+        Failure::new(Exit::CONFIG, error).hint("specify a directory with --data-dir or RM_DATA_DIR")
     })
 }
 
@@ -416,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_directory_is_the_services_then_the_users_and_else_there_is_none() {
+    fn data_directory_defaults_to_service_then_user_state_directory() {
         let service = ("STATE_DIRECTORY", "/var/lib/rmd:/var/lib/other");
         let (xdg, home) = (("XDG_STATE_HOME", "/x"), ("HOME", "/home/u"));
         assert_eq!(dir(&[service, xdg, home]), Some("/var/lib/rmd".into()));
@@ -427,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn only_this_machine_is_served_where_callers_prove_nothing() {
+    fn unauthenticated_server_listens_only_on_local_addresses() {
         let code = |listen: &str| refuse_strangers(&[listen.into()]).map_err(|f| f.exit);
         assert_eq!(code("127.0.0.1:0"), Ok(()));
         assert_eq!(code("[::1]:7600"), Ok(()));
@@ -438,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn two_addresses_of_which_one_cannot_be_listened_on_are_refused() {
+    fn conflicting_listen_addresses_are_rejected() {
         let code = |listen: &[&str], http| {
             let listen: Vec<_> = listen.iter().map(|&address| address.into()).collect();
             refuse_clash(&listen, http).map_err(|failure| failure.exit)
@@ -464,10 +479,10 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_cannot_be_looked_up_is_worth_another_try_and_no_wrong_setting() {
-        // No name of a host is that long, so nobody is asked.
+    fn unresolvable_name_is_a_system_error_not_a_config_error() {
+        // The name is too long for a host name, so the lookup fails without a DNS query.
         let name = format!("{}:7600", "x".repeat(300));
-        let failure = is_here(&name, "http").expect_err("no host");
+        let failure = is_here(&name, "http").expect_err("the name cannot be resolved");
         assert_eq!(failure.exit, Exit::SYSTEM, "{failure:?}");
     }
 }

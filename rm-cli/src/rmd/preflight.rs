@@ -1,4 +1,5 @@
-//! The checks by which `--check-config` predicts whether this user can start on this host.
+//! Checks that `--check-config` uses to predict whether this user can start the server on this
+//! host.
 //!
 //! Nothing is created or locked, and no connection is made or accepted. An address that is in use
 //! only causes a warning, because settings are usually checked while the server is running.
@@ -20,7 +21,7 @@ use super::settings::DaemonSettings;
 use crate::args::agent;
 use crate::io::exit::Failure;
 
-/// Fails with the exit code that a start would have. Otherwise returns warnings.
+/// Runs the checks and returns any warnings. Fails with the exit code that a real start would have.
 pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<String>, Failure> {
     let args = &settings.args;
     let addresses = args
@@ -44,7 +45,9 @@ pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<S
         match check_address(&address, creates_dir) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                let text = format!("{address} is in use: stop what listens there before starting");
+                let text = format!(
+                    "{address} is in use: stop the process that listens there before starting"
+                );
                 warnings.push(settings.with_place(key, &text));
             }
             Err(error) => {

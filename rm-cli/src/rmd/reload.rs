@@ -1,5 +1,5 @@
-//! The reload on SIGHUP: the settings are read again. What can change while the server runs does; of the rest it is logged that
-//! it takes a restart. Settings that cannot be used change nothing.
+//! Reloads the settings on SIGHUP. Settings that can change at run time take effect, and the others
+//! are logged as requiring a restart. If the new settings are invalid, nothing changes.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -23,19 +23,20 @@ const LOG_TARGET: &str = "rm_net::cli::serve::reload";
 pub(super) struct Reload<'a> {
     pub(super) argv: Vec<OsString>,
     pub(super) logs: Arc<Logs>,
-    /// What the node uses: certificates are exchanged in it.
+    /// The node's transport, whose certificates are replaced on reload.
     #[cfg(feature = "tls")]
     pub(super) transport: Transport,
-    /// What goes by the rules.
+    /// The node that enforces the access rules.
     pub(super) node: &'a Node,
-    /// What rules can name.
+    /// The resource types that rules can refer to.
     pub(super) types: TypeList,
-    /// What the service manager is told afterwards.
+    /// The status line to send to the service manager after a reload.
     pub(super) status: String,
 }
 
 impl Reload<'_> {
-    /// Reads the settings again at each signal, for as long as it is polled. Cancel safe.
+    /// Reloads the settings on each signal, for as long as the future is polled. This method is
+    /// cancel safe.
     pub(super) async fn at_signals(
         &self,
         hangups: &mut Signals,
@@ -48,22 +49,23 @@ impl Reload<'_> {
                 Ok(newer) => *settings = newer,
                 Err(failure) => {
                     let hint = failure.hint.as_deref().unwrap_or_default();
-                    tracing::error!(target: LOG_TARGET, error = %failure.error, hint, "settings are as before");
+                    tracing::error!(target: LOG_TARGET, error = %failure.error, hint, "reload failed; the settings are unchanged");
                 }
             }
             notify::ready(&self.status);
         }
     }
 
-    /// Takes over what can be taken over. All of it is looked at before any of it is.
+    /// Loads the settings and applies those that can change at run time. All settings are validated
+    /// before any is applied.
     async fn again(&self, settings: &DaemonSettings) -> Result<DaemonSettings, Failure> {
         let newer = DaemonSettings::load(&self.argv).map_err(|refused| match refused {
             SettingsError::Config(failure) => failure,
             SettingsError::Usage(error) => Failure::new(Exit::USAGE, in_one_line(&error)),
         })?;
-        // Also what takes a restart is to make sense, or the restart would fail.
+        // Also validate the settings that require a restart, or the next restart would fail.
         let plan = super::checked_plan(&newer, &self.types)?;
-        // Files that settings name may say something else now, though the settings do not.
+        // The TLS files may have changed even if their paths have not.
         #[cfg(feature = "tls")]
         if let Some(tls) = self.transport.tls_config() {
             tls.reload()
@@ -71,15 +73,16 @@ impl Reload<'_> {
         }
         plan.remark();
         if plan.rules.is_open() && self.node.has_rules() {
-            // A line that got lost must not open everything to everybody.
+            // An accidentally deleted line must not give all clients full access.
             tracing::warn!(
                 target: LOG_TARGET,
                 key = "rules",
-                "no rules are named any more: those from before stay in force until the next start"
+                "no rules file is configured any more; the previous rules stay in effect \
+                 until the next start"
             );
         } else {
             let node = self.node.clone();
-            // It looks at every resource, and signals are heard meanwhile.
+            // This visits every resource, so run it on another thread to keep handling signals.
             let enforced = tokio::task::spawn_blocking(move || node.set_rules(plan.rules)).await;
             enforced.map_err(|error| Failure::new(Exit::SYSTEM, error.to_string()))?;
         }
@@ -91,7 +94,7 @@ impl Reload<'_> {
     }
 }
 
-/// Logs what has changed, and what of it takes a restart.
+/// Logs the settings that have changed, and which of them require a restart.
 fn tell(settings: &DaemonSettings, newer: &DaemonSettings) {
     let mut changes = 0;
     for told in settings.changed(newer) {
@@ -100,8 +103,8 @@ fn tell(settings: &DaemonSettings, newer: &DaemonSettings) {
         if told.is_live() {
             tracing::info!(target: LOG_TARGET, key = told.key, value, source = %told.source, "changed");
         } else {
-            tracing::warn!(target: LOG_TARGET, key = told.key, value, source = %told.source, "changes at the next start");
+            tracing::warn!(target: LOG_TARGET, key = told.key, value, source = %told.source, "change takes effect at the next start");
         }
     }
-    tracing::info!(target: LOG_TARGET, changes, "settings read again");
+    tracing::info!(target: LOG_TARGET, changes, "settings reloaded");
 }

@@ -1,11 +1,11 @@
-//! The file with the rules of a server: who may do what. TOML, in sections `[[allow]]` and `[[deny]]`.
+//! Parses a server's access rules from a TOML file with `[[allow]]` and `[[deny]]` sections.
 //!
 //! ```toml
 //! [[allow]]
-//! who = ["spiffe://prod/web-*"]   # an identity, or its start or end with one *
-//! what = ["write", "inspect"]     # read, write (with read), inspect, operate, member
-//! names = ["volumes/"]            # how the names of resources start; left out: all, and the server itself
-//! types = ["rw-lock"]             # left out: all
+//! who = ["spiffe://prod/web-*"]   # an identity, optionally with one * at the start or end
+//! what = ["write", "inspect"]     # read, write (implies read), inspect, operate, member
+//! names = ["volumes/"]            # name prefixes; default: all names and the server itself
+//! types = ["rw-lock"]             # default: all types
 //! ```
 //!
 //! Errors name the file, the line and the fix. An unknown word is an error, because it may be a
@@ -31,7 +31,7 @@ mod lint;
 
 /// Maximum number of warnings that are reported for one file.
 const WARNINGS_MAX: usize = 100;
-/// Built-in types of which every use counts as writing.
+/// Built-in types for which every use counts as a write.
 const WRITE_ONLY_TYPES: [&str; 3] = [SemaphoreType::NAME, IdRangeType::NAME, SequenceType::NAME];
 
 #[derive(Debug, Deserialize)]
@@ -60,7 +60,7 @@ impl Document {
     }
 }
 
-/// One rule as it stands in the file.
+/// One rule, as written in the file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Section {
@@ -120,7 +120,7 @@ impl Section {
     }
 }
 
-/// An action.
+/// An action, as written in the file.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
 enum ActionName {
@@ -143,7 +143,7 @@ impl From<ActionName> for Action {
     }
 }
 
-/// The reason why a section is no rule.
+/// The reason that a section is not a valid rule.
 enum BadSection {
     Rule(BadRule),
     Type { name: String },
@@ -157,13 +157,19 @@ impl From<BadRule> for BadSection {
 
 /// Reads the text of a rules file.
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
-    text_file::read(path, "rules", "name another file with --rules or RM_RULES")
+    text_file::read(
+        path,
+        "rules",
+        "specify another file with --rules or RM_RULES",
+    )
 }
 
 /// Parses the text of a rules file. Returns the rules, and warnings with file and line.
 ///
 /// # Errors
-/// Fails if a rule is invalid, or if there is none: such a file would allow nothing.
+///
+/// Fails if a rule is invalid, or if the file has no rules, because such a file would allow
+/// nothing.
 pub(crate) fn parse(
     path: &Path,
     text: &str,
@@ -177,8 +183,10 @@ pub(crate) fn parse(
     };
     let document: Document = toml::from_str(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
-        complain(at, &error.message())
-            .hint("a rule is [[allow]] or [[deny]] with who, what, and perhaps names and types")
+        complain(at, &error.message()).hint(
+            "a rule is an [[allow]] or [[deny]] section with the keys who and what, and \
+             optionally names and types",
+        )
     })?;
     let warnings = document.warnings(path, text, context);
     let allow_at: Vec<_> = document
@@ -209,11 +217,10 @@ pub(crate) fn parse(
     };
     let (allow, deny) = (rules_of(document.allow)?, rules_of(document.deny)?);
     if allow.is_empty() && deny.is_empty() {
-        return Err(complain(
-            0,
-            &"there are no rules, and a file of rules allows nothing else",
-        )
-        .hint("add an [[allow]] section, or leave --rules out to allow everything"));
+        return Err(
+            complain(0, &"there are no rules, so this file would deny everything")
+                .hint("add an [[allow]] section, or omit --rules to allow everything"),
+        );
     }
     let rules = Rules::new(allow, deny).map_err(|bad| {
         let number = match bad {
@@ -243,7 +250,7 @@ fn rule(section: Section, types: &TypeList) -> Result<Rule, BadSection> {
     Ok(rule)
 }
 
-/// The line of a byte, counted from 1.
+/// Returns the 1-based line number of the byte offset `at`.
 fn line_of(text: &str, at: usize) -> usize {
     let before = text.as_bytes().iter().take(at);
     1 + before.filter(|byte| **byte == b'\n').count()
@@ -276,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_says_what_rules_can_say() {
+    fn file_can_express_all_parts_of_a_rule() {
         let text = "\
 [[allow]]
 who = [\"unix:uid=1000\"]
@@ -301,7 +308,7 @@ names = [\"volumes/secret\"]
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_line() {
+    fn errors_include_the_line_number() {
         let error = |text: &str| rules(text).unwrap_err();
         let one = |keys: &str| error(&format!("\n[[allow]]\n{keys}\n"));
         assert!(error("").starts_with("rules.toml:1: there are no rules"));
@@ -325,7 +332,7 @@ names = [\"volumes/secret\"]
     }
 
     #[test]
-    fn a_rule_that_allows_nothing_is_told_with_its_line() {
+    fn rule_that_allows_nothing_is_reported_with_its_line() {
         let all = "who = [\"*\"]\nwhat = [\"write\", \"read\"]\n";
         let text = format!("[[deny]]\n{all}\n[[allow]]\n{all}");
         let error = rules(&text).unwrap_err();

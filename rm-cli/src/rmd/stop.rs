@@ -1,4 +1,5 @@
-//! The graceful end of `rmd`: a member hands over what it has, any other calls it home. A signal cuts that short.
+//! Graceful shutdown of `rmd`. A cluster member hands its resources over to the other members, and
+//! any other server recalls all credit. Another signal ends the wait early.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::io::signals::Signals;
 
 const LOG_TARGET: &str = "rm_net::cli::serve::stop";
 
-/// Hands over what the others are to be the roots of from now on, until the time is over or another signal comes.
+/// Hands this member's resources over to their new roots. Gives up after `within`, or when another
+/// signal arrives.
 pub(super) async fn hand_over(node: &Node, within: Duration, signals: &mut Signals) {
     if within.is_zero() {
         return;
@@ -22,13 +24,14 @@ pub(super) async fn hand_over(node: &Node, within: Duration, signals: &mut Signa
     if !relieved {
         tracing::warn!(
             target: LOG_TARGET,
-            "the others have not taken everything over in time: what they do not know of has to wait for leases"
+            "the handover did not finish in time: locks that were not handed over are \
+             unavailable until their leases expire"
         );
     }
 }
 
-/// Calls everything home before the server stops, until the time is over or another signal comes. Returns what was
-/// not back by then.
+/// Recalls all credit before the server stops. Gives up after `within`, or when another signal
+/// arrives. Returns events for the holds and loans that were still outstanding at the timeout.
 pub(super) async fn drain(node: &Node, within: Duration, signals: &mut Signals) -> Vec<ServeEvent> {
     if within.is_zero() {
         return Vec::new();

@@ -73,7 +73,7 @@ fn parse_address(text: &str) -> Result<Address, Failure> {
     })
 }
 
-/// Checks an address that is connected to.
+/// Checks an address that the server will connect to.
 fn check_destination(text: &str) -> Result<(), Failure> {
     let is_tcp = matches!(parse_address(text)?, Address::Tcp(_));
     let port = text.rsplit(':').next().and_then(|port| port.parse().ok());

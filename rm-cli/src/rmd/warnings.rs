@@ -40,7 +40,7 @@ const PATH_KEYS: [&str; 11] = [
     "etcd-password-file",
 ];
 
-/// Returns all warnings, each with the place where the setting was made.
+/// Returns all warnings, each prefixed with the source of its setting.
 pub(super) fn find(settings: &DaemonSettings) -> Vec<String> {
     let mut found = SettingWarnings {
         settings,

@@ -1,4 +1,4 @@
-//! A generator of any packet that the wire allows, for property tests.
+//! Property test strategies that generate arbitrary valid packets.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -37,7 +37,8 @@ pub(crate) fn packet() -> impl Strategy<Value = Packet> {
     (any::<u32>(), any::<[u64; 2]>(), body()).prop_map(|(epoch, [stamp, wall], body)| Packet {
         epoch,
         stamp: Stamp(stamp),
-        // It goes with no items, which may take several packets.
+        // Data packets carry no wall-clock time, because their items may be split across several
+        // packets.
         wall_nanos: if let Body::Data { .. } = body {
             0
         } else {
@@ -123,7 +124,7 @@ fn members() -> impl Strategy<Value = Arc<View>> {
             .into_iter()
             .zip(1..)
             .map(|((name, weight, leaving), reg)| Member {
-                // No two may be the same.
+                // Member names must be unique.
                 name: [&name[..name.len().min(100)], &[reg as u8]].concat(),
                 reg,
                 address: format!("10.0.0.{reg}:7600"),
@@ -138,7 +139,10 @@ fn members() -> impl Strategy<Value = Arc<View>> {
     });
     (any::<(u32, u32)>(), 1_u64..3_600, members).prop_map(|((epoch, founded), seconds, members)| {
         let view = View::new(epoch, Duration::from_secs(seconds), members);
-        Arc::new(view.expect("it is within bounds").founded_in(founded))
+        Arc::new(
+            view.expect("the view is within the limits")
+                .founded_in(founded),
+        )
     })
 }
 

@@ -1,4 +1,4 @@
-//! Views and reports as bytes, both ways.
+//! Encoding and decoding of views and reports.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub(super) fn view_in(view: pb::View) -> Result<Arc<View>, WireError> {
     let members = view.members.into_iter().map(member).collect();
     let lease = Duration::from_nanos(view.lease_nanos);
     let bad = |bad: rm_core::view::BadView| WireError::Malformed {
-        detail: format!("it carries a view that cannot be: {bad}"),
+        detail: format!("it contains an invalid view: {bad}"),
     };
     let made = View::new(view.epoch, lease, members).map_err(bad)?;
     Ok(Arc::new(made.founded_in(view.founded)))
@@ -197,13 +197,22 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
     })
 }
 
-/// Appends a book to `out`, preceded by its length.
+/// Appends a length-prefixed ledger to `out`.
+///
+/// # Errors
+///
+/// Fails if the ledger exceeds a limit of the wire format.
 pub fn append_book(book: &ReportedBook, out: &mut Vec<u8>) -> Result<(), WireError> {
     out.extend(book_out(book)?.encode_length_delimited_to_vec());
     Ok(())
 }
 
-/// Removes a book that [`append_book`] wrote from the front of `bytes`.
+/// Decodes a ledger written by [`append_book`] from the front of `bytes`, and advances `bytes` past
+/// it.
+///
+/// # Errors
+///
+/// Fails if the bytes are not a valid ledger.
 pub fn take_book(bytes: &mut &[u8]) -> Result<ReportedBook, WireError> {
     let book = pb::Book::decode_length_delimited(bytes);
     book_in(book.map_err(|error| WireError::Malformed {

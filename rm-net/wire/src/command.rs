@@ -1,7 +1,7 @@
-//! Commands of operators and what became of them, in both directions.
+//! Encoding and decoding of operator commands and their outcomes.
 //!
-//! A command of a later version is no error: it is answered by [`Outcome::Unknown`], which on the wire is a `Commanded`
-//! without an outcome.
+//! A command from a newer version is not a decoding error. The server answers it with
+//! [`Outcome::Unknown`], which is encoded as a `Commanded` message without an outcome.
 
 use core::time::Duration;
 

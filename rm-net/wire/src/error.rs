@@ -1,77 +1,79 @@
-//! The errors of a packet.
+//! Encoding and decoding errors.
 
 use core::time::Duration;
 
 use thiserror::Error;
 
-/// The error of bytes that are no packet, or of a packet that may not be sent. Fields are named as in the schema.
+/// An error from decoding invalid bytes, or from encoding a packet that violates the protocol's
+/// limits. Field names are those of the protobuf schema.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum WireError {
-    /// A list with too many elements, or a field twice that may be there once.
-    #[error("{field} is there more than {max} times")]
+    /// A repeated field has too many elements, or a singular field appears more than once.
+    #[error("{field} appears more than {max} times")]
     Count {
-        /// The list.
+        /// The name of the field.
         field: &'static str,
-        /// The number of entries that it may have.
+        /// The maximum number of elements.
         max: usize,
     },
-    /// A name, text or credit of a wrong length.
-    #[error("{field} has {bytes} bytes: it may have {min} to {max}")]
+    /// A name, text or credit has an invalid length.
+    #[error("{field} has {bytes} bytes, but must have {min} to {max}")]
     Length {
-        /// The field.
+        /// The name of the field.
         field: &'static str,
-        /// The number of bytes that it has.
+        /// The actual length in bytes.
         bytes: usize,
-        /// The fewest it may have.
+        /// The minimum length in bytes.
         min: usize,
-        /// The most it may have.
+        /// The maximum length in bytes.
         max: usize,
     },
-    /// The bytes are not in the encoding of protocol buffers, or not of this schema.
-    #[error("not a packet: {detail}")]
+    /// The bytes are not valid protobuf, or do not match the schema.
+    #[error("malformed packet: {detail}")]
     Malformed {
-        /// The fault, for people.
+        /// A human-readable description of the problem.
         detail: String,
     },
-    /// A field that must be there is not; for a choice it may be of a kind unknown here.
+    /// A required field is missing. For a `oneof`, it may instead have a variant that this version
+    /// does not know.
     #[error("{field} is missing, or of a kind that this version does not know")]
     Missing {
-        /// The field.
+        /// The name of the field.
         field: &'static str,
     },
-    /// Items whose numbers go beyond the last number.
-    #[error("{items} items from number {first} on: the numbers do not reach so far")]
+    /// The sequence numbers of a packet's items would overflow.
+    #[error("sequence numbers overflow: {items} items starting at {first}")]
     Sequence {
-        /// The number of the first.
+        /// The sequence number of the first item.
         first: u64,
         /// The number of items.
         items: usize,
     },
-    /// A span of time that makes no sense.
-    #[error("{field} is {span:?}: it may be {min:?} to {max:?}")]
+    /// A duration is out of range.
+    #[error("{field} is {span:?}, but must be between {min:?} and {max:?}")]
     Span {
-        /// The field.
+        /// The name of the field.
         field: &'static str,
-        /// Its value.
+        /// The actual duration.
         span: Duration,
-        /// The least it may be.
+        /// The minimum duration.
         min: Duration,
-        /// The most it may be.
+        /// The maximum duration.
         max: Duration,
     },
-    /// A packet of a kind that a later version brought. It may be skipped.
-    #[error("the packet is of a later kind, number {field}")]
+    /// The packet is of a kind that a newer version introduced. The receiver may skip it.
+    #[error("the packet is of an unknown kind from a newer version (field {field})")]
     UnknownBody {
-        /// The number of its field in the schema.
+        /// The field number of the packet's body in the schema.
         field: u32,
     },
-    /// A value that the enum does not have.
-    #[error("{field} has no value {value}")]
+    /// An enum field has an unknown value.
+    #[error("{field} has the unknown value {value}")]
     UnknownValue {
-        /// The field.
+        /// The name of the field.
         field: &'static str,
-        /// The value that it has.
+        /// The unknown value.
         value: i32,
     },
 }

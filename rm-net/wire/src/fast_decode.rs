@@ -1,7 +1,8 @@
-//! A decoder of credit messages and renewals, straight into the core's types.
+//! A fast decoder for credit messages and renewals, which produces the core types directly.
 //!
-//! It reads what [`data_out`](super::fast_encode) writes: fields in their order, each once, and all within the limits. Of anything
-//! else it says nothing, and the schema's structs read it: so what is unknown, or wrong, is told in one place.
+//! It accepts what [`fast_encode`](super::fast_encode) writes: fields in ascending order, without
+//! duplicates, and within the limits. For any other input it returns `None`, and the generated
+//! decoder takes over. Unknown and invalid input is therefore handled in only one place.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -17,19 +18,21 @@ use smallvec::SmallVec;
 use super::fast_encode::WALL_KEY;
 use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
 
-/// A note and its bytes.
+/// The encoded form of a note, and the decoded note.
 type KnownNote = (Box<[u8]>, Arc<Note>);
 
 thread_local! {
-    /// The last note that was read on this thread: most requests of a client have the same.
+    /// The last note decoded on this thread. Most of a client's requests carry the same note.
     static LAST_NOTE: RefCell<Option<KnownNote>> = const { RefCell::new(None) };
 }
 
-/// The bytes of a message that are still to be read. Each method takes the field of that number, if it is the next one.
+/// The unread bytes of a message. Each method consumes the field with the given number, if that
+/// field comes next.
 #[derive(Clone, Copy)]
 struct FieldReader<'a>(&'a [u8]);
 
-/// The packet that all of `bytes` say, if it is a usual one.
+/// Decodes all of `bytes` as a packet. Returns `None` if the fast decoder does not support the
+/// input.
 pub(super) fn packet(bytes: &[u8]) -> Option<Packet> {
     let mut fields = FieldReader(bytes);
     let epoch = fields.number(1)?;
@@ -67,7 +70,8 @@ fn data(data: &mut FieldReader<'_>) -> Option<Body> {
     let mut items = Vec::new();
     while let Some(one) = data.message(3)? {
         if items.is_empty() {
-            // As many as there are, if all are as long as the first: most packets have one.
+            // Estimate the number of items from the size of the first one. Most packets have only
+            // one item.
             let more = data.0.len() / (one.0.len() + 2);
             items.reserve_exact((more + 1).min(ITEMS_MAX));
         }
@@ -226,7 +230,7 @@ fn credit(fields: &mut FieldReader<'_>, field: u8) -> Option<Opaque> {
     (bytes.len() <= CREDIT_BYTES_MAX).then(|| Opaque(SmallVec::from_slice(bytes)))
 }
 
-/// A number that is no colour is left to the schema's structs.
+/// Reads an optional compatibility class. An out-of-range value is left to the generated decoder.
 fn colour(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Colour>> {
     Some(match fields.optional(field)? {
         Some(number) => Some(Colour(number.try_into().ok()?)),
@@ -235,7 +239,7 @@ fn colour(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Colour>> {
 }
 
 impl<'a> FieldReader<'a> {
-    /// Returns whether the next field is that one, of that kind. Takes its key.
+    /// Consumes the next key and returns `true` if it has the given field number and wire type.
     fn is_next(&mut self, field: u8, kind: u8) -> bool {
         match self.0 {
             [key, rest @ ..] if *key == field << 3 | kind => {
@@ -255,12 +259,12 @@ impl<'a> FieldReader<'a> {
                 return Some(value);
             }
         }
-        // The tenth byte has one bit.
+        // The tenth byte contributes only one bit.
         let byte = *self.0.split_off_first()?;
         (byte <= 1).then(|| value | u64::from(byte) << 63)
     }
 
-    /// A number that may be absent.
+    /// Reads an optional varint field.
     fn optional(&mut self, field: u8) -> Option<Option<u64>> {
         if self.is_next(field, 0) {
             self.varint().map(Some)
@@ -269,7 +273,7 @@ impl<'a> FieldReader<'a> {
         }
     }
 
-    /// A number; 0 where it is absent.
+    /// Reads a varint field, which defaults to 0.
     fn number(&mut self, field: u8) -> Option<u64> {
         self.optional(field).map(Option::unwrap_or_default)
     }
@@ -288,7 +292,7 @@ impl<'a> FieldReader<'a> {
         Some(u64::from_le_bytes(*bytes))
     }
 
-    /// Bytes; none where they are absent.
+    /// Reads a bytes field, which defaults to empty.
     fn bytes(&mut self, field: u8) -> Option<&'a [u8]> {
         if !self.is_next(field, 2) {
             return Some(&[]);
@@ -297,7 +301,7 @@ impl<'a> FieldReader<'a> {
         self.0.split_off(..length)
     }
 
-    /// A message, if it is the next field.
+    /// Reads a nested message, if it is the next field.
     fn message(&mut self, field: u8) -> Option<Option<Self>> {
         let is_there = self.0.first() == Some(&(field << 3 | 2));
         if is_there {
@@ -307,7 +311,7 @@ impl<'a> FieldReader<'a> {
         }
     }
 
-    /// Nothing follows that is not known here.
+    /// Checks that no unknown fields remain.
     fn end(self) -> Option<()> {
         self.0.is_empty().then_some(())
     }

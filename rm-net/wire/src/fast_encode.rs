@@ -1,7 +1,9 @@
-//! An encoder of credit messages and renewals, straight from the core's types.
+//! A fast encoder for credit messages and renewals, which reads the core types directly.
 //!
-//! It writes the four messages by which locks go round, and the same bytes as the schema's structs do. Any other packet it
-//! leaves to these: one with a rarer message or field, or beyond a limit, of which they say what is wrong.
+//! It supports the four messages that move locks between nodes (want, grant, recall and return),
+//! and produces the same bytes as the generated encoder. Packets with a rarer message or field fall
+//! back to the generated encoder. So do packets that exceed a limit, and that path reports the
+//! error.
 
 use core::time::Duration;
 
@@ -12,15 +14,16 @@ use rm_core::session::packet::{Body, Item, Packet};
 
 use super::limits::{CREDIT_BYTES_MAX, ITEMS_MAX, LEASE_MAX, NOTE_BYTES_MAX, SPAN_MAX, STEPS_MAX};
 
-/// The key of `wall_nanos`, field 16: the only one here that takes two bytes.
+/// The key of `wall_nanos` (field 16), which is the only two-byte key that this encoder writes.
 pub(super) const WALL_KEY: [u8; 2] = [0x81, 0x01];
 
-/// A packet that this encoder does not write.
+/// Indicates that the fast encoder does not support a packet.
 struct Unusual;
 
 type Written = Result<(), Unusual>;
 
-/// Appends the bytes of `packet` to `out`, if it is a usual one. If not, nothing is appended.
+/// Appends the encoding of `packet` to `out` and returns `true`, if the fast encoder supports the
+/// packet. Otherwise leaves `out` unchanged and returns `false`.
 pub(super) fn append(packet: &Packet, out: &mut Vec<u8>) -> bool {
     let before = out.len();
     let is_written = write(packet, out).is_ok();
@@ -181,12 +184,14 @@ const fn check(is_usual: bool) -> Written {
     if is_usual { Ok(()) } else { Err(Unusual) }
 }
 
-/// `span` is no more than [`SPAN_MAX`], and 584 years would fit.
+/// Converts a duration to nanoseconds. Valid durations are at most [`SPAN_MAX`], and a `u64` holds
+/// 584 years.
 fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A field that is a message. Its length goes before it: nearly always one byte, for which room is left.
+/// Writes a nested message. One byte is reserved for the length prefix, which is almost always
+/// enough.
 #[inline]
 fn message(out: &mut Vec<u8>, field: u8, write: impl FnOnce(&mut Vec<u8>) -> Written) -> Written {
     out.extend_from_slice(&[key(field, 2), 0]);
@@ -211,14 +216,14 @@ fn bytes(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
     }
 }
 
-/// A number whose absence means 0.
+/// Writes a varint field, unless it has the default value 0.
 fn number(out: &mut Vec<u8>, field: u8, value: u64) {
     if value != 0 {
         optional(out, field, value);
     }
 }
 
-/// A number that may be absent, and is not.
+/// Writes a varint field, even if it is 0.
 fn optional(out: &mut Vec<u8>, field: u8, value: u64) {
     out.push(key(field, 0));
     varint(out, value);
@@ -236,7 +241,7 @@ fn fixed(out: &mut Vec<u8>, field: u8, value: u64) {
     }
 }
 
-/// The key of a field up to 15.
+/// Returns the one-byte key for a field number of at most 15.
 const fn key(field: u8, kind: u8) -> u8 {
     field << 3 | kind
 }

@@ -1,16 +1,19 @@
-//! Frames: where one packet ends and the next begins.
+//! Length-prefixed framing of packets.
 //!
-//! A frame is a length, four bytes, big-endian, and so many bytes of one packet. [`PacketCodec`] goes between
-//! a stream of bytes and packets, for `tokio_util::codec::Framed` and its halves.
+//! A frame consists of a four-byte big-endian length, followed by one packet of that length.
+//! [`PacketCodec`] converts between a byte stream and packets, for use with
+//! `tokio_util::codec::Framed`, `FramedRead` and `FramedWrite`.
 //!
-//! * A frame's length is checked before anything is done for it. No memory is reserved by what a peer claims,
-//!   only for what it sent.
-//! * Encoding appends. Any number of packets go into one buffer and out by one write: `feed` them, then `flush`.
-//! * On a session a packet of a kind unknown here is skipped and counted; before, it is an error: the first packet decides
-//!   what is spoken. Every other error ends the stream: after it nobody knows where the next frame begins, or the peer
-//!   does not follow the rules.
+//! * A frame's length is checked first. Memory is allocated only for bytes that the peer has
+//!   actually sent, not for the length that it announced.
+//! * Encoding appends to the buffer. To send several packets in one write, `feed` each of them and
+//!   then `flush`.
+//! * Once the session is established, a packet of an unknown kind is skipped and counted. Before
+//!   that it is an error, because the first packet determines the protocol. Every other decoding
+//!   error ends the stream, because either the next frame boundary is unknown or the peer has
+//!   violated the protocol.
 //!
-//! Decoding keeps its state in the buffer, so reading a `Framed` is cancel safe.
+//! The decoder keeps partial frames in the buffer, so reading from a `Framed` is cancel safe.
 
 use std::io;
 
@@ -21,72 +24,95 @@ use tokio_util::codec::{Decoder, Encoder};
 
 use crate::WireError;
 
-/// The most bytes of a packet.
+/// Maximum size of a packet, in bytes.
 pub const FRAME_BYTES_MAX: usize = 1024 * 1024;
 
-/// The most bytes of a packet from a peer with which no session stands yet.
+/// Maximum size of a packet that is received before the session is established, in bytes.
 pub const FIRST_FRAME_BYTES_MAX: usize = 4096;
 
-/// So much room for a packet is kept.
+/// Capacity that the encoder's scratch buffer retains between packets.
 const SCRATCH_BYTES: usize = 16 << 10;
 
-/// The bytes of a frame before its packet.
+/// Size of the frame header, in bytes.
 pub const HEAD_BYTES: usize = 4;
 
-/// The error of a stream of frames. The connection is of no more use.
+/// An error from reading or writing frames. After a read error, the connection must be closed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// A frame without a packet.
-    #[error("a frame has no bytes")]
+    /// The frame has a length of zero.
+    #[error("received an empty frame")]
     Empty,
-    /// The other side is no peer at all.
-    #[error("it speaks {what}: this is the port of another program")]
+    /// The remote end speaks a different protocol.
+    #[error("it speaks {what}: the port belongs to another program")]
     Foreign {
-        /// The protocol that it speaks, as far as its first bytes tell.
+        /// The name of the protocol, as guessed from the first bytes.
         what: &'static str,
     },
     /// The connection failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A frame over the limit; when sending, a packet that does not fit into one.
-    #[error("a frame has {bytes} bytes: at most {max} are allowed here")]
+    /// A received frame exceeds the size limit, or a packet to be sent does not fit in one frame.
+    #[error("a frame has {bytes} bytes, but the limit is {max}")]
     TooLarge {
-        /// The number of bytes that it has.
+        /// The size of the frame in bytes, excluding its header.
         bytes: usize,
-        /// The number of bytes that it may have.
+        /// The maximum size in bytes.
         max: usize,
     },
-    /// The connection ended inside a frame.
-    #[error("the connection ended inside a frame: {have} of {need} bytes came")]
+    /// The connection was closed in the middle of a frame.
+    #[error("the connection ended inside a frame: received {have} of {need} bytes")]
     Truncated {
-        /// The number of bytes of the frame that came, its head included.
+        /// The number of bytes received, including the frame header.
         have: usize,
-        /// The number of bytes that were announced; of a head that did not come whole, its own.
+        /// The expected length in bytes, including the frame header. If the header is incomplete,
+        /// this is the length of the header.
         need: usize,
     },
-    /// The frame is whole, but what is in it is no packet.
+    /// The frame is complete, but does not contain a valid packet.
     #[error(transparent)]
     Wire(#[from] WireError),
 }
 
-/// A codec between a stream of bytes and packets.
+/// A codec that converts between a byte stream and packets.
 ///
-/// A new one reads frames of up to [`FIRST_FRAME_BYTES_MAX`] bytes only, and none of an unknown kind: say
-/// [`PacketCodec::on_session`] when the session stands.
+/// A new codec accepts only frames of up to [`FIRST_FRAME_BYTES_MAX`] bytes, and rejects packets of
+/// unknown kinds. Call [`PacketCodec::on_session`] once the session is established.
+///
+/// # Examples
+///
+/// ```
+/// use bytes::BytesMut;
+/// use rm_core::id::Stamp;
+/// use rm_core::session::packet::{Body, Packet};
+/// use rm_wire::frame::PacketCodec;
+/// use tokio_util::codec::{Decoder, Encoder};
+///
+/// let packet = Packet {
+///     epoch: 1,
+///     stamp: Stamp(7),
+///     wall_nanos: 0,
+///     body: Body::Renew { sent: 9, heard: 0 },
+/// };
+/// let mut codec = PacketCodec::new();
+/// let mut buffer = BytesMut::new();
+/// codec.encode(&packet, &mut buffer)?;
+/// assert_eq!(codec.decode(&mut buffer)?, Some(packet));
+/// # Ok::<(), rm_wire::frame::FrameError>(())
+/// ```
 #[derive(Debug)]
 pub struct PacketCodec {
-    /// The longest frame that is read.
+    /// Maximum length of a received frame.
     bytes_max: usize,
-    /// Packets of unknown kinds so far.
+    /// The number of packets of unknown kinds that have been skipped.
     skipped: u64,
-    /// Where a packet is written before it is appended: a number is written byte by byte, which takes a plain vector
-    /// less.
+    /// A buffer in which a packet is encoded before it is appended to the output. Varints are
+    /// written byte by byte, which is faster with a `Vec` than with a `BytesMut`.
     scratch: Vec<u8>,
 }
 
 impl PacketCodec {
-    /// For a new connection.
+    /// Creates a codec for a new connection.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -96,7 +122,8 @@ impl PacketCodec {
         }
     }
 
-    /// The session stands: from now on frames of up to [`FRAME_BYTES_MAX`] bytes are read.
+    /// Marks the session as established. From now on, the codec accepts frames of up to
+    /// [`FRAME_BYTES_MAX`] bytes and skips packets of unknown kinds.
     pub const fn on_session(&mut self) {
         self.bytes_max = FRAME_BYTES_MAX;
     }
@@ -105,7 +132,7 @@ impl PacketCodec {
         self.bytes_max == FRAME_BYTES_MAX
     }
 
-    /// The number of packets that were skipped, since their kinds are unknown here.
+    /// Returns the number of packets that were skipped because their kind is unknown.
     #[must_use]
     pub const fn skipped(&self) -> u64 {
         self.skipped
@@ -164,21 +191,23 @@ impl Decoder for PacketCodec {
     }
 }
 
-/// The protocol that the other side speaks, where its first bytes are those of something else: as a length they are too large.
+/// Recognizes another protocol by its first bytes, which would be an oversized length in a frame
+/// header.
 fn foreign(buffer: &BytesMut) -> Option<&'static str> {
     let words: [(&[u8], &str); 4] = [
         (b"HTTP", "HTTP"),
         (b"SSH-", "SSH"),
         (b"\x15\x03", "TLS"),
-        (b"-ERR", "the protocol of Redis"),
+        (b"-ERR", "the Redis protocol"),
     ];
     let found = words.iter().find(|(begin, _)| buffer.starts_with(begin));
     found.map(|(_, what)| *what)
 }
 
-/// The length in the head of the frame at the front of `buffer`, if the head is whole.
+/// Returns the length from the frame header at the start of `buffer`, or `None` if the header is
+/// incomplete.
 fn announced(buffer: &BytesMut) -> Option<usize> {
-    // On a machine whose sizes are smaller than 32 bits, too long is too long.
+    // If `usize` is narrower than 32 bits, saturate so that the frame is rejected as too large.
     let head = buffer.first_chunk::<HEAD_BYTES>()?;
     Some(usize::try_from(u32::from_be_bytes(*head)).unwrap_or(usize::MAX))
 }
@@ -186,11 +215,13 @@ fn announced(buffer: &BytesMut) -> Option<usize> {
 impl Encoder<&Packet> for PacketCodec {
     type Error = FrameError;
 
-    /// Appends `packet` to `buffer`. Items that are too many or too long for one `Data` go in several, each in
-    /// its frame.
+    /// Appends `packet` to `buffer`. A `Data` packet whose items are too many or too large for one
+    /// frame is split into several packets, each in its own frame.
     ///
     /// # Errors
-    /// A packet beyond the limits of the wire. The buffer is then as it was, and other packets can follow.
+    ///
+    /// Fails if the packet exceeds a limit of the wire format. The buffer is then unchanged, and
+    /// further packets can still be encoded.
     fn encode(&mut self, packet: &Packet, buffer: &mut BytesMut) -> Result<(), FrameError> {
         self.scratch.clear();
         if crate::append_usual(packet, &mut self.scratch) && self.scratch.len() <= FRAME_BYTES_MAX {
@@ -214,7 +245,7 @@ impl Encoder<&Packet> for PacketCodec {
             buffer.put_u32(bytes as u32);
             buffer.extend_from_slice(&self.scratch);
         }
-        // What a large packet took is not kept for the small ones.
+        // Free the extra memory that a large packet needed.
         self.scratch.shrink_to(SCRATCH_BYTES);
         Ok(())
     }

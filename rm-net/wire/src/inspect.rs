@@ -1,7 +1,7 @@
-//! Questions and answers about a node's state, in both directions.
+//! Encoding and decoding of queries about a node's state, and of their responses.
 //!
-//! A question of a later version is no error: it is answered by [`Answer::Unknown`], which on the wire is an
-//! `Inspected` without an answer.
+//! A query from a newer version is not a decoding error. The node responds with
+//! [`Answer::Unknown`], which is encoded as an `Inspected` message without an answer.
 
 use rm_core::id::{NodeId, Order, TypeId};
 use rm_core::inspect::{

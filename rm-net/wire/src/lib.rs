@@ -1,19 +1,58 @@
-//! The wire format: packets as bytes, by the schema in `proto/rm.proto`.
+//! The wire format of `rm-net`: encodes and decodes packets according to the protobuf schema in
+//! `proto/rm.proto`.
 //!
-//! Any bytes give a packet or a [`WireError`] that says what is wrong. Reading takes three steps:
+//! Use [`encode`] and [`decode`] for single packets, and the [`frame`] module for a stream of
+//! packets.
 //!
-//! * `scan` counts the elements of lists in the bytes, before memory is given to them. Two bytes can stand for
-//!   an element that takes hundreds in memory; with the counts bounded, so is what a frame can cost.
-//! * The structs in `generated`, made from the schema, take the bytes. Nothing outside this module sees them.
-//! * `packet_in` and `message_in` make them the core's types. What these cannot say, or may not, is an error here: nothing behind
-//!   this module checks a packet again.
+//! # Examples
 //!
-//! Nearly all packets are a few credit messages. Those that `fast_decode` knows it reads straight into the core's types, and
-//! `fast_encode` writes them so; all else goes by the schema's structs. The bytes are the same either way.
+//! ```
+//! use bytes::BytesMut;
+//! use rm_core::id::Stamp;
+//! use rm_core::session::packet::{Body, Packet};
 //!
-//! Writing goes back the same way, by `packet_out` and `message_out`, and holds to the same [`limits`], so a mistake of ours shows
-//! here and not at the peer. Only texts for people and far deadlines are cut instead. A decoded packet holds
-//! no slice of its frame: the frame's memory is free at once.
+//! // A lease renewal.
+//! let packet = Packet {
+//!     epoch: 1,
+//!     stamp: Stamp(7),
+//!     wall_nanos: 0,
+//!     body: Body::Renew { sent: 9, heard: 0 },
+//! };
+//! let mut bytes = BytesMut::new();
+//! rm_wire::encode(&packet, &mut bytes)?;
+//! assert_eq!(rm_wire::decode(bytes.freeze())?, packet);
+//! # Ok::<(), rm_wire::WireError>(())
+//! ```
+//!
+//! # Decoding
+//!
+//! Any input decodes either to a packet or to a [`WireError`] that describes the problem. Decoding
+//! has three steps:
+//!
+//! 1. `scan` counts the elements of repeated fields before any memory is allocated for them. An
+//!    element of two encoded bytes can occupy hundreds of bytes in memory, so limiting the counts
+//!    also limits the memory that a frame can consume.
+//! 2. The structs in `generated`, which are generated from the schema, parse the bytes. These
+//!    structs are private to this crate.
+//! 3. `packet_in` and `message_in` convert the structs to the core types. Any value that the core
+//!    types cannot represent or do not allow is rejected here, because no later layer validates a
+//!    packet again.
+//!
+//! A decoded packet does not refer to the bytes of its frame, so the frame's memory can be freed
+//! immediately.
+//!
+//! # Fast path
+//!
+//! Almost all packets consist of a few credit messages. `fast_decode` and `fast_encode` convert the
+//! common ones directly from and to the core types. All other packets go through the generated
+//! structs. Both paths use the same encoding.
+//!
+//! # Encoding
+//!
+//! Encoding is the reverse process, implemented by `packet_out` and `message_out`. It enforces the
+//! same [`limits`], so that a local bug is reported by the sender instead of by the peer. The
+//! exceptions are human-readable text and very distant deadlines, which are truncated instead of
+//! rejected.
 
 use std::mem;
 
@@ -42,7 +81,7 @@ mod top;
     missing_docs,
     unreachable_pub,
     unused_qualifications,
-    reason = "made by a program"
+    reason = "generated code"
 )]
 mod generated;
 mod fast_decode;
@@ -61,7 +100,9 @@ pub use self::error::WireError;
 
 use self::generated as pb;
 
-/// Appends the bytes of `packet` to `out`. On an error nothing is appended.
+/// Appends the encoding of `packet` to `out`.
+///
+/// # Examples
 ///
 /// ```
 /// use bytes::BytesMut;
@@ -81,7 +122,8 @@ use self::generated as pb;
 /// ```
 ///
 /// # Errors
-/// A packet beyond the [`limits`].
+///
+/// Fails if the packet exceeds one of the [`limits`]. In that case, `out` is unchanged.
 pub fn encode(packet: &Packet, out: &mut BytesMut) -> Result<(), WireError> {
     let mut usual = Vec::new();
     if append_usual(packet, &mut usual) {
@@ -92,15 +134,16 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) -> Result<(), WireError> {
     if let Some(pb::packet::Body::Data(data)) = &message.body {
         limits::count("Data.items", data.items.len(), limits::ITEMS_MAX)?;
     }
-    message.encode(out).expect("the buffer grows");
+    message.encode(out).expect("the buffer grows as needed");
     Ok(())
 }
 
-/// The packet that all of `bytes` say.
+/// Decodes all of `bytes` as one packet.
 ///
 /// # Errors
-/// Bytes that are no packet. After [`WireError::UnknownBody`] the reader may go on with the next packet; after
-/// all others the peer cannot be trusted to follow the rules.
+///
+/// Fails if the bytes are not a valid packet. After [`WireError::UnknownBody`], the caller may
+/// continue with the next packet. Any other error means that the peer has violated the protocol.
 pub fn decode(bytes: Bytes) -> Result<Packet, WireError> {
     if let Some(packet) = decode_usual(&bytes) {
         return Ok(packet);
@@ -108,17 +151,18 @@ pub fn decode(bytes: Bytes) -> Result<Packet, WireError> {
     decode_by_schema(bytes)
 }
 
-/// The packet that all of `bytes` say, if it is one that need not go by the schema's structs.
+/// Decodes `bytes` with the fast decoder. Returns `None` if the generated decoder is needed.
 pub(crate) fn decode_usual(bytes: &[u8]) -> Option<Packet> {
     fast_decode::packet(bytes)
 }
 
-/// Appends the bytes of `packet` to `out`, if it need not go by the schema's structs. Returns whether it did.
+/// Appends `packet` to `out` with the fast encoder. Returns `false` if the generated encoder is
+/// needed.
 pub(crate) fn append_usual(packet: &Packet, out: &mut Vec<u8>) -> bool {
     fast_encode::append(packet, out)
 }
 
-/// The packet that all of `bytes` say, as [`decode`].
+/// Like [`decode`], but always uses the generated decoder.
 pub(crate) fn decode_by_schema(bytes: Bytes) -> Result<Packet, WireError> {
     let later_body = scan::check(&bytes)?;
     let message = pb::Packet::decode(bytes).map_err(|error| WireError::Malformed {
@@ -127,8 +171,9 @@ pub(crate) fn decode_by_schema(bytes: Bytes) -> Result<Packet, WireError> {
     packet_in::packet(message, later_body)
 }
 
-/// Packets that say the same as `packet`, in order: as many as it takes for each to have no more than
-/// [`limits::ITEMS_MAX`] items and `bytes_max` bytes. Only what is no `Data` can be longer.
+/// Splits `packet` into an equivalent sequence of packets, each with at most [`limits::ITEMS_MAX`]
+/// items and `bytes_max` bytes. Only `Data` packets can be split, so a packet of another kind may
+/// exceed `bytes_max`.
 pub(crate) fn parts(packet: &Packet, bytes_max: usize) -> Result<Parts, WireError> {
     let message = packet_out::packet(packet)?;
     let fits = is_surely_short(packet, bytes_max) || message.encoded_len() <= bytes_max;
@@ -140,20 +185,22 @@ pub(crate) fn parts(packet: &Packet, bytes_max: usize) -> Result<Parts, WireErro
     })
 }
 
-/// Returns whether a packet takes no more than `bytes_max`, by an estimate that is quicker than a count.
+/// Returns `true` if a cheap estimate shows that the packet fits in `bytes_max` bytes.
 fn is_surely_short(packet: &Packet, bytes_max: usize) -> bool {
     let Body::Data { items, .. } = &packet.body else {
         return false;
     };
-    // An item takes less on the wire than in memory, though none of it is promised: so half.
+    // An item is normally smaller on the wire than in memory. That is not guaranteed, so allow a
+    // safety factor of two.
     items.iter().map(Item::weight).sum::<usize>() <= bytes_max / 2
 }
 
-/// The packets that one becomes: nearly always one.
+/// The packets that one packet is split into. There is almost always just one.
 pub(crate) type Parts = SmallVec<[pb::Packet; 1]>;
 
 fn split(epoch: u32, stamp: u64, data: pb::Data, bytes_max: usize) -> Parts {
-    // No more than all fields of a `Packet` and a `Data` but the items, and than the header of an item.
+    // Upper bounds on the encoded size of a `Packet` and its `Data` without the items, and on the
+    // size of an item's header.
     const HEAD_BYTES: usize = 64;
     const ITEM_HEAD_BYTES: usize = 8;
 
@@ -187,7 +234,7 @@ fn split(epoch: u32, stamp: u64, data: pb::Data, bytes_max: usize) -> Parts {
     parts
 }
 
-/// Appends the bytes of `message` to `out`.
+/// Appends the encoding of `message` to `out`.
 pub(crate) fn append(message: &pb::Packet, out: &mut Vec<u8>) {
-    message.encode(out).expect("the buffer grows");
+    message.encode(out).expect("the buffer grows as needed");
 }

@@ -1,7 +1,7 @@
-//! The limits of the wire, and the checks that both directions share.
+//! The limits of the wire format, and the checks that encoding and decoding share.
 //!
-//! The limits are part of the protocol: `proto/rm.proto` states them too. They fit together so that the
-//! largest item they allow fits into one frame.
+//! The limits are part of the protocol, and `proto/rm.proto` documents them too. They are chosen so
+//! that the largest valid item fits in one frame.
 
 use core::time::Duration;
 
@@ -16,25 +16,26 @@ pub use rm_core::view::MEMBERS_MAX;
 
 use super::WireError;
 
-/// The most items in one `Data`. More go in several.
+/// Maximum number of items in one `Data` packet. More items are split across several packets.
 pub const ITEMS_MAX: usize = 64;
 
-/// The most steps in one recall register.
+/// Maximum number of steps in one recall register.
 pub const STEPS_MAX: usize = 64;
 
-/// The longest credit, in bytes.
+/// Maximum size of an encoded credit, in bytes.
 pub const CREDIT_BYTES_MAX: usize = 14 * 1024;
 
-/// The longest text for people, in bytes. Longer ones are cut when they are sent.
+/// Maximum length of human-readable text, in bytes. The encoder truncates longer text.
 pub const TEXT_BYTES_MAX: usize = 1024;
 
-/// The most counters in a status.
+/// Maximum number of counters in a status response.
 pub const COUNTERS_MAX: usize = 256;
 
-/// The longest lease: one day.
+/// Maximum lease duration: one day.
 pub const LEASE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The longest other span: 100 years. Longer ones are cut to it when they are sent.
+/// Maximum value of any other duration: 100 years. The encoder clamps longer durations to this
+/// value.
 pub const SPAN_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 pub(super) const fn count(field: &'static str, count: usize, max: usize) -> Result<(), WireError> {
@@ -89,12 +90,13 @@ pub(super) fn span(
     }
 }
 
-/// A cluster's lease: a lease of nothing would make every session void at once.
+/// Checks a cluster's lease duration. Zero is invalid, because every session would expire
+/// immediately.
 pub(super) fn lease(field: &'static str, lease: Duration) -> Result<(), WireError> {
     span(field, lease, Duration::from_nanos(1), LEASE_MAX)
 }
 
-/// Checks that the items from number `first` on have numbers.
+/// Checks that the sequence numbers of `items` items, starting at `first`, do not overflow.
 pub(super) const fn sequence(first: u64, items: usize) -> Result<(), WireError> {
     match first.checked_add(items as u64) {
         Some(_) => Ok(()),

@@ -7,7 +7,7 @@
 
 use crate::WireError;
 
-/// A field that is a list, or leads to one.
+/// A repeated field, or a message field that contains one.
 #[derive(Debug)]
 pub struct Field {
     name: &'static str,
@@ -32,21 +32,25 @@ impl Field {
 /// Maximum number of fields on one level of a table.
 pub const FIELDS_MAX: usize = 8;
 
-/// A field as it stands in the bytes.
+/// An undecoded field of a message.
 #[derive(Debug)]
 pub struct RawField<'a> {
     /// The field number in the schema.
     pub number: u32,
-    /// Its bytes, where it has a length.
+    /// The payload, if the field is length-delimited.
     bytes: Option<&'a [u8]>,
 }
 
-/// Checks the lists in `message` against the limits in `fields`.
+/// Checks the repeated fields in `message` against the limits in `fields`.
+///
+/// # Errors
+///
+/// Fails if a field occurs too often, or if the message is not valid protobuf.
 pub fn walk(message: &[u8], fields: &[Field]) -> Result<(), WireError> {
     let mut counts = [0; FIELDS_MAX];
     let mut rest = message;
     while let Some(raw) = next_field(&mut rest)? {
-        // What has no length where it should have one is left to the decoder.
+        // A field with the wrong wire type is left for the decoder to reject.
         if let Some(bytes) = raw.bytes
             && let Some(index) = fields.iter().position(|field| field.number == raw.number)
         {
@@ -64,12 +68,16 @@ pub fn walk(message: &[u8], fields: &[Field]) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Takes the next field off the front of `rest`.
+/// Removes the next field from the front of `rest`. Returns `None` if `rest` is empty.
+///
+/// # Errors
+///
+/// Fails if the field is truncated or is not valid protobuf.
 pub fn next_field<'a>(rest: &mut &'a [u8]) -> Result<Option<RawField<'a>>, WireError> {
     if rest.is_empty() {
         return Ok(None);
     }
-    let key = u32::try_from(varint(rest)?).map_err(|_| malformed("a key does not fit"))?;
+    let key = u32::try_from(varint(rest)?).map_err(|_| malformed("a field key exceeds 32 bits"))?;
     let bytes = match key & 7 {
         0 => varint(rest).map(|_| None)?,
         1 => take(rest, 8).map(|_| None)?,
@@ -78,7 +86,7 @@ pub fn next_field<'a>(rest: &mut &'a [u8]) -> Result<Option<RawField<'a>>, WireE
             Some(take(rest, length)?)
         }
         5 => take(rest, 4).map(|_| None)?,
-        _ => return Err(malformed("a field is of a type that is not used here")),
+        _ => return Err(malformed("a field has an unsupported wire type")),
     };
     let number = key >> 3;
     Ok(Some(RawField { number, bytes }))
@@ -88,13 +96,13 @@ fn take<'a>(rest: &mut &'a [u8], length: u64) -> Result<&'a [u8], WireError> {
     usize::try_from(length)
         .ok()
         .and_then(|length| rest.split_off(..length))
-        .ok_or_else(|| malformed("a field is longer than what holds it"))
+        .ok_or_else(|| malformed("a field extends beyond its enclosing message"))
 }
 
-/// Takes a number off the front of `rest`: seven bits in each byte, the lowest first.
+/// Removes a varint from the front of `rest`. Each byte holds seven bits, least significant first.
 #[inline]
 fn varint(rest: &mut &[u8]) -> Result<u64, WireError> {
-    // Nearly all keys and lengths.
+    // Almost all keys and lengths take a single byte.
     if let [byte @ ..0x80, after @ ..] = *rest {
         *rest = after;
         return Ok((*byte).into());
@@ -107,13 +115,13 @@ fn long_varint(rest: &mut &[u8]) -> Result<u64, WireError> {
     for shift in (0..64).step_by(7) {
         let byte = *rest
             .split_off_first()
-            .ok_or_else(|| malformed("a number is cut off"))?;
+            .ok_or_else(|| malformed("a varint is truncated"))?;
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return Ok(value);
         }
     }
-    Err(malformed("a number has too many bytes"))
+    Err(malformed("a varint has too many bytes"))
 }
 
 fn malformed(detail: &str) -> WireError {

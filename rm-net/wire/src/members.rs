@@ -1,4 +1,4 @@
-//! The reports of a node about its cluster and its machine, in both directions.
+//! Encoding and decoding of a node's reports about its cluster and its machine.
 
 use rm_core::inspect::{
     CoordinatorView, DataDirView, HealthView, MembersView, NodeRole, Standing, WARNINGS_MAX,
@@ -51,7 +51,7 @@ pub(super) fn members_in(view: pb::MembersAnswer) -> Result<MembersView, WireErr
     })
 }
 
-/// Checks the address of a node: 1 to 255 bytes.
+/// Checks that a node's address is 1 to 255 bytes long.
 pub(super) const fn address(field: &'static str, address: &str) -> Result<(), WireError> {
     limits::length(field, address.len(), 1, ADDRESS_BYTES_MAX)
 }
@@ -153,7 +153,7 @@ pub(super) fn role_out(role: NodeRole) -> i32 {
 
 pub(super) fn role_in(field: &'static str, value: i32) -> Result<NodeRole, WireError> {
     match pb::NodeRole::try_from(value) {
-        // What there was before there were clusters.
+        // Versions that predate clusters leave this field unspecified.
         Ok(pb::NodeRole::Standalone | pb::NodeRole::Unspecified) => Ok(NodeRole::Standalone),
         Ok(pb::NodeRole::Member) => Ok(NodeRole::Member),
         Ok(pb::NodeRole::Relay) => Ok(NodeRole::Relay),
@@ -174,7 +174,7 @@ pub(super) fn standing_out(standing: Standing) -> i32 {
 
 pub(super) fn standing_in(field: &'static str, value: i32) -> Result<Standing, WireError> {
     match pb::Standing::try_from(value) {
-        // What there was before there were clusters.
+        // Versions that predate clusters leave this field unspecified.
         Ok(pb::Standing::Active | pb::Standing::Unspecified) => Ok(Standing::Active),
         Ok(pb::Standing::Gathering) => Ok(Standing::Gathering),
         Ok(pb::Standing::Suspended) => Ok(Standing::Suspended),

@@ -1,6 +1,6 @@
-//! The conversion from the structs of the schema to the core's messages and their fields.
+//! Converts the generated structs to the core's messages and field types.
 //!
-//! The number of elements in lists has been checked by then. Everything else is checked here.
+//! The lengths of repeated fields have already been checked. This module checks everything else.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use super::{WireError, generated as pb};
 pub(super) fn item(item: pb::Item) -> Result<Item, WireError> {
     Ok(Item {
         type_id: TypeId(item.type_id),
-        // For people: one that breaks the rules is left out.
+        // This note is only diagnostic, so an invalid one is dropped instead of failing the packet.
         let_go: note(item.let_go).unwrap_or_default(),
         key: key("Item.key", &item.key)?,
         capital: item.capital.as_ref().map(own_capital).transpose()?,
@@ -40,7 +40,8 @@ fn own_capital(bytes: &Bytes) -> Result<Box<Opaque>, WireError> {
     credit("Item.capital", bytes).map(Box::new)
 }
 
-/// A number that is no colour is none: whoever needs one refuses the message.
+/// Decodes a compatibility class. An out-of-range value becomes `None`, and a receiver that
+/// requires a class then rejects the message.
 fn colour(number: Option<u32>) -> Option<Colour> {
     number
         .and_then(|number| u8::try_from(number).ok())
@@ -207,7 +208,7 @@ fn refusal(value: i32) -> Result<Refusal, WireError> {
         Ok(pb::Refusal::Deadlock) => Ok(Refusal::Deadlock),
         Ok(pb::Refusal::ShuttingDown) => Ok(Refusal::ShuttingDown),
         Ok(pb::Refusal::NotAllowed) => Ok(Refusal::NotAllowed),
-        // A reason of a later version refuses all the same.
+        // Treat an unknown reason from a newer version as a generic refusal.
         Ok(pb::Refusal::Refused) | Err(_) => Ok(Refusal::Refused),
         Ok(pb::Refusal::Unspecified) => Err(unknown("Deny.why", value)),
     }

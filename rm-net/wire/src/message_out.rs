@@ -1,4 +1,4 @@
-//! The conversion from the core's messages and their fields to the structs of the schema.
+//! Converts the core's messages and field types to the generated structs.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -190,7 +190,8 @@ const fn refusal(why: Refusal) -> pb::Refusal {
     }
 }
 
-/// A place, as the schema wants it: its message fields are optional.
+/// Converts a request's order. The result is always `Some`, because message fields in the generated
+/// structs are optional.
 pub(super) fn order(order: &Order) -> Option<pb::Order> {
     let class = match order.class {
         Class::Convert => pb::Class::Convert,
@@ -205,7 +206,8 @@ pub(super) fn order(order: &Order) -> Option<pb::Order> {
     })
 }
 
-/// A loan, as the schema wants it: its message fields are optional.
+/// Converts a loan ID. The result is always `Some`, because message fields in the generated structs
+/// are optional.
 pub(super) const fn loan(loan: LoanId) -> Option<pb::Loan> {
     Some(pb::Loan {
         epoch: loan.epoch,
@@ -240,7 +242,7 @@ pub(super) fn bytes(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// A text for people, cut between characters where it is too long.
+/// Truncates human-readable text to the limit, at a character boundary.
 pub(super) fn text(text: &str) -> String {
     cut(text, TEXT_BYTES_MAX)
 }
@@ -253,12 +255,12 @@ pub(super) fn cut(text: &str, max: usize) -> String {
     text[..end].into()
 }
 
-/// A span in nanoseconds, cut to [`SPAN_MAX`].
+/// Converts a duration to nanoseconds, clamped to [`SPAN_MAX`].
 pub(super) fn span(span: Duration) -> u64 {
     nanos(span.min(SPAN_MAX))
 }
 
-/// `span` has been checked: 584 years would fit.
+/// Converts a validated duration to nanoseconds. A `u64` holds 584 years, so the result fits.
 pub(super) fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }

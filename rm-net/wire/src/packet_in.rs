@@ -1,6 +1,6 @@
-//! The conversion from the structs of the schema to the core's packets.
+//! Converts the generated structs to the core's packets.
 //!
-//! The number of elements in lists has been checked by then. Everything else is checked here.
+//! The lengths of repeated fields have already been checked. This module checks everything else.
 
 use core::time::Duration;
 
@@ -13,7 +13,8 @@ use super::limits::{self, LEASE_MAX};
 use super::message_in::{item, text, unknown};
 use super::{WireError, cluster, command, generated as pb, inspect, probe};
 
-/// `later_body` is the number of a field that must be a body of a later version if there is none known here.
+/// Converts a packet. If it has no known body, `later_body` is the field number of its unknown
+/// body, if any, which must come from a newer version.
 pub(super) fn packet(packet: pb::Packet, later_body: Option<u32>) -> Result<Packet, WireError> {
     let Some(it) = packet.body else {
         return Err(match later_body {
@@ -119,7 +120,8 @@ fn capital(capital: &pb::Capital) -> Result<Capital, WireError> {
     })
 }
 
-/// One of another version need not have any: it is refused for its version, which says what to do.
+/// Extracts the ticket. A `Hello` from another wire version may omit it, so that the peer is
+/// refused with the more helpful version mismatch error.
 fn ticket(hello: &pb::Hello) -> Result<Ticket, WireError> {
     let bytes = &hello.ticket;
     if hello.version != WIRE_VERSION && bytes.len() != TICKET_BYTES {

@@ -1,4 +1,4 @@
-//! The conversion from the core's packets to the structs of the schema.
+//! Converts the core's packets to the generated structs.
 
 use core::time::Duration;
 
@@ -8,7 +8,7 @@ use super::limits::{self, LEASE_MAX};
 use super::message_out::{bytes, item, nanos, text};
 use super::{WireError, cluster, command, generated as pb, inspect, probe};
 
-/// Checks every limit but the number of items.
+/// Converts a packet, and checks every limit except the number of items.
 pub(super) fn packet(packet: &Packet) -> Result<pb::Packet, WireError> {
     Ok(pb::Packet {
         epoch: packet.epoch,

@@ -1,4 +1,4 @@
-//! The conversion of looks for deadlocks, between the core's packets and the structs of the schema.
+//! Converts deadlock probes between the core types and the generated structs.
 
 use rm_core::credit::Opaque;
 use rm_core::deadlock::{Link, Look, PATH_MAX};

@@ -1,4 +1,5 @@
-//! The limit of each list in `proto/rm.proto`, which [`list_scan`](crate::list_scan) checks before decoding.
+//! The limit of each list in `proto/rm.proto`, which [`list_scan`](crate::list_scan) checks before
+//! decoding.
 
 use rm_core::command::RELEASED_MAX;
 use rm_core::deadlock::PATH_MAX;
@@ -89,7 +90,8 @@ const COORDINATOR: &[Field] = &[Field::new(
 const COMMANDED: &[Field] = &[Field::new("Commanded.released", 5, 1, RELEASED)];
 const RELEASED: &[Field] = &[Field::new("ReleasedOutcome.loans", 1, RELEASED_MAX, &[])];
 
-/// Refuses a packet with a list over its limit. Gives the number of a field that could be a body.
+/// Rejects a packet in which a repeated field exceeds its limit. Otherwise returns the number of
+/// the first field that could be a body.
 pub(super) fn check(packet: &[u8]) -> Result<Option<u32>, WireError> {
     walk(packet, PACKET)?;
     let mut rest = packet;
@@ -101,7 +103,8 @@ pub(super) fn check(packet: &[u8]) -> Result<Option<u32>, WireError> {
     Ok(None)
 }
 
-/// Returns whether a field of a `Packet` is a body, known here or not: all are but those that every packet carries.
+/// Returns `true` if this field of `Packet` is a body, whether known or unknown. Every field number
+/// is a body except those reserved for the common header.
 const fn is_body(number: u32) -> bool {
     !matches!(number, 1 | 2 | 16..=31)
 }
@@ -118,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_eleven_bytes_is_refused() {
+    fn eleven_byte_varint_is_rejected() {
         assert!(check(&[&[0x08][..], &[0xff; 10], &[0x01]].concat()).is_err());
     }
 

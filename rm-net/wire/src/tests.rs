@@ -1,4 +1,5 @@
-//! Tests of the wire: what it keeps, what it refuses, and the bytes that must not change.
+//! Tests of the wire format: round trips, rejection of invalid input, and encodings that must not
+//! change.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -27,24 +28,24 @@ mod trace;
 
 proptest! {
     #[test]
-    fn every_packet_comes_out_as_it_went_in(packet in arbitrary::packet()) {
+    fn every_packet_round_trips(packet in arbitrary::packet()) {
         prop_assert_eq!(decode(encoded(&packet)), Ok(packet));
     }
 
     #[test]
-    fn any_bytes_get_an_answer(bytes in vec(any::<u8>(), 0..600)) {
+    fn arbitrary_bytes_are_handled_safely(bytes in vec(any::<u8>(), 0..600)) {
         answer_is_sound(bytes)?;
     }
 
     #[test]
-    fn a_packet_cut_short_gets_an_answer(packet in arbitrary::packet(), cut in any::<prop::sample::Index>()) {
+    fn truncated_packet_is_handled_safely(packet in arbitrary::packet(), cut in any::<prop::sample::Index>()) {
         let mut bytes = encoded(&packet).to_vec();
         bytes.truncate(cut.index(bytes.len() + 1));
         answer_is_sound(bytes)?;
     }
 
     #[test]
-    fn a_packet_with_wrong_bits_gets_an_answer(
+    fn packet_with_flipped_bits_is_handled_safely(
         packet in arbitrary::packet(),
         flips in vec((any::<prop::sample::Index>(), 0..8), 1..6),
     ) {
@@ -59,7 +60,8 @@ proptest! {
     }
 }
 
-/// No panic; and what is taken for a packet is within the limits of what may be sent.
+/// Checks that decoding does not panic, that both decoders agree, and that any decoded packet can
+/// be encoded again.
 fn answer_is_sound(bytes: Vec<u8>) -> Result<(), TestCaseError> {
     let bytes = Bytes::from(bytes);
     if let Some(packet) = decode_usual(&bytes) {
@@ -89,18 +91,18 @@ fn a_value_over_the_limit_is_refused() {
 }
 
 #[test]
-fn what_a_later_version_adds_to_a_value_is_ignored() {
+fn unknown_field_in_a_value_is_ignored() {
     let value = field(4, &[field(3, b"ab"), field(9, b"later")].concat());
     let packet = decode(in_item(5, &[field(1, b""), value].concat())).expect("understood");
     let Body::Data { items, .. } = packet.body else {
-        panic!("data stays data");
+        panic!("expected a data packet");
     };
     assert!(
         matches!(&items[0].message, Message::Return { value: Some(value), .. } if *value.bytes == *b"ab")
     );
 }
 
-/// A return that carries a doubtful value of version 300.
+/// Returns a `Return` message that carries a possibly stale value with version 300.
 fn returning(bytes: &[u8]) -> Message<Opaque> {
     Message::Return {
         loan: LoanId::default(),
@@ -153,7 +155,7 @@ fn a_resource_without_a_name_is_refused() {
     let error = decode(field(3, &field(3, &item)).into()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "Item.key has 0 bytes: it may have 1 to 255"
+        "Item.key has 0 bytes, but must have 1 to 255"
     );
 }
 
@@ -196,7 +198,7 @@ fn a_note_over_the_limit_is_refused() {
 }
 
 #[test]
-fn a_text_over_the_limit_is_cut_when_sent_and_refused_when_received() {
+fn overlong_text_is_truncated_on_encode_and_rejected_on_decode() {
     let long = packet(Body::Bye {
         reason: "€".repeat(TEXT_BYTES_MAX),
     });
@@ -205,7 +207,7 @@ fn a_text_over_the_limit_is_cut_when_sent_and_refused_when_received() {
         ..
     }) = decode(encoded(&long))
     else {
-        panic!("a bye stays a bye");
+        panic!("expected a Bye packet");
     };
     assert_eq!(reason, "€".repeat(TEXT_BYTES_MAX / 3));
     let received = field(9, &field(1, &vec![b'x'; TEXT_BYTES_MAX + 1]));
@@ -219,9 +221,9 @@ fn a_text_over_the_limit_is_cut_when_sent_and_refused_when_received() {
 }
 
 #[test]
-fn a_deadline_too_far_to_tell_is_sent_as_the_farthest() {
+fn overlong_deadline_is_clamped_on_encode() {
     let Message::Want(mut far) = want() else {
-        unreachable!("a want is a want");
+        unreachable!("expected a Want message");
     };
     far.deadline = Some(Duration::MAX);
     let bytes = encoded(&data(vec![item(b"k", Message::Want(far.clone()))]));
@@ -233,7 +235,7 @@ fn a_deadline_too_far_to_tell_is_sent_as_the_farthest() {
 }
 
 #[test]
-fn a_deadline_beyond_the_farthest_is_refused() {
+fn overlong_deadline_is_rejected_on_decode() {
     let want = [field(1, b""), number(5, u64::MAX)].concat();
     assert!(matches!(
         decode(in_item(3, &want)),
@@ -245,7 +247,7 @@ fn a_deadline_beyond_the_farthest_is_refused() {
 }
 
 #[test]
-fn a_lease_of_nothing_or_of_more_than_a_day_is_refused() {
+fn lease_of_zero_or_more_than_a_day_is_rejected() {
     for lease in [Duration::ZERO, LEASE_MAX + Duration::from_nanos(1)] {
         let sent = packet(Body::Welcome(welcome(lease)));
         assert!(encode(&sent, &mut BytesMut::new()).is_err());
@@ -275,7 +277,7 @@ fn a_refusal_with_a_long_value_is_refused() {
 }
 
 #[test]
-fn items_whose_numbers_do_not_fit_are_refused() {
+fn sequence_number_overflow_is_rejected() {
     let unwant = [field(2, b"k"), field(9, &field(1, b""))].concat();
     let data = [number(2, u64::MAX), field(3, &unwant)].concat();
     assert!(matches!(
@@ -289,7 +291,7 @@ fn items_whose_numbers_do_not_fit_are_refused() {
 
 #[test]
 fn a_list_over_its_limit_is_refused_however_small_its_elements() {
-    // The way from the packet to each list: the numbers of the fields.
+    // Each path lists the field numbers that lead from the packet to the repeated field.
     let lists: [(&'static str, &[u32], usize); 8] = [
         ("Data.items", &[3, 3], 64),
         ("Grant.steps", &[3, 3, 4, 5], 64),
@@ -316,7 +318,7 @@ fn a_list_over_its_limit_is_refused_however_small_its_elements() {
 }
 
 #[test]
-fn two_parts_that_would_join_into_a_list_over_its_limit_are_refused() {
+fn duplicate_message_field_cannot_bypass_a_list_limit() {
     let part = field(3, &field(3, b"").repeat(60));
     assert_eq!(
         decode(part.repeat(2).into()),
@@ -340,7 +342,7 @@ fn too_many_items_in_one_packet_are_not_sent() {
 }
 
 #[test]
-fn a_field_that_must_be_there_is_missed() {
+fn missing_required_field_is_rejected() {
     let fields: [(&'static str, u32); 13] = [
         ("Want.order", 3),
         ("Grant.loan", 4),
@@ -363,22 +365,22 @@ fn a_field_that_must_be_there_is_missed() {
 }
 
 #[test]
-fn a_value_that_an_enum_does_not_have_is_refused() {
+fn unknown_enum_value_is_rejected() {
     for value in [0, 7] {
         let refuse = field(10, &number(1, value));
         let error = decode(refuse.into()).unwrap_err();
         assert_eq!(
             error.to_string(),
-            format!("Refuse.code has no value {value}")
+            format!("Refuse.code has the unknown value {value}")
         );
     }
     let order = field(1, &number(1, 2));
     let error = decode(in_item(9, &order)).unwrap_err();
-    assert_eq!(error.to_string(), "Order.class has no value 2");
+    assert_eq!(error.to_string(), "Order.class has the unknown value 2");
 }
 
 #[test]
-fn an_unknown_field_is_ignored_wherever_it_stands() {
+fn unknown_field_is_ignored_at_any_level() {
     let unknown = [number(29, 5), field(30, b"later"), number(31, 0)].concat();
     let order = field(1, &[number(5, 4), unknown.clone()].concat());
     let unwant = field(9, &[order, unknown.clone()].concat());
@@ -387,13 +389,13 @@ fn an_unknown_field_is_ignored_wherever_it_stands() {
     let later_body = field(40, b"");
     let bytes = [unknown, data, later_body].concat();
     let Body::Data { items, .. } = decode(bytes.into()).unwrap().body else {
-        panic!("data stays data");
+        panic!("expected a data packet");
     };
     assert!(matches!(&items[0].message, Message::Unwant { order } if order.seq == 4));
 }
 
 #[test]
-fn a_packet_of_a_later_kind_is_told_from_an_empty_one() {
+fn unknown_body_is_distinguished_from_missing_body() {
     for later in [36, 40, 63, 5_000] {
         let bytes = [number(1, 9), field(later, b"later")].concat();
         let unknown = Err(WireError::UnknownBody { field: later });
@@ -408,7 +410,7 @@ fn a_packet_of_a_later_kind_is_told_from_an_empty_one() {
 }
 
 #[test]
-fn an_item_of_a_later_kind_is_an_error() {
+fn unknown_item_kind_is_an_error() {
     let missing = Err(WireError::Missing {
         field: "Item.message",
     });
@@ -416,7 +418,7 @@ fn an_item_of_a_later_kind_is_an_error() {
 }
 
 #[test]
-fn a_question_or_an_answer_of_a_later_kind_is_unknown() {
+fn newer_query_or_answer_decodes_as_unknown() {
     let inspect = field(11, &[number(1, 3), field(9, b"later")].concat());
     let query = Query::Unknown;
     assert_eq!(
@@ -432,7 +434,7 @@ fn a_question_or_an_answer_of_a_later_kind_is_unknown() {
 }
 
 #[test]
-fn a_text_that_is_no_utf8_is_refused() {
+fn invalid_utf8_text_is_rejected() {
     let bye = field(9, &field(1, &[0xff]));
     assert!(matches!(
         decode(bye.into()),
@@ -520,7 +522,7 @@ fn encoded(packet: &Packet) -> Bytes {
     bytes.freeze()
 }
 
-/// `hex` may have spaces for the reader.
+/// Asserts that `packet` encodes to `hex`, which may contain spaces for readability.
 fn assert_bytes(packet: &Packet, hex: &str) {
     use core::fmt::Write as _;
     let bytes = encoded(packet)
@@ -532,7 +534,7 @@ fn assert_bytes(packet: &Packet, hex: &str) {
     assert_eq!(bytes, hex.replace(' ', ""));
 }
 
-/// Hand-made bytes: a field with a length.
+/// Encodes a length-delimited field.
 fn field(number: u32, bytes: &[u8]) -> Vec<u8> {
     let mut out = varint(u64::from(number << 3 | 2));
     out.extend(varint(bytes.len() as u64));
@@ -540,7 +542,7 @@ fn field(number: u32, bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Hand-made bytes: a field that is a number.
+/// Encodes a varint field.
 fn number(number: u32, value: u64) -> Vec<u8> {
     [varint(u64::from(number << 3)), varint(value)].concat()
 }
@@ -555,7 +557,7 @@ fn varint(mut value: u64) -> Vec<u8> {
     out
 }
 
-/// A packet with one item with one message, of the kind `number`.
+/// Encodes a packet with a single item, whose message has the field number `number`.
 fn in_item(number: u32, message: &[u8]) -> Bytes {
     let item = [field(2, b"k"), field(number, message)].concat();
     field(3, &field(3, &item)).into()

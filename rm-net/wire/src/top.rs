@@ -1,4 +1,4 @@
-//! The question what goes on at a node, and its answer, in both directions.
+//! Encoding and decoding of the query about a node's activity (`rmctl top`), and of its response.
 
 use rm_core::id::TypeId;
 use rm_core::inspect::{HotResource, LongWait, Query, TopView};

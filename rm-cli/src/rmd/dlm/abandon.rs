@@ -1,4 +1,4 @@
-//! The exit of an agent whose locks may still be in use.
+//! Emergency exit for an agent whose locks may still be in use.
 //!
 //! A normal exit runs destructors, which release every lock and disconnect from the servers, so
 //! other hosts get the locks immediately. This exit runs none. The locks stay with this host until
@@ -15,11 +15,11 @@ use crate::io::output::Output;
 
 /// How long the agent waits for the on-lost command before it exits.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time between two checks whether the command has finished.
+/// Interval between checks for the command's completion.
 const COMMAND_POLL: Duration = Duration::from_millis(10);
 
 tokio::task_local! {
-    /// Set in tasks whose destructors release locks of programs.
+    /// Set in tasks whose destructors release the locks of programs.
     static OWNS_LOCKS: ();
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn without_unwinding<F: Future>(future: F) -> impl Future<Output = F:
     OWNS_LOCKS.scope((), future)
 }
 
-/// Makes a panic in a marked future [`exit`] before it unwinds.
+/// Installs a panic hook that calls [`exit`] before a marked future can unwind.
 pub(crate) fn on_panic(on_lost: LossPolicy, output: Output) {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {

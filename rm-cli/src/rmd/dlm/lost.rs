@@ -25,10 +25,10 @@ use crate::host::lease_watch::LeaseWatch;
 
 const LOG_TARGET: &str = "rm_net::cli::dlm::lost";
 
-/// The longest and the shortest time between two checks of the lease.
+/// Maximum and minimum interval between two checks of the lease.
 const CHECK_INTERVALS: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(1)];
 
-/// The length of this host's lease, which the servers decide.
+/// The duration of this host's lease, which is set by the servers.
 #[derive(Debug)]
 pub(crate) struct LeaseLength {
     domain: Domain,

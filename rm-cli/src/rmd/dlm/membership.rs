@@ -1,9 +1,10 @@
-//! Keeps the [`Files`] in step with the lockspaces of this host and the other hosts in them.
+//! Keeps the [`Files`] in sync with this host's lockspaces and the other hosts that have joined
+//! them.
 //!
 //! `lvmlockd` allows `vgremove`, `vgrename` and `vgexport` only if the files list no other host.
 //!
-//! **Invariant.** The files say that this host is alone only while a [`Census`] keeps other hosts
-//! from joining. They may list another host that has already left.
+//! **Invariant.** The files list this host as the only member only while a [`Census`] prevents
+//! other hosts from joining. They may list another host that has already left.
 //!
 //! [`Census`]: rm_dlm::manager::Census
 
@@ -22,7 +23,7 @@ use crate::host::dlm_files::Files;
 
 const LOG_TARGET: &str = "rm_net::cli::dlm::membership";
 
-/// The delay before a census that follows a change, which may not have been complete.
+/// Delay before the next census after a change, which may still have been in progress.
 const RECHECK_SOON: Duration = Duration::from_secs(1);
 /// The delay between censuses otherwise. Each census sends a message to every other host.
 const RECHECK: Duration = Duration::from_secs(10);
@@ -102,7 +103,7 @@ impl LockspaceMembership {
     }
 }
 
-/// Returns the directory name of a lockspace, unless its name is unsuitable for one.
+/// Returns the directory name for a lockspace, or `None` if its name is not a suitable file name.
 fn file_name(name: &[u8]) -> Option<&str> {
     let name = str::from_utf8(name).ok()?;
     (!name.starts_with('.') && !name.contains('\0')).then_some(name)

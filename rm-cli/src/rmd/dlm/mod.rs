@@ -1,13 +1,13 @@
 //! `rmd --agent --dlm`: serves the programs on this host that use `libdlm`.
 //!
-//! ```text
-//! server      rmd --agent --dlm: the socket, and what programs share
-//! program     one program: its calls and its notices
-//! processes   the processes of a program, and how to kill them
-//! lost        what becomes of programs whose locks are lost
-//! abandon     the exit of an agent whose locks may still be in use
-//! membership  which lockspaces have other hosts
-//! ```
+//! | Module | Contents |
+//! |---|---|
+//! | `server` | The socket, and the state that all programs share |
+//! | `program` | The calls and notices of one program |
+//! | `processes` | Tracking and killing a program's processes |
+//! | `lost` | The actions against programs whose locks are lost |
+//! | `abandon` | Emergency exit while locks may still be in use |
+//! | `membership` | Tracking which lockspaces other hosts have joined |
 
 pub(crate) use self::server::DlmServer;
 

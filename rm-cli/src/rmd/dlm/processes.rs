@@ -1,4 +1,4 @@
-//! The processes that use one connection, and the means to kill them.
+//! Tracks the processes that use one connection, so that the agent can kill them.
 //!
 //! A forked child shares its parent's connection. The agent learns of the child from the
 //! credentials of its registration, or of its first call if its library is of an earlier version.
@@ -25,7 +25,8 @@ pub(crate) struct Processes(Mutex<ProcessList>);
 #[derive(Debug, Default)]
 struct ProcessList {
     all: Vec<CallingProcess>,
-    /// The processes were killed, so nothing supervises new locks of this connection.
+    /// Set once the processes have been killed, after which new locks on this connection would be
+    /// unsupervised.
     is_killed: bool,
 }
 

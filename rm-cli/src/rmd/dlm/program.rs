@@ -1,8 +1,9 @@
-//! A program that has opened a lockspace: its calls, and the notices for it.
+//! Serves one program that has opened a lockspace: handles its calls and sends it notices.
 //!
-//! Its two sockets are served by one task. When the first is closed, also by the end of the program, the task ends, and with it
-//! go the program's locks. Notices wait here for a program that is slow to read them: there are no more than its calls, which are
-//! refused beyond a limit.
+//! One task serves both of the program's sockets. When the call socket closes, for example because
+//! the program exits, the task ends and the program's locks are released. Notices are queued here
+//! if the program reads them slowly. The queue is bounded, because there are no more notices than
+//! calls, and calls are refused beyond a limit.
 
 use std::io;
 use std::sync::Arc;
@@ -28,13 +29,14 @@ use crate::host::dlm_socket::{PacketOrigin, PacketSocket};
 
 const LOG_TARGET: &str = "rm_net::cli::dlm::program";
 
-/// How long a join waits for the agent to connect to a server, as it must right after its start.
+/// How long a join waits for the agent to connect to a server, which is necessary right after
+/// startup.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves a connection until its program closes it, or says what is no call.
+/// Serves a connection until the program closes it or sends an invalid packet.
 pub(crate) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::Result<()> {
     let process = socket.process()?;
-    // One more byte than any packet has shows a longer one.
+    // The extra byte makes an oversized packet detectable.
     let mut room = [0; PACKET_MAX + 1];
     loop {
         let request = match socket.receive(&mut room).await? {
@@ -55,7 +57,7 @@ pub(crate) async fn serve(shared: Arc<DlmContext>, socket: PacketSocket) -> io::
                 };
                 let attached = answer(Ok(packet::ACCEPTS_REGISTER));
                 socket.send(&attached.encode()).await?;
-                // A program that is gone has no use for it.
+                // If the program has already exited, the socket is no longer needed.
                 drop(program.send(socket));
                 return Ok(());
             }
@@ -80,7 +82,7 @@ fn answer(result: Result<u64, Code>) -> Answer {
     }
 }
 
-/// Opens a lockspace, which this host joins if that is wanted.
+/// Opens a lockspace, and joins it first if `open` requests that.
 async fn enter(shared: &DlmContext, open: &packet::Open) -> Result<Lockspace, Code> {
     let name = open.name.as_slice();
     let space = match open.how {
@@ -164,14 +166,14 @@ impl Program {
         let Some(leaves) = leaves else {
             return Ok(());
         };
-        // Its own locks go before it leaves: they are in nobody's way.
+        // Release the program's own locks first, so that they do not block the leave.
         let shared = Arc::clone(&self.shared);
         drop(self);
         let left = leave(&shared, &leaves).await;
         calls.send(&answer(left).encode()).await
     }
 
-    /// Answers its calls until it has closed the socket, or wants to leave the lockspace.
+    /// Handles calls until the program closes the socket or asks to leave the lockspace.
     async fn answer(&self, calls: &PacketSocket) -> io::Result<Option<packet::Leave>> {
         let mut room = [0; PACKET_MAX + 1];
         loop {
@@ -277,7 +279,7 @@ impl Program {
         })
     }
 
-    /// Releases what processes of this host left behind. Another host does that for its own.
+    /// Releases the orphaned locks of processes on this host. Other hosts must purge their own.
     fn purge(&self, call: packet::Purge) -> Result<u64, Code> {
         let process = u32::try_from(call.process).map_err(|_| Code::Invalid)?;
         if call.node != 0 && call.node != HOST_NUMBER {
@@ -287,7 +289,7 @@ impl Program {
         Ok(0)
     }
 
-    /// Sends notices, once it has said where.
+    /// Waits for the program to attach its notice socket, and then sends notices on it.
     async fn tell(&self, attached: oneshot::Receiver<PacketSocket>) -> io::Result<()> {
         let Ok(socket) = attached.await else {
             return std::future::pending().await;
@@ -309,7 +311,7 @@ fn lock_id(number: u32) -> Result<LockId, Code> {
     number.map(LockId).ok_or(Code::Invalid)
 }
 
-/// The notice as programs of the C library know it; `None`: they know none such.
+/// Converts a notice to a packet for the C library. Returns `None` if `libdlm` has no such notice.
 fn in_packet(notice: Notice) -> Option<packet::Notice> {
     match notice {
         Notice::Completed(done) => Some(outcome(&done)),
@@ -318,13 +320,14 @@ fn in_packet(notice: Notice) -> Option<packet::Notice> {
             callback,
             ..packet::Notice::default()
         }),
-        // The flag of the grant says that it went down to NL; and what is lost the program is told by other means.
+        // A demotion to NL is reported by a flag on the grant, and a lost lock is reported by other
+        // means.
         _ => None,
     }
 }
 
 fn outcome(done: &Completion) -> packet::Notice {
-    // A value of which no byte is known leaves the program what it had.
+    // If the value is empty and possibly stale, leave the program's value block unchanged.
     let value = done.value.as_ref();
     let value = value.filter(|value| !value.is_doubtful() || !value.bytes.is_empty());
     let bytes = value.map(|value| {

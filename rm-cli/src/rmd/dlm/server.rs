@@ -1,4 +1,4 @@
-//! The daemon's side of `libdlm`: its socket, and what the programs of this host share.
+//! The daemon's side of `libdlm`: the socket, and the state that this host's programs share.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -25,14 +25,14 @@ use crate::io::output::Output;
 
 const LOG_TARGET: &str = "rm_net::cli::dlm::server";
 
-/// The pause after a connection could not be accepted, such as for want of files.
+/// Delay after a failure to accept a connection, for example for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a stopping agent waits for the programs that it has killed to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time between two looks for lockspaces that are in use no longer, while the daemon stops.
+/// Polling interval during shutdown, for example to find lockspaces that are no longer in use.
 pub(crate) const LOOK_AT_END: Duration = Duration::from_millis(50);
 
-/// The daemon's side of `libdlm`. Programs are served until it is dropped.
+/// The server for `libdlm` programs, which runs until it is dropped.
 ///
 /// Dropping it while a lock is held [exits the process](abandon), so drop it before the node stops.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl DlmServer {
     /// The longest time that [`end`](Self::end) and the drop take together.
     pub(crate) const END_MAX: Duration = EXIT_TIMEOUT.saturating_add(abandon::COMMAND_TIMEOUT);
 
-    /// Listens, and serves programs with locks of `domain`.
+    /// Binds the socket and starts serving programs with locks from `domain`.
     pub(crate) async fn start(
         domain: &Domain,
         args: &ServingArgs,
@@ -78,7 +78,8 @@ impl DlmServer {
         })
     }
 
-    /// Leaves each lockspace from now on once there are no locks in it: they are in the way of a daemon that stops.
+    /// Starts a graceful shutdown. From now on, the host leaves each lockspace as soon as it has no
+    /// locks, because a joined lockspace would block the shutdown.
     pub(crate) fn wind_up(&self) {
         self.shared.ending.send_replace(Ending::WindsUp);
     }
@@ -121,38 +122,38 @@ async fn accept(listener: DlmListener, shared: &Arc<DlmContext>) -> Infallible {
                     programs.spawn(abandon::without_unwinding(program));
                 }
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "a program cannot connect for locks");
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot accept a connection from a libdlm program");
                     tokio::time::sleep(PAUSE).await;
                 }
             },
-            // Programs may end at any time, and nobody else has to know.
+            // Reap finished tasks. Programs may disconnect at any time, so the result is ignored.
             Some(_) = programs.join_next() => {}
         }
     }
 }
 
-/// Leaves lockspaces without locks, when the daemon is about to stop.
+/// Waits for the shutdown to start, and then leaves every lockspace that has no locks.
 async fn leave_unused(shared: &DlmContext) -> Infallible {
     let mut ending = shared.ending.subscribe();
-    // It lasts as long as what has the sender.
+    // This cannot fail, because `shared` owns the sender.
     let _ = ending.wait_for(|ending| *ending != Ending::Serves).await;
     drop(ending);
     loop {
         for space in shared.manager.all() {
-            // Once for each time that it was joined.
+            // Leave once for each join.
             while space.locks() == 0 && shared.leave(space.name(), false).await.is_ok() {}
         }
         tokio::time::sleep(LOOK_AT_END).await;
     }
 }
 
-/// The way of a daemon to its end.
+/// The daemon's shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     Serves,
-    /// It waits for those who hold locks.
+    /// The daemon is waiting for lock holders.
     WindsUp,
-    /// It waits no longer.
+    /// The daemon has stopped waiting for lock holders.
     Ends,
 }
 
@@ -163,12 +164,12 @@ pub(crate) struct DlmContext {
     pub(crate) membership: LockspaceMembership,
     pub(crate) lease: LeaseLength,
     pub(crate) on_lost: LossPolicy,
-    /// Each program listens for the end of the daemon.
+    /// The shutdown phase, to which each program's task subscribes.
     pub(crate) ending: Sender<Ending>,
     waiting: Mutex<UnpairedPrograms>,
 }
 
-/// The programs that have not said where they want their notices.
+/// The programs that have not yet attached their notice socket.
 #[derive(Debug, Default)]
 struct UnpairedPrograms {
     last: u64,
@@ -190,7 +191,7 @@ impl DlmContext {
         Ok(())
     }
 
-    /// Gives a program a number, by which it says where it wants its notices.
+    /// Assigns a program the number that it must present to attach its notice socket.
     pub(crate) fn wait_for_notices(
         self: &Arc<Self>,
         process: Pid,
@@ -204,7 +205,7 @@ impl DlmContext {
         Expected { shared, number }
     }
 
-    /// The program of that process that has that number.
+    /// Removes and returns the waiting program with this number, if it belongs to `process`.
     pub(crate) fn take_waiting(
         &self,
         number: u64,
@@ -218,7 +219,7 @@ impl DlmContext {
         waiting.programs.remove(&number).map(|(_, program)| program)
     }
 
-    /// The lockspace after the one that is known, with its number of locks.
+    /// Returns the first lockspace after `list.after`, with its number of locks.
     pub(crate) fn next_space(&self, list: &List) -> Answer {
         let mut counts = self.manager.lock_counts().into_iter();
         match counts.find(|(name, _)| **name > *list.after.as_slice()) {
@@ -235,7 +236,7 @@ impl DlmContext {
     }
 }
 
-/// The number of a program, until it is dropped.
+/// A program's attach number, which is valid until this value is dropped.
 pub(crate) struct Expected {
     shared: Arc<DlmContext>,
     number: u64,

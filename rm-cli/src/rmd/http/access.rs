@@ -1,13 +1,16 @@
-//! The guard of the HTTP interface: who may ask.
+//! Access control for the HTTP interface.
 //!
-//! Whoever reaches the address may read: it is on loopback unless `rmd` was told `--insecure`. But a browser of this
-//! machine reaches it too, and runs the pages of strangers. Three things keep those out:
+//! Any client that can reach the address has read access. The address is on loopback unless `rmd`
+//! runs with `--insecure`. However, a browser on this machine can reach it too, and a browser runs
+//! untrusted pages. Three defenses keep those pages out:
 //!
-//! - **Names.** A page can be served under a name that its owner then points at 127.0.0.1 (DNS rebinding). It would call this
-//!   server by that name. On loopback only the names of loopback are answered.
-//! - **Origin.** What changes something is refused if a page of another origin sent it, and if it does not come from this
-//!   machine.
-//! - **No permission.** No answer allows other origins to read it, and the page runs no script but its own.
+//! - **Host check.** An attacker can serve a page under a name and then point that name at
+//!   127.0.0.1 (DNS rebinding). The page's requests carry that name in the `Host` header, so on
+//!   loopback the server accepts only loopback names.
+//! - **Origin check.** A mutating request is refused if it comes from a page of another origin, or
+//!   from another machine.
+//! - **No cross-origin access.** No response allows other origins to read it, and the status page
+//!   runs only its own script.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,7 +20,7 @@ use hyper::header::{
 };
 use hyper::{Method, StatusCode};
 
-/// The reason why a request is refused.
+/// The reason that a request was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HttpRefusal {
     pub(super) status: StatusCode,
@@ -25,7 +28,8 @@ pub(super) struct HttpRefusal {
     pub(super) hint: &'static str,
 }
 
-/// What every answer says: the page takes nothing from elsewhere, and nothing elsewhere takes from it.
+/// Security headers for every response. The status page cannot load content from other origins, and
+/// other origins cannot load content from this server.
 pub(super) const HEADERS: [(HeaderName, HeaderValue); 6] = [
     (
         CONTENT_SECURITY_POLICY,
@@ -47,7 +51,7 @@ pub(super) const HEADERS: [(HeaderName, HeaderValue); 6] = [
     ),
 ];
 
-/// Returns whether a request to `local` from `peer` may be answered.
+/// Checks that a request from `peer` to `local` is allowed.
 pub(super) fn check(
     method: &Method,
     headers: &HeaderMap,
@@ -58,8 +62,8 @@ pub(super) fn check(
     if !is_reading && !is_here(peer.ip()) {
         return Err(HttpRefusal {
             status: StatusCode::FORBIDDEN,
-            error: "only this machine may change something",
-            hint: "send the request on the machine where rmd runs",
+            error: "changes are accepted only from this machine",
+            hint: "send the request from the machine on which rmd runs",
         });
     }
     let mut hosts = headers.get_all(HOST).iter();
@@ -70,21 +74,21 @@ pub(super) fn check(
     else {
         return Err(HttpRefusal {
             status: StatusCode::BAD_REQUEST,
-            error: "the request has no Host header, or several",
-            hint: "send one, with the address that was connected to",
+            error: "the request must have exactly one Host header",
+            hint: "set the Host header to the address that you connect to",
         });
     };
     if (is_here(local.ip()) || !is_reading) && !is_name_of_loopback(host) {
         return Err(HttpRefusal {
             status: StatusCode::MISDIRECTED_REQUEST,
-            error: "the Host header is no name of this machine's loopback",
+            error: "the Host header is not a loopback name or address",
             hint: "use http://127.0.0.1, http://[::1] or http://localhost, with the port",
         });
     }
     if !is_reading && !is_own_origin(headers, host) {
         return Err(HttpRefusal {
             status: StatusCode::FORBIDDEN,
-            error: "a page of another origin sent this",
+            error: "cross-origin requests are not allowed",
             hint: "send the request with a tool such as curl, without an Origin header",
         });
     }
@@ -95,7 +99,7 @@ fn is_here(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// Returns whether a host, with or without a port, is loopback by number or by its usual name.
+/// Returns `true` if `host`, with an optional port, is a loopback address or `localhost`.
 fn is_name_of_loopback(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') => {
@@ -122,7 +126,7 @@ fn is_name_of_loopback(host: &str) -> bool {
     }
 }
 
-/// Returns whether no page sent it, or one that came from here.
+/// Returns `true` if the request comes from this server's own page or not from a page at all.
 fn is_own_origin(headers: &HeaderMap, host: &str) -> bool {
     let mut origins = headers.get_all(ORIGIN).iter();
     let is_own = |origin: &HeaderValue| {
@@ -155,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn on_loopback_only_names_of_loopback_are_answered() {
+    fn loopback_listener_accepts_only_loopback_host_names() {
         let get = |host: &str| status(&Method::GET, LOCAL, LOCAL, &[("host", host)]);
         for good in [
             "127.0.0.1:7680",
@@ -187,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_loopback_everybody_reads_under_any_name_and_only_this_machine_writes() {
+    fn public_listener_allows_any_reader_but_only_local_writers() {
         let host = [("host", "rm-1.example:7680")];
         assert_eq!(status(&Method::GET, PUBLIC, FAR, &host), 200);
         assert_eq!(status(&Method::PUT, PUBLIC, FAR, &host), 403);
@@ -197,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_another_origin_changes_nothing() {
+    fn cross_origin_writes_are_refused() {
         let put = |more: (&'static str, &str)| {
             status(
                 &Method::PUT,

@@ -1,29 +1,30 @@
-//! The parties in front of each request that waits: the holders and the older requests that it does not go with.
+//! Computes the blockers of each waiting request: the holders and older requests that it conflicts
+//! with.
 //!
-//! It is for people: the server decides by credits, this goes by what they are called. Two readers go together;
-//! anything else is taken to be in the way.
+//! The result is only diagnostic. The server decides by credit, whereas this module compares mode
+//! names. It treats two readers as compatible and all other pairs as conflicting.
 
 use rm_core::id::{Class, Order};
 use rm_core::inspect::{Entry, EntryKind};
 use serde::Serialize;
 
-/// The most that are named of those in front of one request.
+/// Maximum number of blockers to list for one request.
 const FRONT_MAX: usize = 16;
 
-/// The parties in front of one request. Both are places in the list of entries.
+/// The blockers of one waiting request. Requests and blockers are indexes into the list of entries.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Front {
-    /// The request that waits.
+    /// The waiting request.
     pub(super) entry: usize,
-    /// How many requests are served before it.
+    /// The number of requests that will be served before this one.
     pub(super) older: usize,
-    /// Who is in its way: first those who hold or may hold, then older requests, oldest first.
+    /// The blockers: first the actual and possible holders, then the older requests, oldest first.
     pub(super) behind: Vec<usize>,
-    /// How many more are.
+    /// The number of further blockers that are not listed.
     pub(super) more: usize,
 }
 
-/// For each entry that waits, in the order in which they are served.
+/// Returns the blockers of each waiting entry, in the order in which the entries will be served.
 pub(super) fn of(entries: &[Entry]) -> Vec<Front> {
     let waits = |entry: &&(usize, &Entry)| entry.1.kind == EntryKind::Waits;
     let all: Vec<_> = entries.iter().enumerate().collect();
@@ -47,8 +48,9 @@ pub(super) fn of(entries: &[Entry]) -> Vec<Front> {
     fronts.collect()
 }
 
-/// Returns whether it holds, or has credit of which nothing better is known. Of a node that says what it holds, that counts; and
-/// what is only cached by a node that waits itself is in nobody's way.
+/// Returns `true` if the entry is a holder, or is cached credit whose use is unknown. Cached credit
+/// does not count if its node also has an entry as a holder, as unresponsive or as a waiter,
+/// because that entry is more specific.
 fn may_hold(entry: &Entry, all: &[Entry]) -> bool {
     let says_more = |kind| {
         all.iter()
@@ -63,7 +65,7 @@ fn may_hold(entry: &Entry, all: &[Entry]) -> bool {
     }
 }
 
-/// Returns whether what somebody holds is what he waits to change: that is not in his own way.
+/// Returns `true` if `waiting` is a conversion of `held`. A hold does not block its own conversion.
 fn converts(waiting: &Entry, held: &Entry) -> bool {
     let is_conversion = |order: Order| order.class == Class::Convert;
     held.kind == EntryKind::Holds
@@ -95,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_waits_for_holders_and_for_the_older_ones_it_does_not_go_with() {
+    fn request_is_blocked_by_holders_and_older_conflicting_requests() {
         let entries = [
             entry(EntryKind::Caches, "a", "all", 0),
             entry(EntryKind::Holds, "a", "read", 0),
@@ -107,15 +109,15 @@ mod tests {
         let behind = |place: usize| (fronts[place].entry, fronts[place].behind.clone());
         assert_eq!(behind(0), (3, vec![1]));
         assert_eq!(behind(1), (4, vec![3]));
-        // The reader before it is not in its way.
+        // The older reader does not block this reader.
         assert_eq!(behind(2), (2, vec![3]));
         assert_eq!(fronts[2].older, 2);
     }
 
     #[test]
-    fn who_wants_to_change_what_he_holds_does_not_wait_for_himself() {
+    fn conversion_is_not_blocked_by_its_own_hold() {
         let mut waits = entry(EntryKind::Waits, "a", "write", 7);
-        waits.order.as_mut().expect("it waits").class = Class::Convert;
+        waits.order.as_mut().expect("the entry is waiting").class = Class::Convert;
         let entries = [
             entry(EntryKind::Holds, "a", "read", 0),
             entry(EntryKind::Holds, "b", "read", 0),
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn credit_of_which_nobody_says_more_may_be_in_use() {
+    fn cached_credit_of_unknown_use_counts_as_a_blocker() {
         let entries = [
             entry(EntryKind::Caches, "a", "all", 0),
             entry(EntryKind::Caches, "b", "1 share", 0),
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_in_front_some_are_named_and_the_others_counted() {
+    fn blockers_beyond_the_limit_are_only_counted() {
         let mut entries = vec![entry(EntryKind::Holds, "a", "read", 0); FRONT_MAX + 3];
         entries.push(entry(EntryKind::Waits, "b", "write", 7));
         let front = &of(&entries)[0];

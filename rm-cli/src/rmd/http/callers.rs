@@ -1,4 +1,4 @@
-//! The count of connections of each address, so that one of them does not have all.
+//! Limits the connections per IP address, so that one client cannot use up all of them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,11 +8,11 @@ use rm_process::Unpoisoned as _;
 
 use super::OF_ONE_ADDRESS_MAX;
 
-/// The addresses that are connected. No more addresses than connections.
+/// The number of open connections per IP address. Addresses without connections are removed.
 #[derive(Debug, Default)]
 pub(super) struct Callers(Mutex<BTreeMap<IpAddr, usize>>);
 
-/// One connection. It is not counted any more when this is dropped.
+/// A permit for one connection, which is released on drop.
 #[derive(Debug)]
 pub(super) struct HttpPermit {
     callers: Arc<Callers>,
@@ -20,7 +20,8 @@ pub(super) struct HttpPermit {
 }
 
 impl Callers {
-    /// Counts another connection from `address`; `None`: it has as many as it may.
+    /// Admits another connection from `address`. Returns `None` if the address has reached its
+    /// limit.
     pub(super) fn admit(callers: &Arc<Self>, address: IpAddr) -> Option<HttpPermit> {
         let address = address.to_canonical();
         let mut counts = callers.counts();
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_leaves_room_for_others_and_what_it_closes_is_its_again() {
+    fn limit_is_per_address_and_closing_frees_a_slot() {
         let callers = Arc::default();
         let (one, other) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
         let admit = |address| Callers::admit(&callers, address);
@@ -63,7 +64,7 @@ mod tests {
         assert_eq!(open.len(), OF_ONE_ADDRESS_MAX);
         assert!(admit(other).is_some());
         open.pop();
-        open.push(admit(one).expect("there is room again"));
+        open.push(admit(one).expect("a slot is free again"));
         assert!(admit(one).is_none());
         drop(open);
         assert!(callers.counts().is_empty());

@@ -1,4 +1,5 @@
-//! The expiry of this server's certificates, by file: those by which it is known and knows others, and those for etcd.
+//! Expiry times of the certificate files that this server uses for its own connections and for
+//! etcd.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,24 +8,25 @@ use rm_node::internal::TlsConfigExt as _;
 #[cfg(feature = "tls")]
 use rm_node::transport::{CertificateRole, TlsConfig};
 
-/// The files of certificates that are looked at.
+/// The certificate files to monitor.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Certificates {
-    /// Those that are kept fresh by who uses them.
+    /// The server's own TLS files, which the transport keeps up to date.
     #[cfg(feature = "tls")]
     used: Option<TlsConfig>,
-    /// Those that are read at each connection: here they are read when they have changed.
+    /// The TLS files for etcd. The etcd client reads them for each connection, so this copy is
+    /// reloaded here when they change.
     #[cfg(feature = "tls")]
     read: Option<TlsConfig>,
 }
 
-/// The time at which the first certificate of a file expires.
+/// The earliest expiry time of the certificates in one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Expiry {
-    /// `own`, `authority` of servers, or `client_authority`.
+    /// `own`, `authority` (the CA for servers) or `client_authority`.
     pub(super) role: &'static str,
     pub(super) file: String,
-    /// Since 1970.
+    /// The expiry time, relative to the Unix epoch.
     pub(super) at: Duration,
 }
 
@@ -34,7 +36,7 @@ impl Certificates {
         Self { used, read }
     }
 
-    /// Each file, with the certificate in it that expires first. It may read from the disk.
+    /// Returns the earliest expiry time in each file. This may read from disk.
     pub(super) fn expiries(&self) -> Vec<Expiry> {
         if let Some(read) = &self.read {
             read.look();
@@ -64,13 +66,19 @@ impl Certificates {
 
 #[cfg(not(feature = "tls"))]
 impl Certificates {
-    #[expect(clippy::unused_self, reason = "with TLS there are some")]
+    #[expect(
+        clippy::unused_self,
+        reason = "matches the signature of the TLS version"
+    )]
     pub(super) const fn expiries(&self) -> Vec<Expiry> {
         Vec::new()
     }
 }
 
-#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "there are none"))]
+#[cfg_attr(
+    not(feature = "tls"),
+    expect(dead_code, reason = "there are no certificates without TLS")
+)]
 fn since_1970(moment: SystemTime) -> Duration {
     let since = moment.duration_since(SystemTime::UNIX_EPOCH);
     since.unwrap_or_default()

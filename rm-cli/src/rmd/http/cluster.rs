@@ -1,8 +1,10 @@
-//! The page's view of a whole cluster: what there is, who has waited longest, and why somebody waits.
+//! Cluster-wide data for the status page: the resources, the longest waits, and why a request is
+//! waiting.
 //!
-//! A member knows what it lends, and asks the others about the rest, over the sessions that it has with them anyway. Those that do
-//! not answer are named as `silent`: what they lend is missing. Other members see the question as this server's, so where they
-//! have rules, these say what it may know.
+//! A member knows only the resources that it serves, and queries the other members over its
+//! existing sessions. Members that do not respond are listed in `silent`, and their resources are
+//! missing from the result. The other members see this server as the caller, so their access rules
+//! for this server apply.
 
 use std::sync::Arc;
 
@@ -22,17 +24,17 @@ use crate::report::why::graph::Graph;
 use crate::report::why::paths::{Path, follow};
 use crate::report::why::{WhyLine, render};
 
-/// The most waiting requests in an answer, if nobody says otherwise.
+/// Default number of waiting requests in a response.
 const WAITS: u32 = 50;
 
-/// The answer at `/waits`.
+/// The response of `/waits`.
 #[derive(Serialize)]
 struct WaitsAnswer {
     /// The requests that have waited longest, longest first.
     waits: Vec<WaitRow>,
-    /// How many more wait.
+    /// The number of waiting requests that are not listed.
     omitted: u64,
-    /// Members that did not answer.
+    /// The members that did not respond.
     silent: Vec<String>,
 }
 
@@ -41,23 +43,24 @@ struct WaitRow {
     #[serde(flatten)]
     wait: TopWaitLine,
     type_id: u32,
-    /// The server that lends it.
+    /// The server that serves the resource.
     server: String,
 }
 
-/// The answer at `/why`.
+/// The response of `/why`.
 #[derive(Serialize)]
 struct WhyAnswer {
     #[serde(flatten)]
     why: WhyLine,
     type_id: u32,
-    /// Why the youngest request waits, in a sentence; null: none does.
+    /// A sentence that explains why the newest request is waiting, or null if no request is
+    /// waiting.
     chain_text: Option<String>,
-    /// Each of `paths` in a sentence.
+    /// One sentence for each entry of `paths`.
     path_texts: Vec<String>,
-    /// What to look at next: the names for which holders wait.
+    /// The resources that the holders are waiting for, which are worth inspecting next.
     next: Vec<Next>,
-    /// Members that did not answer.
+    /// The members that did not respond.
     silent: Vec<String>,
 }
 
@@ -68,7 +71,7 @@ struct Next {
     type_id: u32,
 }
 
-/// The whole cluster, as far as it answers.
+/// The responsive members of the cluster, and the names of the unresponsive ones.
 struct Everybody {
     servers: Servers,
     members: MembersView,
@@ -89,7 +92,7 @@ impl Everybody {
     }
 }
 
-/// Lets `work` ask everybody, on a thread that may be kept busy.
+/// Runs `work` against the whole cluster on a blocking thread.
 async fn ask<T: Send + 'static>(
     state: &Arc<HttpState>,
     work: impl AsyncFnOnce(Everybody) -> Result<T, Failure> + Send + 'static,
@@ -110,7 +113,7 @@ async fn ask<T: Send + 'static>(
     }
 }
 
-/// Resources of all members, in order; whether there are more; and the members that did not answer.
+/// The sorted resources of all members, whether more follow, and the members that did not respond.
 pub(super) type Listed = (Vec<Summary>, bool, Vec<String>);
 
 pub(super) async fn list(
@@ -177,16 +180,16 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpRepl
         .map_or_else(|reply| reply, |why| HttpReply::found(&why))
 }
 
-/// One resource with its arrows, and why there may be more than it tells.
+/// Builds the wait-for graph of one resource, including the reasons why it may be incomplete.
 async fn graph(all: &mut Everybody, type_id: TypeId, key: &ResourceKey) -> Result<Graph, Failure> {
     let mut doubts = all.servers.doubts(&[type_id], key).await?;
     if all.members.role == NodeRole::Relay {
         doubts.push(format!(
-            "this server borrows from {}, which knows who else has it",
+            "this server is a relay: ask {} about holders on other nodes",
             all.members.creditor
         ));
     }
-    // Of a root that does not answer nobody can be asked.
+    // If the root is unresponsive, there is no other source for the resource's state.
     let view = match all.servers.show(type_id, key).await {
         Err(_) if !all.silent.is_empty() => None,
         view => view?,

@@ -1,7 +1,9 @@
-//! The answers at each path, as JSON where programs read them.
+//! The HTTP request handlers. Responses for programs are JSON.
 //!
-//! Shapes, stable: `/status` is what `rmctl status --json` prints, with what `rmctl members --json` prints as `cluster`;
-//! `/resources` is a [`ResourceList`] and `/resource` a [`Shown`]. Names are there twice: readable, and exactly, in hexadecimal.
+//! The JSON formats are stable. `/status` returns the output of `rmctl status --json`, with the
+//! output of `rmctl members --json` in the `cluster` field. `/resources` returns a
+//! [`ResourceList`], and `/resource` returns a [`Shown`]. Each name appears twice: in readable
+//! form, and exactly, in hexadecimal.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,28 +26,28 @@ use crate::report::members::MembersLine;
 use crate::report::resource::{ShowLine, SummaryLine};
 use crate::report::status::StatusLine;
 
-/// The most resources on one page, and how many there are if nobody says.
+/// Maximum number of resources per page. `PAGE` is the default.
 const PAGE_MAX: u32 = 500;
 const PAGE: u32 = 100;
 
-/// The answer at `/status`.
+/// The response of `/status`.
 #[derive(Serialize)]
 struct Whole {
     #[serde(flatten)]
     status: StatusLine,
     cluster: MembersLine,
     ready: bool,
-    /// Why it does not lend now.
+    /// The reasons why the server is not ready.
     reasons: Vec<String>,
 }
 
-/// The answer at `/resources`: those with any state, by type and name.
+/// The response of `/resources`: the resources that have any state, sorted by type and name.
 #[derive(Serialize)]
 struct ResourceList {
     resources: Vec<Row>,
-    /// What to give as `after` for those behind; null: these were the last.
+    /// The value to pass as `after` to get the next page, or null on the last page.
     next: Option<String>,
-    /// Where all members were asked: those that did not answer.
+    /// The members that did not respond, if the query covered the whole cluster.
     silent: Vec<String>,
 }
 
@@ -56,18 +58,19 @@ struct Row {
     type_id: u32,
 }
 
-/// The answer at `/resource`.
+/// The response of `/resource`.
 #[derive(Serialize)]
 struct Shown {
     #[serde(flatten)]
     resource: ShowLine,
     type_id: u32,
-    /// For each entry that waits, who is in front of it, in the order in which they are served.
+    /// The blockers of each waiting entry, in the order in which the entries will be served.
     fronts: Vec<Front>,
 }
 
-/// Works on a thread that may be kept busy: sums and lists go over all resources. Where too much is asked at once, it
-/// waits for its turn; a question that nobody waits for any more keeps its turn until it is answered.
+/// Runs `work` on a blocking thread, because totals and lists iterate over all resources. Waits for
+/// a permit if too many queries are running. A query keeps its permit until it finishes, even if
+/// the caller is canceled.
 pub(super) async fn on_a_thread<T: Send + 'static>(
     state: &Arc<HttpState>,
     work: impl FnOnce(&HttpState) -> T + Send + 'static,
@@ -81,7 +84,7 @@ pub(super) async fn on_a_thread<T: Send + 'static>(
     done.await.ok()
 }
 
-/// Asks the node.
+/// Queries the local node.
 async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
     let runtime = tokio::runtime::Handle::current();
     on_a_thread(state, move |state| {
@@ -105,7 +108,7 @@ async fn ask_members(state: &Arc<HttpState>) -> Option<MembersView> {
 }
 
 pub(super) fn silent() -> HttpReply {
-    let error = "the server does not answer now";
+    let error = "the server is not responding";
     HttpReply::refuse(
         StatusCode::SERVICE_UNAVAILABLE,
         error,
@@ -113,7 +116,7 @@ pub(super) fn silent() -> HttpReply {
     )
 }
 
-/// The answer where a server that was asked does not tell.
+/// Returns the response for a query that a server failed to answer.
 pub(super) fn unavailable(failure: &Failure) -> HttpReply {
     let hint = failure.hint.as_deref().unwrap_or("try again in a second");
     HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, &failure.error, hint)
@@ -124,11 +127,11 @@ fn readiness_of(
     members: &MembersView,
     health: Option<&HealthView>,
 ) -> ready::Readiness {
-    // Relaxed: it stands for itself.
+    // Relaxed is enough, because the flag guards no other data.
     ready::of(members, health, state.is_stopping.load(Ordering::Relaxed))
 }
 
-/// A node that is no member at the moment says nothing of its machine.
+/// Returns the node's health report. A node that is not currently a member does not provide one.
 async fn ask_health(state: &Arc<HttpState>) -> Option<HealthView> {
     match ask(state, Query::Health).await? {
         Answer::Health(health) => Some(*health),
@@ -136,20 +139,21 @@ async fn ask_health(state: &Arc<HttpState>) -> Option<HealthView> {
     }
 }
 
-/// Alive: the runtime turns, and the locks inside can be taken.
+/// Handles `/healthz`. The server is alive if its runtime makes progress and its internal mutexes
+/// can be locked.
 pub(super) async fn health(state: &Arc<HttpState>) -> HttpReply {
     if state.pulse.beats().await {
         return HttpReply::text(StatusCode::OK, "alive\n");
     }
-    let error = "the books cannot be read: a lock inside is stuck";
+    let error = "cannot read the ledgers: an internal mutex is stuck";
     HttpReply::refuse(
         StatusCode::SERVICE_UNAVAILABLE,
         error,
-        "restart the server, and report this",
+        "restart the server, and report this as a bug",
     )
 }
 
-/// Ready: it lends now.
+/// Handles `/readyz`. The server is ready if it can currently grant locks.
 pub(super) async fn readiness(state: &Arc<HttpState>) -> HttpReply {
     let Some(members) = ask_members(state).await else {
         return silent();
@@ -233,13 +237,13 @@ pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Ht
     HttpReply::json(StatusCode::OK, &list)
 }
 
-/// The query of a list.
+/// The query parameters of `/resources`.
 #[derive(Debug)]
 struct ListQuery {
     prefix: Vec<u8>,
     after: Option<(TypeId, ResourceKey)>,
     limit: u32,
-    /// What all members lend, and not this server alone.
+    /// Whether to list the resources of all members instead of only this server's.
     of_all: bool,
 }
 
@@ -250,7 +254,7 @@ impl ListQuery {
             [] => None,
             after => Some(cursor(after).ok_or(BadField::Value {
                 name: "after",
-                what: "is not the 'next' of an earlier answer",
+                what: "is not the 'next' value of an earlier response",
             })?),
         };
         let of_all = match fields.bytes("of") {
@@ -259,7 +263,7 @@ impl ListQuery {
             _ => {
                 return Err(BadField::Value {
                     name: "of",
-                    what: "is neither 'server' nor 'cluster'",
+                    what: "must be 'server' or 'cluster'",
                 });
             }
         };
@@ -281,20 +285,21 @@ impl ListQuery {
     }
 }
 
-/// The prefix of the names.
+/// Returns the `prefix` parameter.
 pub(super) fn prefix(fields: &QueryFields) -> Result<Vec<u8>, BadField> {
     let prefix = fields.bytes("prefix");
-    // No name is longer.
+    // A prefix cannot be longer than the longest name.
     if prefix.len() > rm_core::id::NAME_BYTES_MAX {
         return Err(BadField::Value {
             name: "prefix",
-            what: "is longer than a name",
+            what: "is longer than the maximum name length",
         });
     }
     Ok(prefix.to_vec())
 }
 
-/// A type and a name, as an earlier answer said them.
+/// Parses a pagination cursor, which is the `next` field of an earlier response, into a type and a
+/// name.
 fn cursor(text: &[u8]) -> Option<(TypeId, ResourceKey)> {
     let text = std::str::from_utf8(text).ok()?;
     let (type_id, digits) = text.split_once(':')?;
@@ -318,8 +323,9 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Htt
         return silent();
     };
     let Some(view) = view else {
-        let error = "nobody holds this, has it cached or waits for it";
-        let hint = "/resources lists what there is; a name is percent-encoded, byte by byte";
+        let error = "this resource is not held, cached or requested";
+        let hint =
+            "/resources lists the known resources; percent-encode each special byte of a name";
         return HttpReply::refuse(StatusCode::NOT_FOUND, error, hint);
     };
     let shown = Shown {
@@ -334,11 +340,11 @@ pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), B
     let fields = QueryFields::parse(query, &["type", "name"])?;
     let type_id = fields.number("type")?.ok_or(BadField::Value {
         name: "type",
-        what: "is missing: give the number of a type, as 'type_id' in /resources",
+        what: "is missing: pass the numeric 'type_id' from /resources",
     })?;
     let key = ResourceKey::new(fields.bytes("name")).map_err(|_| BadField::Value {
         name: "name",
-        what: "is no name: a name has 1 to 255 bytes",
+        what: "must be 1 to 255 bytes long",
     })?;
     Ok((TypeId(type_id), key))
 }
@@ -348,10 +354,10 @@ pub(super) fn misunderstood(error: &BadField) -> HttpReply {
     HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
 }
 
-/// Changes what is logged, from now on until it is changed again or the server starts anew.
+/// Sets the log filter, until the next change or restart.
 pub(super) fn change_log(state: &HttpState, body: &[u8]) -> HttpReply {
     let Ok(filter) = std::str::from_utf8(body) else {
-        let error = "the body is no text";
+        let error = "the request body is not valid UTF-8";
         return HttpReply::refuse(
             StatusCode::BAD_REQUEST,
             error,
@@ -362,7 +368,7 @@ pub(super) fn change_log(state: &HttpState, body: &[u8]) -> HttpReply {
     let before = state.logs.filter();
     match state.logs.change(filter) {
         Ok(()) => {
-            // It is an order, and as such in the log whatever the filter says.
+            // This is an operator command, so it goes to the audit log regardless of the filter.
             tracing::warn!(target: "rm::audit", before, filter, "log filter changed over HTTP");
             HttpReply::text(StatusCode::OK, state.logs.filter() + "\n")
         }
@@ -378,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_names_any_bytes_and_nonsense_none() {
+    fn cursor_accepts_any_name_and_rejects_malformed_input() {
         let found = cursor(b"7:61ff");
         assert_eq!(
             found,
@@ -402,8 +408,8 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_bounded_whatever_is_asked() {
-        let limit = |query| ListQuery::parse(query).expect("it is understood").limit;
+    fn list_parameters_are_validated_and_limit_is_clamped() {
+        let limit = |query| ListQuery::parse(query).expect("the query is valid").limit;
         assert_eq!(limit(None), PAGE);
         assert_eq!(limit(Some("limit=4000000000")), PAGE_MAX);
         assert_eq!(limit(Some("limit=0")), 1);

@@ -1,9 +1,10 @@
-//! The metrics for Prometheus: what this server says of itself, of its machine and of its process, and whatever else was recorded
-//! in this process through the `metrics` crate.
+//! Prometheus metrics for the server, its machine and its process, plus everything else that this
+//! process records through the `metrics` crate.
 //!
-//! Names follow Prometheus' conventions: base units, `_total` for what only rises. **No name of a resource is a label**: there
-//! may be millions. [`ALL`] has each metric of this file with its meaning; the table in docs/OPERATIONS.md is compared
-//! with it.
+//! Names follow the Prometheus conventions: base units, and a `_total` suffix for counters.
+//! **Resource names are never used as labels**, because there may be millions of them. [`ALL`]
+//! lists and describes every metric in this file, and a test compares it with the table in
+//! docs/OPERATIONS.md.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -22,23 +23,24 @@ use crate::report::status;
 
 const LOG_TARGET: &str = "rm_net::http::metrics";
 
-/// Where the buckets of spans end, in seconds: from a cached acquire over the network to a stuck one.
+/// Upper bounds of the duration buckets, in seconds. They range from a fast network round trip to a
+/// stuck acquisition.
 const BUCKETS: [f64; 14] = [
     0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0,
     60.0,
 ];
 
-/// One metric.
+/// The description of one metric.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServerMetric {
     pub(crate) name: &'static str,
     pub(crate) kind: ServerMetricKind,
-    /// `seconds`, `bytes`, or empty: a count or a number.
+    /// `seconds`, `bytes`, or empty for a dimensionless value.
     pub(crate) unit: &'static str,
     pub(crate) help: &'static str,
 }
 
-/// The kind of a metric: how its values behave.
+/// The Prometheus type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerMetricKind {
     Counter,
@@ -47,7 +49,7 @@ pub(crate) enum ServerMetricKind {
 }
 
 impl ServerMetricKind {
-    /// Returns what Prometheus calls it.
+    /// Returns the name that Prometheus uses for the type.
     const fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",
@@ -75,181 +77,192 @@ const fn counter_of(name: &'static str, help: &'static str) -> ServerMetric {
     }
 }
 
-/// How long debtors waited. The recorder would keep each wait until it is asked, and there are as many as grants: so they are
-/// counted where grants are made, and written here.
+/// The histogram of debtors' wait times. The recorder would buffer one sample per grant until the
+/// next scrape, so the samples are bucketed at grant time and rendered here instead.
 const WAITS: ServerMetric = ServerMetric {
     name: "rmd_wait_seconds",
     kind: ServerMetricKind::Histogram,
     unit: "seconds",
-    help: "how long requests of clients waited at this server until they were granted; those that it granted at once count as the shortest",
+    help: "time from a client's request to its grant at this server; immediate grants fall into \
+     the lowest bucket",
 };
 
-/// All metrics of this file.
+/// All metrics that this file defines.
 pub(crate) const ALL: [ServerMetric; 42] = [
     gauge_of(
         "rmd_info",
         "",
-        "always 1; labels: the software's version, and the server's role",
+        "always 1; the labels are the software version and the server's role",
     ),
-    gauge_of("rmd_ready", "", "1 while the server lends, as /readyz says"),
+    gauge_of(
+        "rmd_ready",
+        "",
+        "1 if the server is ready to grant locks, as reported by /readyz",
+    ),
     gauge_of(
         "rmd_standing",
         "",
-        "1 for the standing that it has, 0 for the others",
+        "1 for the server's current state, 0 for the other states",
     ),
-    gauge_of("rmd_uptime_seconds", "seconds", "since it started"),
+    gauge_of(
+        "rmd_uptime_seconds",
+        "seconds",
+        "time since the server started",
+    ),
     gauge_of(
         "rmd_lease_seconds",
         "seconds",
-        "how long a client that falls silent keeps its locks",
+        "lease duration: how long an unresponsive client keeps its locks",
     ),
     gauge_of(
         "rmd_grace_seconds",
         "seconds",
-        "for how long what nobody has told of may still be in use; 0: all is known",
+        "remaining grace period, during which unreported locks may still be in use; 0 if all \
+         loans are known",
     ),
     gauge_of(
         "rmd_epoch",
         "",
-        "its epoch: it rises with each start, or with each view",
+        "the server's epoch, which increases with each start or view change",
     ),
     gauge_of(
         "rmd_view_epoch",
         "",
-        "the epoch of the view that it has adopted; 0: none",
+        "epoch of the server's current view; 0 if it has none",
     ),
-    gauge_of("rmd_members", "", "members of that view"),
+    gauge_of("rmd_members", "", "number of members in the current view"),
     gauge_of(
         "rmd_reports_missing",
         "",
-        "members whose reports it waits for before it lends",
+        "number of members whose reports the server needs before it grants locks",
     ),
     gauge_of(
         "rmd_membership_seconds",
         "seconds",
-        "for how long it knows that it may lend; absent where that has no end",
+        "remaining time for which the server is sure to be allowed to grant locks; absent if \
+         unlimited",
     ),
     gauge_of(
         "rmd_coordinator_connected",
         "",
-        "1 while its coordinator can be reached, or it needs none",
+        "1 if the cluster coordinator is reachable or the server needs none",
     ),
     gauge_of(
         "rmd_coordinator_latency_seconds",
         "seconds",
-        "how long the coordinator's last answer took",
+        "latency of the last response from the cluster coordinator",
     ),
     gauge_of(
         "rmd_coordinator_warnings",
         "",
-        "what is known to be wrong with the coordinator",
+        "number of known problems with the cluster coordinator",
     ),
     gauge_of(
         "rmd_sessions",
         "",
-        "sessions with clients, and with servers that borrow here",
+        "number of sessions with clients and relays",
     ),
-    gauge_of("rmd_sessions_max", "", "how many it admits"),
-    counter_of(
-        "rmd_grants_total",
-        "grants to clients, and to servers that borrow here",
-    ),
+    gauge_of("rmd_sessions_max", "", "maximum number of sessions"),
+    counter_of("rmd_grants_total", "grants to clients and relays"),
     WAITS,
     counter_of(
         "rmd_leases_lost_total",
-        "clients that were silent for a whole lease while they had something: it was taken back",
+        "client leases that expired with outstanding loans, which were then reclaimed",
     ),
     counter_of(
         "rmd_forced_releases_total",
-        "loans that operators had taken back by force",
+        "loans that were revoked by an operator's forced release",
     ),
     gauge_of(
         "rmd_certificate_expiry_seconds",
         "seconds",
-        "when the first certificate in a file expires, since 1970; labels: the file, and the role of what is in it",
+        "earliest certificate expiry in a file, as Unix time; the labels are the file and its role",
     ),
     counter_of(
         "rmd_policy_decisions_total",
-        "what was lent beyond what was asked, and recalled, by decision",
+        "policy decisions to lend more than was requested or to recall credit, by decision",
     ),
     counter_of(
         "rmd_evictions_total",
-        "credit that went home because there was no room for more",
+        "returns of cached credit because the cache was full",
     ),
     counter_of(
         "rmd_idle_returns_total",
-        "credit that went home because it had not been used for long",
+        "returns of cached credit because it was idle for too long",
     ),
     counter_of(
         "rmd_claims_total",
-        "claims after a change of root, by whether they were confirmed",
+        "claims after a root change, by whether they were confirmed or refused",
     ),
     counter_of(
         "rmd_unknown_messages_total",
-        "messages of resource types that this server does not know",
+        "messages for resource types that this server does not know",
     ),
-    counter_of("rmd_views_adopted_total", "views that it adopted"),
+    counter_of(
+        "rmd_views_adopted_total",
+        "views that the server has adopted",
+    ),
     gauge_of(
         "rmd_clock_seconds",
         "seconds",
-        "its wall clock, since 1970; only the order of requests depends on it",
+        "the server's wall clock, as Unix time; it affects only the order of requests",
     ),
     gauge_of(
         "rmd_clock_counts_suspend",
         "",
-        "1 if the clock of its leases goes on while the machine is suspended",
+        "1 if the lease clock keeps running while the machine is suspended",
     ),
     gauge_of(
         "rmd_data_dir_free_bytes",
         "bytes",
-        "what can still be written in the data directory",
+        "free space in the data directory",
     ),
     gauge_of(
         "rmd_data_dir_usable",
         "",
-        "1 if the data directory can be written",
+        "1 if the data directory is writable",
     ),
     gauge_of(
         "rmd_objects_suspended",
         "",
         "1 while the server refuses to use a blank, outdated or foreign object database",
     ),
-    counter_of("rmd_http_requests_total", "answers over HTTP, by status"),
+    counter_of("rmd_http_requests_total", "HTTP responses, by status code"),
     counter_of(
         "rmd_log_lines_dropped_total",
-        "lines of the log that were dropped, as nobody read standard error",
+        "log lines that were dropped because standard error was not being read",
     ),
     gauge_of(
         "process_start_time_seconds",
         "seconds",
-        "when the process started, since 1970",
+        "start time of the process, as Unix time",
     ),
-    counter_of("process_cpu_seconds_total", "processor time of the process"),
+    counter_of("process_cpu_seconds_total", "CPU time used by the process"),
     gauge_of(
         "process_resident_memory_bytes",
         "bytes",
-        "memory of the process that is in use",
+        "resident memory size of the process",
     ),
     gauge_of(
         "process_virtual_memory_bytes",
         "bytes",
-        "address space of the process",
+        "virtual memory size of the process",
     ),
-    gauge_of("process_threads", "", "threads of the process"),
+    gauge_of("process_threads", "", "number of threads in the process"),
+    gauge_of("process_open_fds", "", "number of open file descriptors"),
     gauge_of(
-        "process_open_fds",
+        "process_max_fds",
         "",
-        "files and connections that the process has open",
+        "maximum number of open file descriptors",
     ),
-    gauge_of("process_max_fds", "", "how many it may have open"),
     gauge_of(
         "rmd_clients_max_fds",
         "",
-        "with how many files open new clients are refused",
+        "number of open file descriptors at which new clients are refused",
     ),
 ];
 
-/// The recorder of this process.
+/// A handle to the metrics recorder of this process.
 #[derive(Clone)]
 pub(crate) struct Metrics(PrometheusHandle);
 
@@ -259,35 +272,35 @@ impl std::fmt::Debug for Metrics {
     }
 }
 
-/// The data of which the metrics of a server are made.
+/// A snapshot of the server's state, from which the metrics are computed.
 #[derive(Debug)]
 pub(super) struct MetricsInput {
     pub(super) status: StatusView,
     pub(super) members: MembersView,
-    /// `None`: it says nothing of its machine now.
+    /// `None` if the node currently provides no health report.
     pub(super) health: Option<HealthView>,
     pub(super) waits: Waits,
     pub(super) expiries: Vec<Expiry>,
     pub(super) usage: Usage,
     pub(super) is_ready: bool,
-    /// Lines of the log that were dropped.
+    /// The number of dropped log lines.
     pub(super) log_dropped: u64,
 }
 
 impl Metrics {
-    /// Records what this process counts from here on. A process records once: whoever asks again gets the same.
+    /// Installs the global metrics recorder. Later calls return a handle to the same recorder.
     pub(crate) fn install() -> Self {
         static RECORDED: OnceLock<PrometheusHandle> = OnceLock::new();
         let handle = RECORDED.get_or_init(|| {
             let builder = PrometheusBuilder::new()
                 .set_buckets(&BUCKETS)
-                .expect("there are some");
+                .expect("the bucket list is not empty");
             let recorder = builder.build_recorder();
             let handle = recorder.handle();
             if metrics::set_global_recorder(recorder).is_err() {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    "another recorder of metrics is there already: /metrics has what is its own"
+                    "another metrics recorder is already installed, so /metrics will be incomplete"
                 );
             }
             telemetry::describe();
@@ -298,12 +311,12 @@ impl Metrics {
         Self(handle.clone())
     }
 
-    /// An answer over HTTP was given.
+    /// Counts an HTTP response with the given status code.
     pub(super) fn count_answer(status: u16) {
         counter!("rmd_http_requests_total", "code" => status.to_string()).increment(1);
     }
 
-    /// All of it as text, after a look at the server.
+    /// Updates the metrics from a snapshot, and renders them in the Prometheus text format.
     pub(super) fn render(&self, look: &MetricsInput) -> String {
         of_server(&look.status);
         of_cluster(&look.members, look.is_ready);
@@ -321,7 +334,7 @@ impl Metrics {
     }
 }
 
-/// A histogram as Prometheus reads it: each bucket has all that are no longer than its bound.
+/// Renders a histogram in the Prometheus text format, in which buckets are cumulative.
 fn histogram(metric: &ServerMetric, waits: &Waits) -> String {
     let ServerMetric { name, help, .. } = metric;
     let bounds = Waits::BOUNDS.map(|bound| bound.as_secs_f64().to_string());
@@ -349,7 +362,7 @@ fn describe() {
         match metric.kind {
             ServerMetricKind::Counter => describe_counter!(metric.name, unit, metric.help),
             ServerMetricKind::Gauge => describe_gauge!(metric.name, unit, metric.help),
-            // It is written without the recorder.
+            // Histograms are rendered without the recorder.
             ServerMetricKind::Histogram => {}
         }
     }
@@ -370,8 +383,8 @@ fn of_server(status: &StatusView) {
     }
 }
 
-/// One of the counters by which a node tells what it did, under the name that it has here. Whether it has one: what the
-/// library records by itself is not recorded twice.
+/// Records one of the node's status counters under its metric name. Returns `false` if this file
+/// does not handle the counter, as is the case for those that the library records itself.
 fn count(name: &str, value: u64) -> bool {
     match name {
         "evictions" => counter!("rmd_evictions_total").absolute(value),
@@ -424,7 +437,7 @@ fn of_cluster(members: &MembersView, is_ready: bool) {
 
 fn of_machine(health: &HealthView) {
     set("rmd_sessions_max", health.sessions_max.into());
-    // A gauge is a float: good to a microsecond.
+    // A gauge is an `f64`, so this is accurate to about a microsecond.
     set_seconds("rmd_clock_seconds", Duration::from_nanos(health.wall_nanos));
     set_switch("rmd_clock_counts_suspend", health.counts_suspend);
     set("process_open_fds", health.files);
@@ -445,10 +458,7 @@ fn of_process(usage: &Usage) {
 }
 
 fn set(name: &'static str, value: u64) {
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "a gauge is a float, here as at Prometheus"
-    )]
+    #[expect(clippy::cast_precision_loss, reason = "Prometheus gauges are floats")]
     gauge!(name).set(value as f64);
 }
 
@@ -497,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn every_metric_is_there_with_its_meaning_and_no_other() {
+    fn output_has_exactly_the_listed_metrics_with_their_help() {
         Metrics::count_answer(200);
         let metrics = Metrics::install();
         Metrics::count_answer(200);
@@ -529,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn each_counter_of_a_node_has_a_name_here_or_in_the_library() {
+    fn every_node_counter_is_exported_here_or_by_the_library() {
         const IN_THE_LIBRARY: [&str; 9] = [
             "resources",
             "holds",
@@ -563,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operators_guide_has_a_line_for_each() {
+    fn operations_guide_lists_every_metric() {
         let guide = include_str!("../../../../docs/OPERATIONS.md");
         for metric in ALL {
             let kind = metric.kind.name();

@@ -1,24 +1,31 @@
-//! The HTTP interface of `rmd`: a page for people, metrics, health, and what the page is made of as JSON.
+//! The HTTP interface of `rmd`: a status page, the JSON data behind it, metrics and health checks.
 //!
-//! ```text
-//! mod      accepts connections, within limits of number, size and time
-//! routes   which path is answered by whom
-//! callers  how many connections one address has
-//! guard    who may ask: no page of a stranger can, through a browser of this machine
-//! query    what stands behind the question mark, byte by byte
-//! answers  JSON
-//! cluster  of it, what all members of a cluster tell
-//! ready    whether the server lends now, and if not, why
-//! front    who stands in whose way
-//! metrics  what Prometheus reads; of it, process: what the system tells of this process; certificates: until when they are good
-//! page.*   the page; it needs nothing from elsewhere
-//! ```
+//! This file accepts connections and enforces the limits below.
 //!
-//! All of it is read-only but the log filter, which only this machine can change. It decides nothing, and it needs
-//! nothing that the locks need: where it is overrun, it refuses, and the server lends on.
+//! | Module | Contents |
+//! |---|---|
+//! | `routes` | Dispatch from paths to handlers |
+//! | `callers` | The connection limit per IP address |
+//! | `access` | Access control, including defenses against untrusted pages in a local browser |
+//! | `query` | Decoding of query strings to bytes |
+//! | `handlers` | The request handlers and their JSON responses |
+//! | `cluster` | The handlers that query all members of a cluster |
+//! | `ready` | Whether the server is ready, and if not, why |
+//! | `blockers` | Which entries block each waiting request |
+//! | `metrics` | Prometheus metrics |
+//! | `process`, `certificates` | Process statistics and certificate expiry times for the metrics |
+//! | `page.*` | The self-contained status page |
 //!
-//! **Bounds.** [`CONNECTIONS_MAX`] at once, [`OF_ONE_ADDRESS_MAX`] of one address, each for [`CONNECTION_TIME`]; a request has [`HEAD_BYTES_MAX`],
-//! [`BODY_BYTES_MAX`] and [`REQUEST_TIME`]; [`QUESTIONS_MAX`] are worked on at a time.
+//! The interface is read-only except for the log filter, which only clients on this machine can
+//! change. It takes no part in lock decisions and uses nothing that the locks depend on. Under
+//! overload it refuses requests, and the server keeps granting locks.
+//!
+//! # Limits
+//!
+//! - At most [`CONNECTIONS_MAX`] connections are open, and at most [`OF_ONE_ADDRESS_MAX`] per IP
+//!   address. Each is closed after [`CONNECTION_TIME`].
+//! - A request is limited by [`HEAD_BYTES_MAX`], [`BODY_BYTES_MAX`] and [`REQUEST_TIME`].
+//! - At most [`QUESTIONS_MAX`] queries run concurrently.
 
 use std::convert::Infallible;
 use std::io;
@@ -56,31 +63,31 @@ mod routes;
 
 const LOG_TARGET: &str = "rm_net::http";
 
-/// Connections at once. Later ones wait to be accepted.
+/// Maximum number of concurrent connections. Further connections wait in the accept queue.
 const CONNECTIONS_MAX: usize = 256;
-/// Connections at once from one address: more are closed at once, so that one caller leaves room for those who look whether the
-/// server is alive.
+/// Maximum number of concurrent connections per IP address. Further connections are closed
+/// immediately, so that one client cannot lock out health checks.
 const OF_ONE_ADDRESS_MAX: usize = 64;
-/// A connection is closed after so long; who is still there makes another.
+/// Maximum lifetime of a connection. A client that is still active must reconnect.
 const CONNECTION_TIME: Duration = Duration::from_secs(300);
-/// What is being said when that time is over is given so long.
+/// Time allowed for an in-flight request to finish when its connection is being closed.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// Whoever connects, or has had an answer, has so long to send the next head.
+/// Time allowed for sending a request head, measured from the connect or the previous response.
 const HEAD_TIME: Duration = Duration::from_secs(2);
-/// The line of a request and its headers.
+/// Maximum size of a request line and its headers.
 const HEAD_BYTES_MAX: usize = 16 * 1_024;
-/// Headers of a request.
+/// Maximum number of headers in a request.
 const HEADERS_MAX: usize = 64;
-/// What a request brings along.
+/// Maximum size of a request body.
 const BODY_BYTES_MAX: usize = 4 * 1_024;
-/// From the head of a request to its answer.
+/// Maximum time from receiving a request head to producing the response.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
-/// Questions that are worked on at once. The others wait for their turn.
+/// Maximum number of queries that run concurrently. Further queries wait.
 const QUESTIONS_MAX: usize = 8;
-/// Where a process has no more descriptors, it tries again after so long.
+/// Delay after a failure to accept a connection, for example for lack of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
-/// An address that is listened on; nothing is answered yet.
+/// A bound HTTP listener that does not serve requests yet.
 #[derive(Debug)]
 pub(crate) struct HttpListener {
     listener: TcpListener,
@@ -89,18 +96,22 @@ pub(crate) struct HttpListener {
 }
 
 impl HttpListener {
-    /// Listens. What comes meanwhile waits until there is a node.
+    /// Binds to `address`. Incoming connections wait in the accept queue until the node has
+    /// started.
     ///
     /// # Errors
-    /// Where the address cannot be had.
+    ///
+    /// Fails if the address cannot be bound.
     pub(crate) async fn bind(address: &str) -> Result<Self, Failure> {
         let failed = |error: io::Error| {
-            Failure::system(&format!("cannot serve HTTP at {address}"), &error)
-                .hint("give another address with --http or RM_HTTP, or stop what listens there")
+            Failure::system(&format!("cannot serve HTTP at {address}"), &error).hint(
+                "choose another address with --http or RM_HTTP, or stop the process that is \
+                 using this one",
+            )
         };
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        // Before the node starts, so that nothing it counts is missed.
+        // Install the recorder before the node starts, so that no metrics are missed.
         let metrics = Metrics::install();
         Ok(Self {
             listener,
@@ -109,7 +120,7 @@ impl HttpListener {
         })
     }
 
-    /// Answers, until the [`HttpServer`] is dropped.
+    /// Serves requests until the returned [`HttpServer`] is dropped.
     pub(crate) fn serve(
         self,
         node: &Node,
@@ -135,7 +146,7 @@ impl HttpListener {
     }
 }
 
-/// The HTTP interface while it is served. It ends when this is dropped.
+/// A running HTTP interface, which stops on drop.
 #[derive(Debug)]
 pub(crate) struct HttpServer {
     state: Arc<HttpState>,
@@ -143,19 +154,19 @@ pub(crate) struct HttpServer {
 }
 
 impl HttpServer {
-    /// The address on which it is served.
+    /// Returns the local address.
     pub(crate) fn address(&self) -> SocketAddr {
         self.state.address
     }
 
-    /// The server takes no new work: from now on it says that it is not ready.
+    /// Records that the server is shutting down, so that it reports itself as not ready.
     pub(crate) fn note_stopping(&self) {
-        // Relaxed: it stands for itself.
+        // Relaxed is enough, because the flag guards no other data.
         self.state.is_stopping.store(true, Ordering::Relaxed);
     }
 }
 
-/// The sources of answers.
+/// The state that the request handlers share.
 #[derive(Debug)]
 struct HttpState {
     node: Node,
@@ -174,7 +185,10 @@ async fn accept(listener: TcpListener, state: Arc<HttpState>, stopping: Cancella
     loop {
         let accepted = async {
             let room = Arc::clone(&room).acquire_owned().await;
-            (room.expect("it is never closed"), listener.accept().await)
+            (
+                room.expect("the semaphore is never closed"),
+                listener.accept().await,
+            )
         };
         let (room, accepted) = tokio::select! {
             accepted = accepted => accepted,
@@ -195,14 +209,14 @@ async fn accept(listener: TcpListener, state: Arc<HttpState>, stopping: Cancella
                 ));
             }
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "cannot accept over HTTP");
+                tracing::debug!(target: LOG_TARGET, %error, "cannot accept an HTTP connection");
                 tokio::time::sleep(ACCEPT_AGAIN).await;
             }
         }
     }
 }
 
-/// One connection, to its end.
+/// Serves one connection until it closes.
 async fn converse(
     stream: TcpStream,
     peer: SocketAddr,

@@ -1,33 +1,35 @@
-//! The usage of resources by this process. Linux tells it in `/proc`; elsewhere all of it is zero.
+//! Resource usage of this process. Memory and thread counts come from `/proc`, and are zero on
+//! systems other than Linux.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
-/// The parts of the machine that the process uses.
+/// A snapshot of the process's resource usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage {
-    /// When it started, since 1970.
+    /// The start time, relative to the Unix epoch.
     pub(super) started: Duration,
-    /// Processor time since the start.
+    /// CPU time used since the start.
     pub(super) cpu: Duration,
     pub(super) resident_bytes: u64,
     pub(super) virtual_bytes: u64,
     pub(super) threads: u64,
 }
 
-/// When the process started: as good as when it was first asked, which is at its start.
+/// The approximate start time of the process. It is recorded on first access, which happens during
+/// startup.
 static STARTED: LazyLock<Duration> = LazyLock::new(|| {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     now.unwrap_or_default()
 });
 
 impl Usage {
-    /// Notes when the process started.
+    /// Records the start time of the process.
     pub(super) fn begin() {
         LazyLock::force(&STARTED);
     }
 
-    /// At present. It reads files of the kernel, which do not block.
+    /// Returns the current usage. This reads from `/proc`, which does not block.
     pub(super) fn now() -> Self {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mut usage = parse(&status);
@@ -51,7 +53,7 @@ fn parse(status: &str) -> Usage {
     Usage {
         started: Duration::ZERO,
         cpu: Duration::ZERO,
-        // The kernel says kB and means KiB.
+        // The kernel's unit "kB" means KiB.
         resident_bytes: field("VmRSS").saturating_mul(1_024),
         virtual_bytes: field("VmSize").saturating_mul(1_024),
         threads: field("Threads"),
@@ -63,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_words_are_read() {
+    fn proc_status_is_parsed() {
         let usage = parse("Name:\trmd\nVmSize:\t  2048 kB\nVmRSS:\t    12 kB\nThreads:\t4\n");
         assert_eq!(usage.resident_bytes, 12 * 1_024);
         assert_eq!(usage.virtual_bytes, 2_048 * 1_024);

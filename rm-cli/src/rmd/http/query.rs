@@ -1,17 +1,18 @@
-//! The query string, which stands behind the question mark. Names are any bytes, so they are decoded to bytes and not to text.
+//! Query string parsing. Names can contain arbitrary bytes, so values are decoded to bytes instead
+//! of text.
 
 use percent_encoding::percent_decode_str;
 
-/// The fields of a request, each at most once.
+/// The fields of a query string. Each field appears at most once.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct QueryFields(Vec<(String, Vec<u8>)>);
 
-/// The reason why a query string cannot be used.
+/// The reason that a query string is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum BadField {
-    #[error("there is no field '{name}' here; the fields are: {known}")]
+    #[error("unknown field '{name}'; the valid fields are: {known}")]
     Unknown { name: String, known: String },
-    #[error("the field '{0}' is there twice")]
+    #[error("the field '{0}' appears more than once")]
     Twice(String),
     #[error("the field '{name}' {what}")]
     Value {
@@ -21,7 +22,7 @@ pub(super) enum BadField {
 }
 
 impl QueryFields {
-    /// The fields of a request that takes those in `known`.
+    /// Parses a query string that may contain only the fields in `known`.
     pub(super) fn parse(query: Option<&str>, known: &[&str]) -> Result<Self, BadField> {
         let mut fields: Vec<(String, Vec<u8>)> = Vec::new();
         for field in query.unwrap_or_default().split('&') {
@@ -45,13 +46,13 @@ impl QueryFields {
         Ok(Self(fields))
     }
 
-    /// The bytes of a field; none if it is not there.
+    /// Returns the value of a field, or an empty slice if the field is absent.
     pub(super) fn bytes(&self, name: &str) -> &[u8] {
         let found = self.0.iter().find(|(field, _)| field == name);
         found.map_or(&[], |(_, value)| value)
     }
 
-    /// A field that is a number; `None` if it is not there or empty.
+    /// Parses a numeric field. Returns `None` if the field is absent or empty.
     pub(super) fn number(&self, name: &'static str) -> Result<Option<u32>, BadField> {
         let value = self.bytes(name);
         if value.is_empty() {
@@ -62,7 +63,7 @@ impl QueryFields {
             .and_then(|text| text.parse().ok());
         let wrong = BadField::Value {
             name,
-            what: "is no number, or too large",
+            what: "is not a number, or is too large",
         };
         number.map(Some).ok_or(wrong)
     }
@@ -75,7 +76,7 @@ mod tests {
     const KNOWN: [&str; 2] = ["name", "type"];
 
     #[test]
-    fn names_are_any_bytes() {
+    fn names_can_contain_any_bytes() {
         let fields = QueryFields::parse(Some("type=1&name=a%ff%00%2B+b"), &KNOWN).unwrap();
         assert_eq!(fields.bytes("name"), b"a\xff\0++b");
         assert_eq!(fields.number("type"), Ok(Some(1)));
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused_and_not_passed_over() {
+    fn invalid_fields_are_rejected_instead_of_ignored() {
         let parse = |query| QueryFields::parse(Some(query), &KNOWN);
         assert!(matches!(parse("nmae=x"), Err(BadField::Unknown { .. })));
         assert_eq!(parse("name=x&name=y"), Err(BadField::Twice("name".into())));

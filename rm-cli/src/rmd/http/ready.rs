@@ -1,4 +1,5 @@
-//! Readiness: whether the server lends now, and if not, why; for load balancers and whoever upgrades one server after the other.
+//! Readiness checks for load balancers and rolling upgrades: whether the server can grant locks,
+//! and if not, why.
 
 use rm_core::inspect::{HealthView, MembersView, NodeRole, Standing};
 use rm_node::internal::is_short;
@@ -6,15 +7,16 @@ use serde::Serialize;
 
 use crate::io::output::span;
 
-/// The answer at `/readyz`.
+/// The response of `/readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Readiness {
     pub(super) ready: bool,
-    /// Why not; sentences for people.
+    /// Human-readable reasons why the server is not ready.
     pub(super) reasons: Vec<String>,
 }
 
-/// `is_stopping`: the process was told to end. `health`, where it is known: what the server says of its machine.
+/// Computes the server's readiness. `health` is the health report, if one is available, and
+/// `is_stopping` is `true` once a shutdown has been requested.
 pub(super) fn of(
     members: &MembersView,
     health: Option<&HealthView>,
@@ -22,12 +24,12 @@ pub(super) fn of(
 ) -> Readiness {
     let mut reasons = Vec::new();
     if is_stopping {
-        reasons.push("it was told to stop, and takes no new work".into());
+        reasons.push("it is shutting down and accepts no new work".into());
     }
     match members.standing {
         Standing::Active => {}
         Standing::Gathering => reasons.push(format!(
-            "it waits for the reports of other members: {} are missing",
+            "it is waiting for reports from other members: {} missing",
             members.missing.len()
         )),
         Standing::Suspended if members.role == NodeRole::Relay => {
@@ -35,14 +37,15 @@ pub(super) fn of(
         }
         Standing::Suspended => {
             reasons.push(
-                "it does not know whether it is still a member: look at the way to its coordinator"
+                "it cannot confirm that it is still a member: check its connection to the \
+                 cluster coordinator"
                     .into(),
             );
         }
-        // It has been said.
+        // The shutdown has already been reported above.
         Standing::Leaving if is_stopping => {}
-        Standing::Leaving => reasons.push("it is draining, and hands over what it has".into()),
-        Standing::Outside => reasons.push("it is no member of its cluster yet".into()),
+        Standing::Leaving => reasons.push("it is draining and handing over its locks".into()),
+        Standing::Outside => reasons.push("it has not joined its cluster yet".into()),
     }
     let coordinator = &members.coordinator;
     if members.role == NodeRole::Member {
@@ -65,13 +68,14 @@ pub(super) fn of(
     }
     if let Some(health) = health.filter(|health| is_short(health)) {
         reasons.push(format!(
-            "it has {} files open and may have {}, so new clients are refused: raise the limit",
+            "it has {} files open with a limit of {}, so new clients are refused: raise the limit",
             health.files, health.files_max
         ));
     }
     if !members.grace.is_zero() {
         reasons.push(format!(
-            "for another {} what was lent before may still be in use, so not everything can be lent",
+            "locks that were granted earlier may be in use for another {}, so some locks \
+             cannot be granted yet",
             span(members.grace)
         ));
     }
@@ -101,12 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn whoever_lends_is_ready() {
+    fn active_server_is_ready() {
         assert!(of(&active(), None, false).ready);
     }
 
     #[test]
-    fn each_reason_not_to_lend_is_told() {
+    fn every_reason_for_not_being_ready_is_reported() {
         let not = |members: MembersView, word: &str| {
             let readiness = of(&members, None, false);
             assert!(!readiness.ready);
@@ -123,7 +127,7 @@ mod tests {
         not(standing(Standing::Gathering), "reports");
         not(standing(Standing::Suspended), "still a member");
         not(standing(Standing::Leaving), "draining");
-        not(standing(Standing::Outside), "no member");
+        not(standing(Standing::Outside), "not joined");
         not(
             MembersView {
                 coordinator: CoordinatorView::default(),
@@ -146,7 +150,7 @@ mod tests {
             },
             "no session",
         );
-        assert!(of(&active(), None, true).reasons[0].contains("told to stop"));
+        assert!(of(&active(), None, true).reasons[0].contains("shutting down"));
         let full = HealthView {
             files: 50,
             files_max: 64,

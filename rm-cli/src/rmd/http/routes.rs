@@ -1,4 +1,5 @@
-//! The routes: which path is answered by whom. What is not understood is refused in a sentence, as JSON.
+//! Dispatches requests to their handlers. An invalid request gets a JSON response with an error
+//! message and a hint.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,10 +18,10 @@ use crate::io::output::json;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
-/// The format that Prometheus reads.
+/// The content type of the Prometheus text format.
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The page and what it is made of: path, type, content.
+/// The static files of the status page: path, content type and content.
 const FILES: [(&str, &str, &str); 4] = [
     ("/", "text/html; charset=utf-8", include_str!("page.html")),
     (
@@ -36,7 +37,7 @@ const FILES: [(&str, &str, &str); 4] = [
     ("/icon.svg", "image/svg+xml", include_str!("icon.svg")),
 ];
 
-/// An answer before it is one of HTTP.
+/// A handler's reply, before it is converted to an HTTP response.
 #[derive(Debug)]
 pub(super) struct HttpReply {
     pub(super) status: StatusCode,
@@ -44,7 +45,7 @@ pub(super) struct HttpReply {
     pub(super) body: Bytes,
 }
 
-/// The body of a refusal: what is wrong with a request, and what to do about it.
+/// The body of an error response: what is wrong, and how to fix it.
 #[derive(Serialize)]
 struct Complaint<'a> {
     error: &'a str,
@@ -74,7 +75,7 @@ impl HttpReply {
         }
     }
 
-    /// Answers with what was asked for.
+    /// Returns a `200 OK` reply with `object` as JSON.
     pub(super) fn found<T: Serialize>(object: &T) -> Self {
         Self::json(StatusCode::OK, object)
     }
@@ -84,7 +85,8 @@ impl HttpReply {
     }
 }
 
-/// The answer to a request, in time. Cancel safe: nothing but the log filter changes, and that at once.
+/// Handles a request, subject to the request timeout. This function is cancel safe, because the
+/// only state change is to the log filter, and that change is atomic.
 pub(super) async fn answer(
     state: &Arc<HttpState>,
     peer: SocketAddr,
@@ -93,7 +95,7 @@ pub(super) async fn answer(
     let is_head = request.method() == Method::HEAD;
     let reply = tokio::time::timeout(REQUEST_TIME, route(state, peer, request)).await;
     let reply = reply.unwrap_or_else(|_| {
-        let error = "the answer was not ready in time";
+        let error = "the request timed out";
         HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again later")
     });
     Metrics::count_answer(reply.status.as_u16());
@@ -126,15 +128,17 @@ async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incomi
         if state.node.has_rules() {
             return HttpReply::refuse(
                 StatusCode::FORBIDDEN,
-                "this server has rules, and HTTP does not tell who asks",
-                "set the log filter in the file of settings, or with RUST_LOG, and start it again",
+                "cannot change the log filter over HTTP: this server has access rules, and \
+                 HTTP requests are not authenticated",
+                "set the log filter in the configuration file or with RUST_LOG, and restart \
+                 the server",
             );
         }
         return match Limited::new(body, BODY_BYTES_MAX).collect().await {
             Ok(body) => handlers::change_log(state, &body.to_bytes()),
             Err(_) => HttpReply::refuse(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                "the body is too long, or did not come whole",
+                "the request body is too long or incomplete",
                 "send a log filter such as info,rm_net=debug",
             ),
         };
@@ -142,8 +146,8 @@ async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incomi
     if !is_reading {
         return HttpReply::refuse(
             StatusCode::METHOD_NOT_ALLOWED,
-            "this can only be read",
-            "send GET; what can be changed is /log, with PUT",
+            "this path is read-only",
+            "use GET; only /log accepts PUT",
         );
     }
     if let Some((_, content_type, text)) = FILES.iter().find(|(file, _, _)| *file == path) {
@@ -164,8 +168,9 @@ async fn route(state: &Arc<HttpState>, peer: SocketAddr, request: Request<Incomi
         "/log" => HttpReply::text(StatusCode::OK, state.logs.filter() + "\n"),
         _ => HttpReply::refuse(
             StatusCode::NOT_FOUND,
-            "there is nothing here",
-            "there are: /, /metrics, /status, /waits, /why, /resources, /resource, /healthz, /readyz, /log",
+            "unknown path",
+            "the valid paths are: /, /metrics, /status, /waits, /why, /resources, /resource, \
+             /healthz, /readyz, /log",
         ),
     }
 }

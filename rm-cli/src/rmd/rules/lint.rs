@@ -1,4 +1,4 @@
-//! Detection of rule entries that can match nothing, or not what their author meant.
+//! Detects rule entries that cannot match anything, or do not match what their author intended.
 //!
 //! An entry is only reported, never reinterpreted: a file keeps its meaning across versions, and
 //! an allow rule never starts to grant more. Each function returns the reason and the remedy.
@@ -17,7 +17,7 @@ pub(crate) struct RuleContext {
     pub(crate) has_unix_socket: bool,
     /// The server verifies client certificates, so callers can have a certified name.
     pub(crate) has_client_ca: bool,
-    /// The names of all object servers, or `None` in a cluster, where members come and go.
+    /// The names of all object servers, or `None` in a cluster, whose members can change.
     pub(crate) object_servers: Option<Vec<String>>,
 }
 

@@ -1,7 +1,9 @@
-//! The configuration file: TOML, flattened to keys as flags have them, each with the line where it stands.
+//! Parses the TOML configuration file into a flat list of keys, which are named like the flags.
+//! Each key records its line number.
 //!
-//! A key of a section is the flag that begins with the section's name: `ca` in `[etcd]` is `--etcd-ca`. What is wrong
-//! is an error with file, line, and what to do about it; nothing is guessed and nothing passed over.
+//! A key in a section corresponds to the flag that starts with the section's name: `ca` in `[etcd]`
+//! is `--etcd-ca`. Every error includes the file, the line and a remedy. Invalid input is never
+//! guessed at or ignored.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -11,20 +13,20 @@ use toml::de::{DeTable, DeValue};
 use crate::io::exit::{Exit, Failure};
 use crate::io::text_file;
 
-/// The sections. A new one needs nothing but its name here, and flags that begin with it.
+/// The section names. To add a section, list it here and define flags that start with its name.
 pub(super) const SECTIONS: [&str; 2] = ["etcd", "tls"];
 
-/// A configuration file that was read.
+/// A parsed configuration file.
 #[derive(Debug)]
 pub(super) struct File {
     path: PathBuf,
     entries: Vec<FileEntry>,
 }
 
-/// One key and what it says.
+/// One key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FileEntry {
-    /// As the flag is called, without its dashes.
+    /// The name of the flag, without the leading dashes.
     pub(super) key: String,
     pub(super) value: FileValue,
     pub(super) line: usize,
@@ -33,19 +35,21 @@ pub(super) struct FileEntry {
 /// The value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FileValue {
-    /// Yes or no.
+    /// A boolean.
     Switch(bool),
-    /// One value, as a flag would have it; or several.
+    /// One or more values, as they would be written on the command line.
     Words(Vec<String>),
 }
 
 impl File {
-    /// Reads it.
+    /// Reads and parses the file.
     ///
     /// # Errors
-    /// Where it cannot be read, or is no TOML, or has values of a kind that no setting has.
+    ///
+    /// Fails if the file cannot be read, is not valid TOML, or contains a value of an unsupported
+    /// type.
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
-        let hint = "name another file with --config or RM_CONFIG";
+        let hint = "specify another file with --config or RM_CONFIG";
         let text = text_file::read(path, "settings", hint)?;
         Self::parse(path, &text)
     }
@@ -58,7 +62,7 @@ impl File {
         let table = DeTable::parse(text).map_err(|error| {
             let at = error.span().map_or(0, |span| span.start);
             file.complain(line_of(text, at), error.message())
-                .hint("write TOML: key = \"value\", one a line")
+                .hint("the file must be TOML, with one key = \"value\" per line")
         })?;
         for (key, value) in table.get_ref() {
             let line = line_of(text, key.span().start);
@@ -117,17 +121,17 @@ impl File {
     }
 
     fn unusable(&self, key: &str, line: usize) -> Failure {
-        let error = format_args!("'{key}' has a value of a kind that no setting has");
+        let error = format_args!("'{key}' has a value of an unsupported type");
         self.complain(line, error)
-            .hint("give a text, a number, true, false, or a list of texts")
+            .hint("use a string, a number, true, false or a list of strings")
     }
 
-    /// The entries, from top to bottom. Each key is there once.
+    /// Returns the entries in file order. Each key appears once.
     pub(super) fn entries(&self) -> &[FileEntry] {
         &self.entries
     }
 
-    /// A failure that names the place.
+    /// Returns a failure whose message starts with the file name and line number.
     pub(super) fn complain(&self, line: usize, error: impl Display) -> Failure {
         Failure::new(
             Exit::CONFIG,
@@ -136,7 +140,7 @@ impl File {
     }
 }
 
-/// A value as a flag would have it.
+/// Converts a value to its command-line form. Returns `None` unless it is a string or a number.
 fn word(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
@@ -146,7 +150,7 @@ fn word(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-/// The line of a byte, counted from 1.
+/// Returns the 1-based line number of the byte offset `at`.
 fn line_of(text: &str, at: usize) -> usize {
     let before = text.as_bytes().iter().take(at);
     1 + before.filter(|byte| **byte == b'\n').count()
@@ -174,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_flags_and_a_section_is_how_they_begin() {
+    fn keys_match_flags_and_sections_are_prefixes() {
         let text =
             "lease = \"9s\"\nweight = 2\ncreditor = [\"a:1\", \"b:2\"]\n\n[etcd]\nca = \"/x\"\n";
         let expected = [
@@ -187,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_line() {
+    fn errors_include_the_line_number() {
         let error = |text| parse(text).unwrap_err();
         assert!(error("a = 1\n[etcd\n").starts_with("rmd.toml:2: "));
         assert!(error("a = 1\na = 2\n").starts_with("rmd.toml:2: "));
@@ -195,7 +199,7 @@ mod tests {
             error("\n[etdc]\n"),
             "rmd.toml:2: there is no section 'etdc'"
         );
-        let kind = "rmd.toml:1: 'a' has a value of a kind that no setting has";
+        let kind = "rmd.toml:1: 'a' has a value of an unsupported type";
         assert_eq!(error("a = [[1]]\n"), kind);
         assert_eq!(error("a = 1979-05-27\n"), kind);
     }

@@ -1,9 +1,9 @@
-//! The settings of `rmd`, and where each comes from: flags win over the environment, the environment over the file,
-//! the file over what is built in.
+//! The settings of `rmd`, and the source of each. The order of precedence is flags, environment
+//! variables, the configuration file, and the built-in defaults.
 //!
-//! The flags are the one list of what can be set. Each but those that tell how to run this once ([`ONCE`]) is a key of
-//! the file under the same name, is checked by the same parser, and has the same defaults. So a setting is added in one
-//! place: as a flag in `args/rmd.rs`. What a change of the file at run time does to it is said by [`LIVE`].
+//! The flag definitions are the only list of settings. Every flag except those in [`ONCE`] is also
+//! a key in the file, with the same name, parser and default. To add a setting, add a flag in
+//! `args/rmd.rs`. [`LIVE`] lists the settings that a reload can change.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -21,12 +21,12 @@ use crate::io::exit::{Exit, Failure};
 
 mod file;
 
-/// Flags that are no settings: they say how to run this once.
+/// Flags that control a single invocation and are therefore not settings.
 const ONCE: [&str; 5] = ["config", "check-config", "json", "help", "version"];
-/// Settings that take effect while the server runs, when it is told to read its file again.
+/// Settings that take effect on reload, without a restart.
 const LIVE: [&str; 2] = ["log", "rules"];
 
-/// The settings that the daemon was given.
+/// The daemon's effective settings.
 #[derive(Debug)]
 pub(crate) struct DaemonSettings {
     pub(crate) args: Rmd,
@@ -36,9 +36,10 @@ pub(crate) struct DaemonSettings {
 /// One setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Setting {
-    /// As the flag is called, without its dashes.
+    /// The name of the flag, without the leading dashes.
     pub(crate) key: String,
-    /// As text; several with commas between them. `None`: nothing was said, and nothing is built in.
+    /// The value as text, with multiple values separated by commas. `None` if the setting is unset
+    /// and has no default.
     pub(crate) value: Option<String>,
     pub(crate) source: SettingSource,
     /// The value was set, and differs from the default.
@@ -48,7 +49,7 @@ pub(crate) struct Setting {
 /// The source of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SettingSource {
-    /// Nobody: it is built in.
+    /// The built-in default.
     Default,
     File {
         path: PathBuf,
@@ -58,12 +59,12 @@ pub(crate) enum SettingSource {
     Flag,
 }
 
-/// The reason why there are no settings.
+/// The reason that the settings could not be loaded.
 #[derive(Debug)]
 pub(crate) enum SettingsError {
-    /// The arguments make no sense by themselves, or only help was wanted.
+    /// The arguments are invalid, or they only request help or the version.
     Usage(clap::Error),
-    /// The file does not, or what all say together.
+    /// The file is invalid, or the combined settings conflict.
     Config(Failure),
 }
 
@@ -74,14 +75,15 @@ impl From<Failure> for SettingsError {
 }
 
 impl DaemonSettings {
-    /// Reads arguments, environment, and the file that they name.
+    /// Loads the settings from the arguments, the environment and the configuration file that they
+    /// specify.
     ///
     /// # Errors
     /// See [`SettingsError`].
     pub(crate) fn load(argv: &[OsString]) -> Result<Self, SettingsError> {
         let given = match command().try_get_matches_from(argv) {
             Ok(given) => given,
-            // The file may bring what is missing.
+            // The file may supply the missing arguments.
             Err(error) if is_about_several(&error) => command()
                 .ignore_errors(true)
                 .try_get_matches_from(argv)
@@ -105,7 +107,7 @@ impl DaemonSettings {
         Ok(Self { args, told })
     }
 
-    /// Each setting, in the order of the help.
+    /// Returns all settings, in the order of `--help`.
     pub(crate) fn told(&self) -> &[Setting] {
         &self.told
     }
@@ -172,7 +174,7 @@ impl DaemonSettings {
         keys(&Rmd::command()).filter_map(unread).collect()
     }
 
-    /// The settings that `newer` has otherwise.
+    /// Returns the settings whose values differ in `newer`.
     pub(crate) fn changed<'a>(&self, newer: &'a Self) -> impl Iterator<Item = &'a Setting> {
         let is_new = |told: &&Setting| {
             let old = self.told.iter().find(|old| old.key == told.key);
@@ -188,7 +190,7 @@ impl DaemonSettings {
 }
 
 impl Setting {
-    /// Returns whether it takes effect without a restart.
+    /// Returns `true` if a change to this setting takes effect without a restart.
     pub(crate) fn is_live(&self) -> bool {
         LIVE.contains(&&*self.key)
     }
@@ -205,7 +207,8 @@ impl Display for SettingSource {
     }
 }
 
-/// The flags of `rmd`, and which go together: that depends on the file too, so it is known here.
+/// Returns the flag definitions of `rmd`, with the added constraints that the configuration file
+/// can also satisfy.
 fn command() -> Command {
     let command = without_empty(Rmd::command());
     #[cfg(feature = "tls")]
@@ -215,13 +218,14 @@ fn command() -> Command {
     command
 }
 
-/// All that can be set.
+/// Returns the flags that are settings.
 fn keys(command: &Command) -> impl Iterator<Item = &Arg> {
     let args = command.get_arguments();
     args.filter(|arg| arg.get_long().is_some_and(|long| !ONCE.contains(&long)))
 }
 
-/// Returns whether an error is about how arguments go together: each by itself may be right.
+/// Returns `true` if `error` concerns a combination of arguments, each of which may be valid by
+/// itself.
 fn is_about_several(error: &clap::Error) -> bool {
     matches!(
         error.kind(),
@@ -229,7 +233,7 @@ fn is_about_several(error: &clap::Error) -> bool {
     )
 }
 
-/// An entry of the file, and the flags that it stands for.
+/// An entry of the file, and the equivalent flags.
 type FileFlags<'a> = (&'a FileEntry, Vec<OsString>);
 
 /// Checks all entries of the file, and returns those that no flag or variable overrides.
@@ -303,35 +307,35 @@ fn flags(arg: &Arg, entry: &FileEntry, file: &File) -> Result<Vec<OsString>, Fai
         _ => {
             let wanted = match (is_switch, takes_several) {
                 (true, _) => "true or false",
-                (false, true) => "a text, or a list of texts with something in it",
-                (false, false) => "one text or number",
+                (false, true) => "a string, or a non-empty list of strings",
+                (false, false) => "a single string or number",
             };
             let error = format_args!("{key} needs {wanted}");
             Err(file
                 .complain(entry.line, error)
-                .hint("'rmd --help' tells what each setting takes"))
+                .hint("see 'rmd --help' for the values that each setting accepts"))
         }
     }
 }
 
-/// Returns whether each value is acceptable by itself, so that the complaint can name the line.
+/// Validates the values of one entry in isolation, so that an error can name its line.
 fn check(
     command: &Command,
     flags: &[OsString],
     entry: &FileEntry,
     file: &File,
 ) -> Result<(), Failure> {
-    // What the environment says was found acceptable before.
+    // The environment variables have already been validated, so any error comes from this entry.
     let argv = std::iter::once(OsString::from("rmd")).chain(flags.iter().cloned());
     match command.clone().try_get_matches_from(argv) {
         Err(error) if !is_about_several(&error) => {
             let text = in_one_line(&error);
-            // The parser says which flag it was. Here it is a key.
+            // Remove the flag name from clap's message, because the user wrote a key.
             let why = text.split_once(">': ").map_or(&*text, |(_, why)| why);
-            let error = format_args!("{} cannot be so: {why}", entry.key);
+            let error = format_args!("{} is invalid: {why}", entry.key);
             Err(file
                 .complain(entry.line, error)
-                .hint("'rmd --help' tells what each setting takes"))
+                .hint("see 'rmd --help' for the values that each setting accepts"))
         }
         _ => Ok(()),
     }

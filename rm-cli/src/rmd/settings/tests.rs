@@ -1,4 +1,5 @@
-//! Tests of the settings, one rule each. The environment of the test process is left alone: nothing here is set there.
+//! Tests of the settings. They do not set any environment variables, because the test process
+//! shares them.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use tempfile::NamedTempFile;
 
 use super::*;
 
-/// Every key, commented; users start from it.
+/// The example configuration file for users, in which every key is commented out.
 const EXAMPLE: &str = include_str!("../../../../packaging/rmd.toml");
 
 fn file(text: &str) -> NamedTempFile {
@@ -40,7 +41,7 @@ fn of<'a>(settings: &'a DaemonSettings, key: &str) -> &'a Setting {
 }
 
 #[test]
-fn a_flag_wins_over_the_file_and_the_file_over_what_is_built_in() {
+fn flag_overrides_file_and_file_overrides_default() {
     let settings = load("lease = \"9s\"\nname = \"n\"\n", &["--lease", "7s"]).unwrap();
     assert_eq!(settings.args.lease, Duration::from_secs(7));
     assert_eq!(of(&settings, "lease").source, SettingSource::Flag);
@@ -57,7 +58,7 @@ fn a_flag_wins_over_the_file_and_the_file_over_what_is_built_in() {
 }
 
 #[test]
-fn numbers_switches_and_lists_are_what_flags_would_be() {
+fn numbers_booleans_and_lists_are_parsed_like_flags() {
     let text = "insecure = true\nlease = 9\ncreditor = [\"a:1\", \"b:2\"]\n";
     let settings = load(text, &[]).unwrap();
     assert!(settings.args.tls.insecure);
@@ -68,7 +69,7 @@ fn numbers_switches_and_lists_are_what_flags_would_be() {
 }
 
 #[test]
-fn an_unknown_key_is_refused_with_its_line_and_the_known_ones() {
+fn unknown_key_is_rejected_with_its_line_and_the_known_keys() {
     let failure = refused("name = \"n\"\nleese = \"9s\"\n", &[]);
     assert!(
         failure.error.ends_with(":2: there is no setting leese"),
@@ -83,26 +84,29 @@ fn an_unknown_key_is_refused_with_its_line_and_the_known_ones() {
             .error
             .ends_with(":2: there is no setting ca-file in [etcd]")
     );
-    // How to run once is no setting.
+    // Flags that control a single invocation are not settings.
     refused("json = true\n", &[]);
 }
 
 #[test]
-fn a_value_that_cannot_be_is_refused_with_its_line_even_where_a_flag_wins() {
+fn invalid_value_is_rejected_with_its_line_even_if_overridden() {
     for (text, why) in [
         (
             "lease = \"soon\"",
-            ":1: lease cannot be so: not a span of time",
+            ":1: lease is invalid: expected a duration",
+        ),
+        ("weight = 17", ":1: weight is invalid: 17 is not in 1..=16"),
+        ("lease = true", ":1: lease needs a single string or number"),
+        ("insecure = \"yes\"", ":1: insecure needs true or false"),
+        (
+            "name = [\"a\", \"b\"]",
+            ":1: name needs a single string or number",
         ),
         (
-            "weight = 17",
-            ":1: weight cannot be so: 17 is not in 1..=16",
+            "creditor = []",
+            ":1: creditor needs a string, or a non-empty list",
         ),
-        ("lease = true", ":1: lease needs one text or number"),
-        ("insecure = \"yes\"", ":1: insecure needs true or false"),
-        ("name = [\"a\", \"b\"]", ":1: name needs one text or number"),
-        ("creditor = []", ":1: creditor needs a text, or a list"),
-        ("log-format = \"xml\"", ":1: log-format cannot be so"),
+        ("log-format = \"xml\"", ":1: log-format is invalid"),
     ] {
         let failure = refused(text, &["--lease", "7s"]);
         assert!(failure.error.contains(why), "{}", failure.error);
@@ -110,7 +114,7 @@ fn a_value_that_cannot_be_is_refused_with_its_line_even_where_a_flag_wins() {
 }
 
 #[test]
-fn what_does_not_go_together_is_refused_wherever_it_comes_from() {
+fn conflicting_settings_are_rejected_from_any_source() {
     let failure = refused("coordinator = \"etcd=h:1\"\n", &["--creditor", "a:1"]);
     assert!(
         failure.error.contains("cannot be used with"),
@@ -122,14 +126,14 @@ fn what_does_not_go_together_is_refused_wherever_it_comes_from() {
 }
 
 #[test]
-fn the_file_may_bring_what_the_flags_lack() {
+fn file_can_supply_settings_that_flags_require() {
     let text = "[etcd]\nca = \"a\"\nkey = \"k\"\n";
     let settings = load(text, &["--etcd-cert", "c"]).unwrap();
     assert_eq!(settings.args.cluster.etcd_ca, Some("a".into()));
 }
 
 #[test]
-fn flags_that_make_no_sense_by_themselves_are_a_matter_of_usage() {
+fn invalid_flags_are_usage_errors() {
     assert!(matches!(
         load("", &["--leese", "7s"]),
         Err(SettingsError::Usage(_))
@@ -141,16 +145,16 @@ fn flags_that_make_no_sense_by_themselves_are_a_matter_of_usage() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named() {
+fn error_names_the_unreadable_file() {
     let argv = ["rmd", "--config", "/nowhere/rmd.toml"].map(OsString::from);
     let Err(SettingsError::Config(failure)) = DaemonSettings::load(&argv) else {
-        panic!("it was read")
+        panic!("expected a configuration error")
     };
     assert!(failure.error.contains("/nowhere/rmd.toml"));
 }
 
 #[test]
-fn what_changed_is_found_by_its_value_and_not_by_its_line() {
+fn changes_are_detected_by_value_not_by_line() {
     let old = load("lease = \"9s\"\n", &[]).unwrap();
     let new = load("\nlease = \"9s\"\nlog = \"debug\"\n", &[]).unwrap();
     let changed: Vec<_> = old.changed(&new).collect();
@@ -158,7 +162,7 @@ fn what_changed_is_found_by_its_value_and_not_by_its_line() {
     assert_eq!((&*changed[0].key, changed[0].is_live()), ("log", true));
 }
 
-/// The keys of the example, whether or not they are commented out.
+/// Returns the keys in the example file, including those that are commented out.
 fn example_keys() -> Vec<String> {
     let mut section = String::new();
     let mut found = Vec::new();
@@ -180,7 +184,7 @@ fn example_keys() -> Vec<String> {
 
 #[cfg(all(feature = "etcd", feature = "http", feature = "objects"))]
 #[test]
-fn the_example_has_every_key_and_no_other() {
+fn example_file_has_exactly_the_known_keys() {
     let command = Rmd::command();
     let mut known: Vec<_> = keys(&command).filter_map(Arg::get_long).collect();
     let mut found = example_keys();
@@ -191,7 +195,7 @@ fn the_example_has_every_key_and_no_other() {
 
 #[cfg(all(feature = "etcd", feature = "http"))]
 #[test]
-fn the_example_is_right_as_it_is_and_shows_what_is_built_in() {
+fn example_file_is_valid_and_shows_the_defaults() {
     let settings = load(EXAMPLE, &[]).unwrap();
     let changed: Vec<_> = settings.told().iter().collect();
     assert!(
@@ -199,7 +203,7 @@ fn the_example_is_right_as_it_is_and_shows_what_is_built_in() {
             .iter()
             .all(|told| told.source == SettingSource::Default)
     );
-    // Its values are the built-in ones where there are such.
+    // For settings that have a default, the example must show that default.
     let built_in = load("", &[]).unwrap();
     for line in EXAMPLE.lines().filter_map(|line| line.strip_prefix('#')) {
         let Some((key, value)) = line.split_once(" = ") else {
@@ -214,7 +218,7 @@ fn the_example_is_right_as_it_is_and_shows_what_is_built_in() {
 
 #[cfg(all(feature = "etcd", feature = "http"))]
 #[test]
-fn the_settings_in_the_operators_guide_are_right() {
+fn examples_in_the_operations_guide_are_valid() {
     let guide = include_str!("../../../../docs/OPERATIONS.md");
     let blocks = guide.split("```toml\n").skip(1);
     let texts: Vec<_> = blocks

@@ -1,4 +1,4 @@
-//! A generator of operators' packets: what they ask and say, and what they are told.
+//! Strategies for operator commands, their outcomes, and the server state that operators query.
 
 use proptest::collection::vec;
 use proptest::option;

@@ -1,4 +1,4 @@
-//! Strategies for queries and their answers.
+//! Strategies for queries and their responses.
 
 use super::*;
 

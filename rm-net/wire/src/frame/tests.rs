@@ -1,4 +1,4 @@
-//! Tests of frames: whole ones, halves, and what no frame may be.
+//! Tests of complete, partial and invalid frames.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::limits::{
 
 proptest! {
     #[test]
-    fn packets_in_one_buffer_come_out_in_order_however_they_arrive(
+    fn packets_are_decoded_in_order_for_any_chunk_size(
         packets in vec(arbitrary::packet(), 1..6),
         chunk in 1_usize..200,
     ) {
@@ -45,7 +45,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_come_to_an_end(bytes in vec(any::<u8>(), 0..600)) {
+    fn decoding_arbitrary_bytes_terminates(bytes in vec(any::<u8>(), 0..600)) {
         let mut codec = on_session();
         let mut buffer = BytesMut::from(&bytes[..]);
         while let Ok(Some(_)) = codec.decode_eof(&mut buffer) {}
@@ -53,7 +53,7 @@ proptest! {
 }
 
 #[test]
-fn a_frame_over_the_limit_is_refused_by_its_head_alone() {
+fn oversized_frame_is_rejected_from_its_header() {
     let mut buffer = head(FRAME_BYTES_MAX + 1);
     let capacity = buffer.capacity();
     let error = on_session().decode(&mut buffer).unwrap_err();
@@ -68,7 +68,7 @@ fn a_frame_over_the_limit_is_refused_by_its_head_alone() {
 }
 
 #[test]
-fn no_memory_is_reserved_for_what_has_not_come() {
+fn no_memory_is_reserved_for_bytes_not_yet_received() {
     let mut buffer = head(FRAME_BYTES_MAX);
     let capacity = buffer.capacity();
     assert!(on_session().decode(&mut buffer).unwrap().is_none());
@@ -76,7 +76,7 @@ fn no_memory_is_reserved_for_what_has_not_come() {
 }
 
 #[test]
-fn before_the_session_frames_are_small() {
+fn frame_limit_is_lower_before_the_session() {
     let mut codec = PacketCodec::new();
     assert!(codec.decode(&mut head(4_096)).unwrap().is_none());
     assert!(matches!(
@@ -88,13 +88,13 @@ fn before_the_session_frames_are_small() {
 }
 
 #[test]
-fn a_frame_without_bytes_is_refused() {
+fn empty_frame_is_rejected() {
     let error = PacketCodec::new().decode(&mut head(0)).unwrap_err();
     assert!(matches!(error, FrameError::Empty));
 }
 
 #[test]
-fn an_end_inside_a_frame_is_told_from_an_end_between_frames() {
+fn eof_is_an_error_only_inside_a_frame() {
     let mut frame = BytesMut::new();
     let mut codec = PacketCodec::new();
     codec.encode(&renew(), &mut frame).unwrap();
@@ -106,7 +106,7 @@ fn an_end_inside_a_frame_is_told_from_an_end_between_frames() {
         let announced = if have < HEAD_BYTES { HEAD_BYTES } else { whole };
         assert_eq!(
             error.to_string(),
-            format!("the connection ended inside a frame: {have} of {announced} bytes came")
+            format!("the connection ended inside a frame: received {have} of {announced} bytes")
         );
     }
     assert_eq!(codec.decode_eof(&mut frame).unwrap(), Some(renew()));
@@ -114,7 +114,7 @@ fn an_end_inside_a_frame_is_told_from_an_end_between_frames() {
 }
 
 #[test]
-fn before_a_session_a_packet_of_a_later_kind_is_an_error() {
+fn unknown_packet_kind_is_an_error_before_the_session() {
     let mut buffer = BytesMut::from(&[0, 0, 0, 3, 0xc2, 0x02, 0x00][..]);
     let error = PacketCodec::new().decode(&mut buffer).unwrap_err();
     assert!(matches!(
@@ -124,7 +124,7 @@ fn before_a_session_a_packet_of_a_later_kind_is_an_error() {
 }
 
 #[test]
-fn a_packet_of_a_later_kind_is_skipped_and_counted() {
+fn unknown_packet_kind_is_skipped_and_counted() {
     // Field 40 with no bytes.
     let mut buffer = BytesMut::from(&[0, 0, 0, 3, 0xc2, 0x02, 0x00][..]);
     let mut codec = PacketCodec::new();
@@ -144,7 +144,7 @@ fn garbage_in_a_frame_is_an_error() {
 }
 
 #[test]
-fn items_over_the_limit_go_in_several_packets_with_their_numbers() {
+fn too_many_items_are_split_with_consecutive_sequence_numbers() {
     let items: Vec<_> = (0..200).map(|n| returning(n, 1)).collect();
     let packets = through(&data(10, items.clone()));
     assert_eq!(packets.len(), 200_usize.div_ceil(ITEMS_MAX));
@@ -152,7 +152,7 @@ fn items_over_the_limit_go_in_several_packets_with_their_numbers() {
 }
 
 #[test]
-fn items_too_long_for_one_frame_go_in_several() {
+fn items_too_large_for_one_frame_are_split() {
     let items = vec![largest_item(); 3];
     let packets = through(&data(1, items.clone()));
     assert_eq!(packets.len(), 3);
@@ -160,7 +160,7 @@ fn items_too_long_for_one_frame_go_in_several() {
 }
 
 #[test]
-fn items_that_just_fit_or_just_do_not_are_sent_all_the_same() {
+fn items_near_the_frame_limit_are_all_sent() {
     let mut items = vec![largest_item(), returning(0, 14_000)];
     let mut buffer = BytesMut::new();
     PacketCodec::new()
@@ -180,7 +180,7 @@ fn items_that_just_fit_or_just_do_not_are_sent_all_the_same() {
 }
 
 #[test]
-fn a_packet_that_cannot_be_sent_leaves_the_buffer_as_it_was() {
+fn failed_encode_leaves_the_buffer_unchanged() {
     let mut buffer = BytesMut::from(&b"before"[..]);
     let mut items: Vec<_> = (0..200).map(|n| returning(n, 1)).collect();
     items.push(returning(0, CREDIT_BYTES_MAX + 1));
@@ -243,7 +243,7 @@ fn returning(fence: u64, bytes: usize) -> Item {
     }
 }
 
-/// A grant with everything at its limit.
+/// Returns a grant in which every field has its maximum size.
 fn largest_item() -> Item {
     let text = "x".repeat(NOTE_BYTES_MAX);
     let order = Order {
@@ -308,7 +308,7 @@ fn huge_answer() -> Packet {
     })
 }
 
-/// Returns what comes out where `packet` goes in.
+/// Encodes `packet` and returns the packets that are decoded from the result.
 fn through(packet: &Packet) -> Vec<Packet> {
     let mut codec = on_session();
     let mut buffer = BytesMut::new();
@@ -316,7 +316,8 @@ fn through(packet: &Packet) -> Vec<Packet> {
     core::iter::from_fn(|| codec.decode_eof(&mut buffer).unwrap()).collect()
 }
 
-/// The items of all packets, whose numbers must go on from `first`.
+/// Concatenates the items of `packets`, and asserts that their sequence numbers are consecutive
+/// from `first`.
 fn joined(first: u64, packets: Vec<Packet>) -> Vec<Item> {
     let mut joined = Vec::new();
     for packet in packets {
@@ -326,7 +327,7 @@ fn joined(first: u64, packets: Vec<Packet>) -> Vec<Item> {
             ..
         } = packet.body
         else {
-            panic!("data stays data");
+            panic!("expected a data packet");
         };
         assert_eq!(number, first + joined.len() as u64);
         joined.extend(items);

@@ -1,4 +1,4 @@
-//! Tests of packets that do not go by the schema's structs: they say what these would.
+//! Tests that the fast encoder and decoder agree with the generated code.
 
 use rm_core::message::{Grant, Step};
 
@@ -6,13 +6,13 @@ use super::*;
 
 proptest! {
     #[test]
-    fn the_bytes_of_a_packet_are_those_of_the_schema(packet in arbitrary::packet()) {
+    fn encoding_matches_the_generated_encoder(packet in arbitrary::packet()) {
         let by_schema = packet_out::packet(&packet).unwrap().encode_to_vec();
         prop_assert_eq!(&encoded(&packet)[..], &by_schema[..]);
     }
 
     #[test]
-    fn renewals_are_read_without_the_schema(sent: u64, heard: u64, millis in 0..3_600_000_u64, wall_nanos: u64) {
+    fn renewals_use_the_fast_decoder(sent: u64, heard: u64, millis in 0..3_600_000_u64, wall_nanos: u64) {
         let length = Duration::from_millis(millis);
         for body in [Body::Renew { sent, heard }, Body::RenewAck { sent, length }] {
             let packet = Packet { wall_nanos, body, ..data(Vec::new()) };
@@ -23,7 +23,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_without_the_schema_is_what_it_says(items in vec(arbitrary::item(), 0..5)) {
+    fn fast_decoder_agrees_with_the_generated_decoder(items in vec(arbitrary::item(), 0..5)) {
         let items = items.into_iter().filter_map(usual).collect();
         let packet = data(items);
         let bytes = encoded(&packet);
@@ -32,7 +32,8 @@ proptest! {
     }
 }
 
-/// The item without its rare fields, if it is none of a rare kind.
+/// Removes the fields that the fast path does not support. Returns `None` if the fast path does not
+/// support the message kind.
 fn usual(item: Item) -> Option<Item> {
     let message = match item.message {
         Message::Want(want) => Message::Want(Want {

@@ -1,9 +1,9 @@
-//! Golden bytes: released packets are still read and written exactly as before.
+//! Golden tests, which check that released packets are still encoded exactly as before.
 
 use super::*;
 
 #[test]
-fn the_bytes_of_a_renewal_do_not_change() {
+fn renewal_encoding_is_stable() {
     let renew = packet(Body::Renew {
         sent: 300,
         heard: 0,
@@ -12,13 +12,13 @@ fn the_bytes_of_a_renewal_do_not_change() {
 }
 
 #[test]
-fn the_bytes_of_word_of_the_claims_do_not_change() {
+fn claims_complete_encoding_is_stable() {
     let said = packet(Body::ClaimsSaid { epoch: 9 });
     assert_bytes(&said, "0801110700000000000000 9202 02 0809");
 }
 
 #[test]
-fn the_bytes_of_a_look_do_not_change() {
+fn probe_encoding_is_stable() {
     let order = |seq| Order {
         class: Class::New,
         stamp: Stamp(4),
@@ -57,7 +57,7 @@ fn the_bytes_of_a_look_do_not_change() {
 }
 
 #[test]
-fn the_bytes_of_a_hello_do_not_change() {
+fn hello_encoding_is_stable() {
     let hello = packet(Body::Hello(hello(b"ab")));
     assert_bytes(
         &hello,
@@ -66,7 +66,7 @@ fn the_bytes_of_a_hello_do_not_change() {
 }
 
 #[test]
-fn the_bytes_of_a_welcome_do_not_change() {
+fn welcome_encoding_is_stable() {
     let welcome = packet(Body::Welcome(welcome(Duration::from_secs(15))));
     assert_bytes(
         &welcome,
@@ -75,7 +75,7 @@ fn the_bytes_of_a_welcome_do_not_change() {
 }
 
 #[test]
-fn the_bytes_of_a_want_do_not_change() {
+fn want_encoding_is_stable() {
     assert_bytes(
         &data(vec![item(b"k", want())]),
         "0801110700000000000000 1a 3e 0809 100a \
@@ -86,7 +86,7 @@ fn the_bytes_of_a_want_do_not_change() {
 }
 
 #[test]
-fn the_bytes_of_a_return_do_not_change() {
+fn return_encoding_is_stable() {
     let message = Message::Return {
         loan: LoanId {
             epoch: 1,
@@ -104,7 +104,7 @@ fn the_bytes_of_a_return_do_not_change() {
 }
 
 #[test]
-fn the_bytes_of_a_return_with_a_value_do_not_change() {
+fn return_with_value_encoding_is_stable() {
     assert_bytes(
         &data(vec![item(b"k", returning(b"ab"))]),
         "0801110700000000000000 1a 1a 0809 100a 1a 14 0801 12016b 2a 0d 0a00 \
@@ -113,7 +113,7 @@ fn the_bytes_of_a_return_with_a_value_do_not_change() {
 }
 
 #[test]
-fn the_bytes_of_a_return_with_a_colour_do_not_change() {
+fn return_with_compatibility_class_encoding_is_stable() {
     let message = Message::Return {
         loan: LoanId::default(),
         delta: Opaque::default(),
