@@ -1,4 +1,5 @@
-//! The state machine of one home: the coordinator of its own transactions, and a participant in those of others.
+//! The state machine of one object server, which coordinates its own transactions and participates
+//! in those of other servers.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,43 +23,47 @@ mod view;
 pub use self::coordinator::Standing;
 pub use self::view::{PendingView, Role};
 
-/// A node that keeps objects.
+/// The state machine of a node that stores objects.
+///
+/// Pass each event to [`input`](Self::input), sync the writes to disk, and then execute the
+/// returned [`Effect`]s. See the [crate documentation](crate) for the driver's obligations and an
+/// example.
 #[derive(Clone, Debug, Hash)]
 pub struct Home {
     id: HomeId,
     limits: Limits,
-    /// The number of its next attempt as a coordinator.
+    /// The number of this server's next attempt as a coordinator.
     next: Attempt,
-    /// The highest version that an object here ever had.
+    /// The highest version that any object at this server has ever had.
     version: Version,
     locks: Locks<Locker>,
-    /// The transactions that it coordinates, until they are decided.
+    /// The undecided transactions that this server coordinates.
     running: BTreeMap<TransactionId, Running>,
-    /// Those that are committed, and not done everywhere.
+    /// The committed transactions that some participants have not acknowledged yet.
     commits: BTreeMap<Attempt, CommitRecord>,
-    /// The attempts of both, by the homes that they are not over at.
+    /// The attempts in `running` and `commits`, each paired with every server at which it has not
+    /// ended yet.
     open: BTreeSet<(HomeId, Attempt)>,
-    /// The parts of others' transactions; and of its own, those that are committed and have yet to be applied.
+    /// The parts of transactions that other servers coordinate, and this server's own parts that
+    /// are committed but not applied yet.
     guests: BTreeMap<PartId, Guest>,
-    /// Those of them that are done, by their coordinators and attempts.
+    /// An index of the completed parts in `guests`, by coordinator and attempt.
     done: BTreeSet<(HomeId, Attempt, TransactionId)>,
-    /// For each coordinator, the attempt below which all are over here.
+    /// For each coordinator, the attempt below which all attempts have ended at this server.
     over: BTreeMap<HomeId, Attempt>,
     refusals: Refusals,
     /// The owners that have all of their locks and have not used them yet.
     granted: Vec<Locker>,
 }
 
-/// The limits of a home.
+/// The resource limits of an object server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "whoever makes a home sets each limit"
-)]
+#[expect(clippy::exhaustive_structs, reason = "the caller sets each limit")]
 pub struct Limits {
-    /// The most transactions that it coordinates at once, and the most parts of others' transactions.
+    /// Maximum number of transactions that the server coordinates concurrently. The same limit
+    /// applies separately to the parts in which it participates.
     pub pending_max: usize,
-    /// The refusals that it remembers.
+    /// Maximum number of refusals that the server remembers.
     pub refusals_max: usize,
     /// Maximum total size of the values that one read or transaction returns.
     pub read_bytes_max: usize,
@@ -80,22 +85,23 @@ impl Limits {
         if bytes <= max {
             return Ok(());
         }
-        let why = format!("the objects are too large together: {max} bytes can be read at once");
+        let why =
+            format!("the objects are too large together: at most {max} bytes can be read at once");
         Err(rejected(why.into()))
     }
 }
 
-/// Something that happens to a home.
+/// An input to the state machine of an object server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_enums,
-    reason = "a driver passes on whatever happens"
+    reason = "a driver must deliver every kind of input"
 )]
 pub enum Input {
-    /// A client brings a transaction, for the first time or again. The answer is [`Effect::Tell`].
+    /// A client submits or resubmits a transaction. The response is [`Effect::Tell`].
     Run(Request),
-    /// The time of a transaction is over, or its client gives it up. It is refused, unless it is decided; also where its request
-    /// has yet to come.
+    /// A transaction timed out, or its client withdrew it. The transaction is refused unless it is
+    /// already decided, even if its request has not arrived yet.
     Withdraw(TransactionId),
     /// The client confirms an attempt after [`Effect::AskClient`]. This has no effect on any other
     /// attempt, because the objects may have been unlocked in between.
@@ -105,48 +111,49 @@ pub enum Input {
     Unconfirmed(TransactionId, Attempt),
     /// Continues after [`Home::has_backlog`] returned `true`.
     Resume,
-    /// A client reads objects, all at one moment. The answer is [`Effect::Values`].
+    /// A client reads several objects atomically. The response is [`Effect::Values`].
     Read {
-        /// A number by which the answer is known.
+        /// A number that identifies the response.
         token: u64,
-        /// The objects.
+        /// The keys of the objects to read.
         keys: Vec<Key>,
     },
-    /// Nobody waits for the answer to that any more.
+    /// Cancels the read with this token.
     Unread(u64),
-    /// Another home says something.
+    /// A message from another object server.
     Message {
-        /// The home.
+        /// The sender.
         from: HomeId,
         /// The message.
         message: Message,
     },
-    /// The answer for which [`Checked::Later`] was said.
+    /// The result of a check that returned [`Checked::Later`].
     Checked {
-        /// The part.
+        /// The part that was checked.
         id: PartId,
-        /// The attempt that it was said for.
+        /// The attempt for which the check was requested.
         attempt: Attempt,
-        /// Whether its changes can be made.
+        /// `Ok` if the part's changes can be applied, or the reason for rejecting them.
         verdict: Result<(), Arc<str>>,
     },
-    /// The changes are made for which [`Applied::Later`](crate::Applied::Later) was said.
+    /// The changes of a part that returned [`Applied::Later`](crate::Applied::Later) have been
+    /// applied.
     Applied(PartId),
 }
 
-/// Something that is to be said again until it is answered.
+/// A message that must be resent until it is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(clippy::exhaustive_enums, reason = "a driver only hands it back")]
+#[expect(clippy::exhaustive_enums, reason = "a driver only passes it back")]
 pub enum Reminder {
-    /// The locks of a transaction that is to be decided.
+    /// The lock requests of an undecided transaction.
     Lock(TransactionId, Attempt),
-    /// The end of one that is committed.
+    /// The commit messages of a committed transaction.
     Commit(Attempt),
-    /// A participant's question about the outcome.
+    /// A participant's query for the outcome.
     Ask(PartId, Attempt),
 }
 
-/// The owner of locks on objects: a part of a transaction, or a read.
+/// An owner of object locks, which is either a transaction's part or a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Locker {
     Part(PartId),
@@ -154,7 +161,7 @@ enum Locker {
 }
 
 impl Locker {
-    /// The transaction, if it is one.
+    /// Returns the ID of the transaction, or `None` for a read.
     const fn transaction(self) -> Option<TransactionId> {
         match self {
             Self::Part(id) => Some(id.transaction),
@@ -163,7 +170,8 @@ impl Locker {
     }
 }
 
-/// One input to a home: what it writes, and what it wants done.
+/// The context for processing one input, with the storage that it writes to and the effects that it
+/// produces.
 struct HomeTransition<'a, S> {
     home: &'a mut Home,
     storage: &'a mut S,
@@ -173,9 +181,10 @@ struct HomeTransition<'a, S> {
 }
 
 impl Home {
-    /// A home that starts, with what its disk has. `run` is higher than in every start before, and on disk.
+    /// Creates the state machine from the records on disk. `run` must be higher than at every
+    /// earlier start, and must already be on disk.
     ///
-    /// It asks at once about each part whose outcome it does not know.
+    /// The state machine immediately queries the coordinator of each part whose outcome is unknown.
     pub fn new(
         id: HomeId,
         run: u64,
@@ -209,7 +218,7 @@ impl Home {
             if let Some(part) = part {
                 let wanted = part.wanted(|key| storage.version(key));
                 let is_free = home.locks.ask(Locker::Part(id), wanted);
-                debug_assert!(is_free, "all of them had their locks at once");
+                debug_assert!(is_free, "all stored parts held their locks concurrently");
             }
             if state == GuestState::Done {
                 home.done.insert((id.coordinator, attempt, id.transaction));
@@ -231,8 +240,11 @@ impl Home {
         home
     }
 
-    /// The same home after its disk failed, with what that has now, as [`new`](Self::new). What it refused it goes on refusing, and
-    /// so it does with `refused`: whoever asked for these may be told that nothing was done.
+    /// Rebuilds the state machine from the current records after a disk failure, like
+    /// [`new`](Self::new).
+    ///
+    /// Earlier refusals stay in effect, and the transactions in `refused` are added to them. The
+    /// caller may therefore report to those transactions' clients that nothing was changed.
     pub fn restart(
         self,
         run: u64,
@@ -250,13 +262,13 @@ impl Home {
         }
     }
 
-    /// The highest version that an object here ever had.
+    /// The highest version that any object at this server has ever had.
     #[must_use]
     pub const fn version(&self) -> Version {
         self.version
     }
 
-    /// The identity of the home.
+    /// Returns the identity of this object server.
     #[must_use]
     pub const fn id(&self) -> HomeId {
         self.id
@@ -268,7 +280,8 @@ impl Home {
         !self.granted.is_empty()
     }
 
-    /// Takes one input. What is written for it goes to `storage`, and what is to be done after that to `effects`.
+    /// Processes one input. Writes go to `storage`, and the actions to execute once they are on
+    /// disk are appended to `effects`.
     pub fn input<S: Storage>(&mut self, input: Input, storage: &mut S, effects: &mut Vec<Effect>) {
         let mut turn = HomeTransition {
             home: self,
@@ -295,7 +308,7 @@ impl Home {
         turn.use_locks();
     }
 
-    /// Says something again that was not answered. Returns whether an answer is still to come.
+    /// Resends an unanswered message. Returns `true` if a response is still outstanding.
     pub fn remind(&self, reminder: Reminder, effects: &mut Vec<Effect>) -> bool {
         match reminder {
             Reminder::Lock(transaction, attempt) => {
@@ -333,7 +346,9 @@ impl Home {
         Effect::Send { to, message }
     }
 
-    /// All of its attempts below this one are over at that home. So one home that never answers is a burden to no other.
+    /// Returns the attempt below which all of this server's attempts have ended at `home`. It is
+    /// tracked per server, so that one unresponsive server does not keep the others from discarding
+    /// their records.
     fn over_at(&self, home: HomeId) -> Attempt {
         let mut open = self.open.range((home, Attempt::default())..);
         let first = open.next().filter(|(to, _)| *to == home);
@@ -424,14 +439,15 @@ impl<S: Storage> HomeTransition<'_, S> {
         Ok((resolved, seen))
     }
 
-    /// Compares what a part expects, under its locks; `None`: the answer comes later.
+    /// Checks a part's conditions while its objects are locked. Returns `None` if the storage
+    /// reports its result later.
     fn check(
         &mut self,
         (id, attempt): (PartId, Attempt),
         part: &Arc<Part>,
     ) -> Option<Result<(), Refusal>> {
         let locks = self.home.locks.wanted_by(Locker::Part(id));
-        let locks = locks.expect("whoever is checked has its locks");
+        let locks = locks.expect("a part holds its locks when it is checked");
         let home = self.home.id;
         if let Err(refusal) = part.check(home, locks, |key| self.storage.version(key)) {
             return Some(Err(refusal));

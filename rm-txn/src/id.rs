@@ -1,4 +1,4 @@
-//! The names of homes, objects, transactions and attempts.
+//! Identifiers of object servers, objects, transactions and attempts.
 
 use core::fmt;
 use core::str::FromStr;
@@ -6,73 +6,84 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-/// The most bytes of a key.
+/// Maximum length of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 255;
 
-/// The version of an object: that of the transaction that changed it last. It only grows, also over a deletion. 0: there is no
-/// such object.
+/// The version of an object, which is the version of the last transaction that changed it.
+///
+/// Versions only increase, even if an object is deleted and created again. Version 0 means that the
+/// object does not exist.
 pub type Version = u64;
 
-/// The identity of a home: a random number, drawn when its data directory is made. A node that comes back with an empty disk is
-/// another home.
+/// The identity of an object server. It is a random number that is chosen when the data directory
+/// is created, so a node that restarts with an empty disk has a new identity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(clippy::exhaustive_structs, reason = "it is a number")]
+#[expect(clippy::exhaustive_structs, reason = "it is a plain number")]
 pub struct HomeId(pub u128);
 
-/// The identity of a transaction, which its client chooses: so a client can ask what became of it.
+/// The ID of an object transaction. The client chooses the ID, so that it can query the outcome
+/// later.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "each field is part of the wire format"
+)]
 pub struct TransactionId {
-    /// Later ones of a client have larger stamps. What a home has forgotten it knows by them.
+    /// A timestamp that increases with each transaction of a client. Servers use it to recognize
+    /// transactions whose outcomes they have discarded.
     pub stamp: u64,
-    /// A random number of the client.
+    /// A random number that identifies the client.
     pub client: u64,
 }
 
-/// The number of an attempt to carry out a transaction, among all of its coordinator.
+/// Identifies one attempt to commit a transaction, among all attempts of its coordinator.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "each field is part of the wire format"
+)]
 pub struct Attempt {
-    /// The run of the coordinator: it rises with each start.
+    /// The coordinator's incarnation, which increases at each start.
     pub run: u64,
-    /// The number in that run.
+    /// The sequence number within that incarnation.
     pub number: u64,
 }
 
-/// The share of one transaction at a participant.
+/// Identifies a transaction's part at a participant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(clippy::exhaustive_structs, reason = "it is a name")]
+#[expect(clippy::exhaustive_structs, reason = "it is a plain identifier")]
 pub struct PartId {
-    /// The home that coordinates the transaction.
+    /// The transaction coordinator.
     pub coordinator: HomeId,
-    /// The transaction.
+    /// The ID of the transaction.
     pub transaction: TransactionId,
 }
 
-/// The name of an object at its home: 1 to [`KEY_BYTES_MAX`] bytes.
+/// The key of an object at its object server. A key has 1 to [`KEY_BYTES_MAX`] bytes.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key(Arc<[u8]>);
 
-/// The error of a key that is none.
+/// The error returned for a key that is empty or too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a key has 1 to {KEY_BYTES_MAX} bytes, and this one has {bytes}")]
+#[error("a key has 1 to {KEY_BYTES_MAX} bytes, but this one has {bytes}")]
 #[non_exhaustive]
 pub struct BadKey {
-    /// The number of bytes that it has.
+    /// The length of the invalid key in bytes.
     pub bytes: usize,
 }
 
-/// The error of a text that is no identity of a transaction.
+/// The error returned when a string cannot be parsed as a transaction ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("a transaction's identity has 32 hexadecimal digits, as 'rmctl txn ls' prints it")]
+#[error("a transaction ID must have 32 hexadecimal digits, as printed by 'rmctl txn ls'")]
 #[non_exhaustive]
 pub struct BadId;
 
 impl Key {
-    /// The key of these bytes.
+    /// Creates a key from `bytes`.
     ///
     /// # Errors
-    /// Where they are none, or too many.
+    ///
+    /// Fails if `bytes` is empty or longer than [`KEY_BYTES_MAX`].
     pub fn new(bytes: &[u8]) -> Result<Self, BadKey> {
         if (1..=KEY_BYTES_MAX).contains(&bytes.len()) {
             Ok(Self(bytes.into()))
@@ -82,7 +93,7 @@ impl Key {
         }
     }
 
-    /// The key's bytes.
+    /// Returns the key as a byte slice.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -156,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_identity_of_a_transaction_is_read_as_it_is_printed() {
+    fn transaction_id_round_trips_through_text() {
         let id = TransactionId {
             stamp: 0xf000_0000_0000_0001,
             client: 7,

@@ -1,25 +1,68 @@
-//! Transactions over objects at several homes: all of their changes happen, or none, whatever dies when.
+//! Atomic transactions over objects at several object servers. Either all changes of a transaction
+//! are applied or none, regardless of which servers crash and when.
 //!
-//! It is two-phase commit with presumed abort. A [`Home`] is one node that keeps objects. It is the *coordinator* of the
-//! transactions that clients bring to it, and a *participant* in those of other homes. It is a pure state machine: it has
-//! no clock and no socket, and asks its [`Storage`] about what is on disk. Whoever drives it promises two things:
+//! The protocol is two-phase commit with presumed abort. A [`Home`] is the state machine of one
+//! node that stores objects. It is the *coordinator* of the transactions that clients submit to it,
+//! and a *participant* in the transactions of other servers.
 //!
-//! * What one input writes is written whole or not at all, and after all that earlier inputs wrote.
-//! * No [`Effect`] is carried out before everything is on disk that was written until then.
+//! The state machine has no clock or sockets, and accesses the disk only through its [`Storage`].
+//! The code that drives it must guarantee two things:
 //!
-//! Then a home may die between any two steps, and messages may be lost, come twice and overtake each other.
+//! * The writes of one input are atomic, and are ordered after the writes of all earlier inputs.
+//! * No [`Effect`] is executed until all writes that preceded it are on disk.
 //!
-//! # Who waits
-//! A first attempt asks all homes at once, and waits at its coordinator alone, where it holds nothing yet. Elsewhere it is
-//! refused if somebody is in its way, unless those only wait for their changes to be applied. A refused attempt is followed by
-//! one *in order*: it asks one home after the other, by their numbers, and waits in each queue. So whoever waits does so for
-//! somebody who waits at a later home, or further ahead in the same queues: there is no circle. And a transaction is refused
-//! once at most for being in the way.
+//! Given these guarantees, a server may crash between any two steps, and messages may be lost,
+//! duplicated or reordered.
+//!
+//! # Deadlock avoidance
+//!
+//! A transaction's first attempt locks the objects at its coordinator, and may wait there because
+//! it holds no other locks yet. It then requests locks from all other servers concurrently. If it
+//! is blocked at one of them, the attempt is refused, unless the blockers are only waiting for
+//! their changes to be applied.
+//!
+//! A refused attempt is followed by an *ordered* attempt, which locks one server at a time in the
+//! order of the server IDs and waits in each queue. A transaction therefore waits only for
+//! transactions that wait at a later server or are further ahead in the same queues, so no cycle
+//! can form. At most one attempt per transaction is refused because of a lock conflict.
 //!
 //! # Confirmation
+//!
 //! A fenced transaction asks its client to confirm it after every server has locked its objects.
 //! The client then checks that it still holds its distributed locks. A later holder of those locks
 //! therefore finds the objects locked or already changed, and never sees them change afterwards.
+//!
+//! # Examples
+//!
+//! Submitting a transaction that writes one object at its coordinator:
+//!
+//! ```
+//! use std::collections::BTreeMap;
+//! use std::sync::Arc;
+//!
+//! use rm_txn::{
+//!     BadKey, Effect, Home, Input, Key, Operation, Part, Request, Step, Storage, TransactionId,
+//! };
+//!
+//! fn submit(home: &mut Home, storage: &mut impl Storage) -> Result<Vec<Effect>, BadKey> {
+//!     let step = Step {
+//!         key: Key::new(b"accounts/ann")?,
+//!         operation: Operation::Put(b"70"[..].into()),
+//!     };
+//!     let part = Part { steps: vec![step], label: "deposit".into() };
+//!     let request = Request {
+//!         id: TransactionId { stamp: 1, client: 7 },
+//!         parts: BTreeMap::from([(home.id(), Arc::new(part))]),
+//!         is_impatient: false,
+//!         needs_confirmation: false,
+//!     };
+//!
+//!     let mut effects = Vec::new();
+//!     home.input(Input::Run(request), storage, &mut effects);
+//!     // The caller must sync `storage` before it executes the effects.
+//!     Ok(effects)
+//! }
+//! ```
 
 mod doubt;
 mod home;

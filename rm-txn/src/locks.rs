@@ -1,8 +1,10 @@
-//! The lock table of a home: read and write locks on its objects, in the order of asking.
+//! The lock table of an object server, which grants shared and exclusive object locks in FIFO
+//! order.
 //!
-//! Whoever asks names all of its objects at once, and stands in all of their queues at the same moment. So of two that want
-//! the same objects one is ahead of the other everywhere, and there is no circle within one home. A lock has no lease: a
-//! prepared transaction keeps its objects until its outcome is known.
+//! A request names all of its objects together and enters all of their queues atomically. Two
+//! requests therefore have the same relative order in every queue, so there is no deadlock within
+//! one server. Locks have no leases, because a prepared transaction must keep its objects locked
+//! until its outcome is known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -10,22 +12,22 @@ use std::sync::Arc;
 
 use crate::id::Key;
 
-/// The way in which an object is locked.
+/// The mode of an object lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum ObjectMode {
     Shared,
     Exclusive,
 }
 
-/// The locks that somebody wants: each key once, in their order.
+/// The locks of one request, sorted by key and without duplicate keys.
 pub(crate) type Wanted = Arc<[(Key, ObjectMode)]>;
 
-/// The table. `O` names whoever asks.
+/// The lock table. `O` identifies the owner of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Locks<O> {
     objects: BTreeMap<Key, ObjectLock<O>>,
     requests: BTreeMap<O, LockRequest>,
-    /// The place of the next request in all queues.
+    /// The queue position of the next request, which is the same in all queues.
     next_place: u64,
 }
 
@@ -40,18 +42,18 @@ struct ObjectLock<O> {
 struct LockRequest {
     wanted: Wanted,
     place: u64,
-    /// The number of its objects that it still waits for.
+    /// The number of objects that the request is still waiting for.
     missing: usize,
 }
 
-/// The holders and waiters that are in the way of a request.
+/// The holders and waiters that block a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ObjectBlockers<O> {
-    /// Those that have an object of it.
+    /// The owners that hold one of the requested objects.
     pub(crate) holders: BTreeSet<O>,
-    /// Whether somebody waits for an object of it.
+    /// Whether another request is queued for one of the requested objects.
     pub(crate) is_queued: bool,
-    /// The first of them, for people.
+    /// The first blocker, for diagnostics.
     pub(crate) first: Option<O>,
 }
 
@@ -70,7 +72,7 @@ impl<O: Copy + Ord> ObjectLock<O> {
         self.holders.is_empty() || (mode == ObjectMode::Shared && self.mode == ObjectMode::Shared)
     }
 
-    /// Returns whether somebody who asks now gets it at once.
+    /// Returns `true` if a new request for `mode` would be granted immediately.
     fn is_free_for(&self, mode: ObjectMode) -> bool {
         self.queue.is_empty() && self.admits(mode)
     }
@@ -80,7 +82,8 @@ impl<O: Copy + Ord> ObjectLock<O> {
         self.mode = mode;
     }
 
-    /// Gives it to those at the head of the queue who can have it now.
+    /// Grants the lock to the compatible requests at the head of the queue, and appends their
+    /// owners to `given`.
     fn give_next(&mut self, given: &mut Vec<O>) {
         while let Some(next) = self.queue.first_entry() {
             let (owner, mode) = *next.get();
@@ -97,8 +100,9 @@ impl<O: Copy + Ord> ObjectLock<O> {
 }
 
 impl<O: Copy + Ord> Locks<O> {
-    /// Asks for all of these. Returns whether they are all there at once; else `owner` stands in line, and some later
-    /// [`release`](Self::release) names it.
+    /// Requests all locks in `wanted`. Returns `true` if all were granted immediately. Otherwise
+    /// `owner` is queued, and a later [`release`](Self::release) returns it once it holds all of
+    /// them.
     pub(crate) fn ask(&mut self, owner: O, wanted: Wanted) -> bool {
         let place = self.next_place;
         self.next_place += 1;
@@ -125,11 +129,15 @@ impl<O: Copy + Ord> Locks<O> {
             missing,
         };
         let former = self.requests.insert(owner, request);
-        debug_assert!(former.is_none(), "whoever asks has let go of what it had");
+        debug_assert!(
+            former.is_none(),
+            "an owner must release its locks before it requests new ones"
+        );
         missing == 0
     }
 
-    /// Takes back what `owner` has or waits for. Returns those who have all that they want now.
+    /// Releases the locks that `owner` holds and cancels those that it waits for. Returns the
+    /// owners that now hold all of their locks.
     pub(crate) fn release(&mut self, owner: O) -> Vec<O> {
         let mut given = Vec::new();
         let Some(request) = self.requests.remove(&owner) else {
@@ -149,14 +157,14 @@ impl<O: Copy + Ord> Locks<O> {
         }
         given.retain(|owner| {
             let request = self.requests.get_mut(owner);
-            let request = request.expect("whoever is in a queue has a request");
+            let request = request.expect("every queued owner has a request");
             request.missing -= 1;
             request.missing == 0
         });
         given
     }
 
-    /// Returns whoever is in the way of a request that came now.
+    /// Returns the holders and waiters that would block a new request for `wanted`.
     pub(crate) fn obstacles(&self, wanted: &Wanted) -> ObjectBlockers<O> {
         let mut obstacles = ObjectBlockers {
             holders: BTreeSet::new(),
@@ -179,7 +187,7 @@ impl<O: Copy + Ord> Locks<O> {
         obstacles
     }
 
-    /// Returns what `owner` has or waits for.
+    /// Returns the locks that `owner` holds or is waiting for.
     pub(crate) fn wanted_by(&self, owner: O) -> Option<&Wanted> {
         self.requests.get(&owner).map(|request| &request.wanted)
     }
@@ -190,7 +198,7 @@ impl<O: Copy + Ord> Locks<O> {
     }
 }
 
-/// The places in queues count by their order alone.
+/// Hashes only the relative order of waiters, not their absolute queue positions.
 impl<O: Hash> Hash for Locks<O> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for (key, object) in &self.objects {
@@ -214,14 +222,14 @@ mod tests {
     }
 
     #[test]
-    fn readers_share_and_a_writer_is_alone_in_the_order_of_asking() {
+    fn shared_and_exclusive_locks_are_granted_in_fifo_order() {
         let mut locks = Locks::default();
         assert!(locks.ask(1, wanted(&[("a", ObjectMode::Shared)])));
         assert!(locks.ask(2, wanted(&[("a", ObjectMode::Shared)])));
         assert!(!locks.ask(3, wanted(&[("a", ObjectMode::Exclusive)])));
         assert!(
             !locks.ask(4, wanted(&[("a", ObjectMode::Shared)])),
-            "it passes no writer"
+            "a reader does not overtake a queued writer"
         );
         assert_eq!(locks.release(1), []);
         assert_eq!(locks.release(2), [3]);
@@ -231,21 +239,21 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_one_object_has_its_place_at_the_others() {
+    fn request_waiting_for_one_object_keeps_its_position_at_the_others() {
         let mut locks = Locks::default();
         let both = [("a", ObjectMode::Exclusive), ("b", ObjectMode::Exclusive)];
         assert!(locks.ask(1, wanted(&both[..1])));
         assert!(!locks.ask(2, wanted(&both)));
         assert!(
             !locks.ask(3, wanted(&both[1..])),
-            "the second came before it"
+            "the second request came first"
         );
         assert_eq!(locks.release(1), [2]);
         assert_eq!(locks.release(2), [3]);
     }
 
     #[test]
-    fn a_writer_that_gives_up_lets_the_readers_behind_it_pass() {
+    fn canceled_writer_unblocks_the_readers_behind_it() {
         let mut locks = Locks::default();
         assert!(locks.ask(1, wanted(&[("a", ObjectMode::Shared)])));
         assert!(!locks.ask(2, wanted(&[("a", ObjectMode::Exclusive)])));
@@ -254,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn obstacles_are_those_who_have_an_object_and_whether_somebody_waits() {
+    fn blockers_report_holders_and_queued_requests() {
         let mut locks = Locks::default();
         let write = wanted(&[("a", ObjectMode::Exclusive)]);
         assert!(locks.ask(1, wanted(&[("a", ObjectMode::Shared)])));

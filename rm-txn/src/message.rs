@@ -1,4 +1,5 @@
-//! The messages between homes, and the effects that a home wants carried out.
+//! The messages between object servers, and the effects that the state machine asks its driver to
+//! execute.
 
 use std::sync::Arc;
 
@@ -6,89 +7,99 @@ use crate::home::Reminder;
 use crate::id::{Attempt, HomeId, TransactionId, Version};
 use crate::transaction::{Outcome, Part, Refusal, Seen};
 
-/// A message between two homes. It may be lost, come twice, and overtake others.
+/// A message between two object servers. It may be lost, duplicated or reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "each field is part of the wire format"
+)]
 pub struct Message {
-    /// The transaction.
+    /// The ID of the transaction.
     pub transaction: TransactionId,
-    /// The attempt to carry it out.
+    /// The attempt that the message belongs to.
     pub attempt: Attempt,
-    /// From a coordinator: all of its attempts below this one are over at the home that hears it.
+    /// In a message from a coordinator, the attempt below which all of its attempts have ended at
+    /// the recipient.
     pub over: Attempt,
-    /// The contents.
+    /// The message body.
     pub say: Say,
 }
 
-/// The contents of a message.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "a home must handle every message")]
-pub enum Say {
-    /// Coordinator: lock what is needed for this part, and keep it until I say what became of it.
-    Lock {
-        /// The part.
-        part: Arc<Part>,
-        /// Whether to wait in the queues.
-        is_in_order: bool,
-    },
-    /// Participant: locked, and on disk.
-    Locked {
-        /// No object of the part has a higher version.
-        version: Version,
-        /// The objects that were to be read, and the sums of `Add` steps.
-        seen: Vec<Seen>,
-    },
-    /// Participant: it waits in a queue.
-    Queued {
-        /// Whoever is in its way; `None`: a reader.
-        by: Option<TransactionId>,
-    },
-    /// Participant: nothing was locked, since somebody is in the way.
-    Busy {
-        /// The transaction in the way; `None`: a reader.
-        by: Option<TransactionId>,
-    },
-    /// Participant: this can't be done.
-    Refused(Refusal),
-    /// Coordinator: do it.
-    Commit {
-        /// The version that the changed objects get.
-        version: Version,
-    },
-    /// Participant: done, and on disk.
-    Done,
-    /// Coordinator: nothing is done, in this attempt and in all before it.
-    Unlock,
-    /// Participant: what became of it?
-    Ask,
-}
-
-/// Something that a home wants done, in their order, after all that was written is on disk.
+/// The body of a message between object servers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_enums,
-    reason = "a driver must carry out every effect"
+    reason = "a server must handle every message"
+)]
+pub enum Say {
+    /// The coordinator asks a participant to lock a part's objects and to hold the locks until it
+    /// learns the outcome.
+    Lock {
+        /// The participant's part of the transaction.
+        part: Arc<Part>,
+        /// Whether this is an ordered attempt, which waits in the lock queues.
+        is_in_order: bool,
+    },
+    /// The participant has locked the objects and stored the part on disk.
+    Locked {
+        /// An upper bound for the versions of the part's objects.
+        version: Version,
+        /// The results of the part's `Read` and `Add` steps.
+        seen: Vec<Seen>,
+    },
+    /// The participant reports that the part is waiting in a lock queue.
+    Queued {
+        /// The blocking transaction, or `None` if the blocker is a reader.
+        by: Option<TransactionId>,
+    },
+    /// The participant locked nothing, because the part is blocked and may not wait.
+    Busy {
+        /// The blocking transaction, or `None` if the blocker is a reader.
+        by: Option<TransactionId>,
+    },
+    /// The participant refuses the part.
+    Refused(Refusal),
+    /// The coordinator has committed the transaction, and the participant must apply its part.
+    Commit {
+        /// The new version of the changed objects.
+        version: Version,
+    },
+    /// The participant acknowledges that the commit is on its disk.
+    Done,
+    /// The coordinator releases the locks of this attempt and all earlier ones, without applying
+    /// anything.
+    Unlock,
+    /// The participant queries the outcome of the attempt.
+    Ask,
+}
+
+/// An action that the driver must execute. Effects must be executed in order, and only after all
+/// preceding writes are on disk.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a driver must execute every effect"
 )]
 pub enum Effect {
-    /// Send a message to another home.
+    /// Send a message to another object server.
     Send {
-        /// The home.
+        /// The recipient.
         to: HomeId,
         /// The message.
         message: Message,
     },
-    /// Tell the client of a transaction how it ended.
+    /// Report a transaction's outcome to its client.
     Tell {
-        /// The transaction.
+        /// The ID of the transaction.
         transaction: TransactionId,
-        /// Its end.
+        /// The outcome.
         outcome: Outcome,
     },
-    /// Answer [`Input::Read`](crate::Input::Read).
+    /// Respond to [`Input::Read`](crate::Input::Read).
     Values {
-        /// The token of the question.
+        /// The token of the read request.
         token: u64,
-        /// The objects that were asked for, unless they are too large.
+        /// The requested objects, or a refusal if their values are too large.
         seen: Result<Vec<Seen>, Refusal>,
         /// The server's [last deletion](crate::Storage::last_deletion) at the time of the read.
         last_deletion: Version,
@@ -100,6 +111,7 @@ pub enum Effect {
         /// The attempt.
         attempt: Attempt,
     },
-    /// Call [`Home::remind`](crate::Home::remind) after a while, and again as long as it says so.
+    /// Call [`Home::remind`](crate::Home::remind) after a delay, and repeat for as long as it
+    /// returns `true`.
     Remind(Reminder),
 }

@@ -1,19 +1,22 @@
-//! The transactions that were refused: a request that comes a second time gets the same answer, and is not carried out.
+//! The record of refused transactions. It ensures that a duplicate request gets the same refusal
+//! instead of being executed.
 
 use std::collections::BTreeMap;
 
 use crate::id::TransactionId;
 use crate::transaction::{Outcome, Refusal};
 
-/// The refusals of one run of a home.
+/// The refusals of one incarnation of an object server.
 ///
-/// **Bound.** Those with the lowest stamps are forgotten. Then nothing with a stamp up to theirs is carried out any more that is not
-/// known. One whose client has a clock that is ahead stays: if it were forgotten, nobody with a right clock could do anything.
+/// **Bound.** When the table is full, the refusal with the lowest timestamp is discarded. From then
+/// on, no unknown transaction with a timestamp up to that one is executed. Discarding by timestamp
+/// rather than by arrival keeps the refusals of a client whose clock is ahead. Discarding those
+/// would lock out every client with a correct clock.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Refusals {
     known: BTreeMap<TransactionId, Refusal>,
     max: usize,
-    /// The highest stamp of those that were forgotten.
+    /// The highest timestamp among the discarded refusals.
     horizon: u64,
 }
 
@@ -35,7 +38,8 @@ impl Refusals {
         }
     }
 
-    /// Returns what is known of a transaction that is not under way.
+    /// Returns the outcome of a transaction that is not in flight, or `None` if it was certainly
+    /// not refused.
     pub(crate) fn outcome(&self, id: TransactionId) -> Option<Outcome> {
         match self.known.get(&id) {
             Some(refusal) => Some(Outcome::Refused(refusal.clone())),
@@ -49,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_have_been_refused_and_forgotten_is_never_carried_out() {
+    fn transaction_below_the_horizon_is_never_executed() {
         let id = |stamp| TransactionId { stamp, client: 1 };
         let mut refusals = Refusals::new(2);
         (1..=3).for_each(|stamp| refusals.add(id(stamp), Refusal::TooMany));

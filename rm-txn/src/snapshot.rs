@@ -4,7 +4,10 @@ use crate::id::Version;
 
 /// The result of reading objects at one server, without their values.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "each field is part of the wire format"
+)]
 pub struct ReadRound {
     /// The version of each object. An absent object has version 0.
     pub versions: Vec<Version>,

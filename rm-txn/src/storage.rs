@@ -1,4 +1,4 @@
-//! The disk of a home, as its state machine sees it.
+//! The storage interface of the object server's state machine.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,134 +6,139 @@ use std::sync::Arc;
 use crate::id::{Attempt, HomeId, Key, PartId, TransactionId, Version};
 use crate::transaction::{Part, Seen, Value};
 
-/// The disk of a home, and its objects. What one input of the home writes is one write.
+/// The durable storage of an object server, which holds its objects and transaction records. All
+/// writes that result from one input must be atomic.
 ///
-/// No method reports an error. Where the disk fails, the driver notices, drops the [`Home`](crate::Home) with the whole write, and makes it
-/// anew from the [`Records`], as after a crash.
+/// The methods do not return errors. If the disk fails, the driver must discard the whole write and
+/// the [`Home`](crate::Home), and rebuild the state machine from the [`Records`], as after a crash.
 pub trait Storage {
-    /// Returns what is known of a transaction that this server coordinated or applied.
+    /// Returns the recorded outcome of a transaction that this server coordinated or applied.
     fn outcome(&self, transaction: TransactionId) -> Known;
 
-    /// The version of an object; 0: there is none.
+    /// Returns the version of an object, or 0 if it does not exist.
     fn version(&self, key: &Key) -> Version;
 
-    /// The value of an object.
+    /// Returns the value of an object, or `None` if it does not exist.
     fn value(&self, key: &Key) -> Option<Value>;
 
     /// Returns an upper bound for the versions of all deletions. The bound never decreases.
     fn last_deletion(&self) -> Version;
 
-    /// Asks whoever keeps the objects whether the changes can be made. The objects are locked.
+    /// Checks whether the storage can apply the part's changes. The objects are locked during the
+    /// call.
     fn check(&mut self, id: PartId, attempt: Attempt, part: &Part) -> Checked;
 
-    /// Keeps the part of another home's transaction until its outcome is known.
+    /// Stores a part of another server's transaction until its outcome is known.
     fn prepare(&mut self, id: PartId, attempt: Attempt, part: &Part);
 
-    /// Forgets a part that was prepared: nothing is done.
+    /// Discards a prepared part without applying it.
     fn abandon(&mut self, id: PartId);
 
-    /// Makes the changes of a part that was prepared, and notes that it is done.
+    /// Applies the changes of a prepared part, and marks the part as done.
     fn apply(&mut self, id: PartId, version: Version) -> Applied;
 
-    /// Notes that a transaction of this home is committed, and makes the changes of its own part.
-    /// `sums` belongs to the outcome.
+    /// Records the commit of a transaction that this server coordinates, and applies this server's
+    /// own part. `sums` must be stored with the outcome.
     fn commit(&mut self, record: &CommitRecord, own: &Part, sums: &[Seen]) -> Applied;
 
-    /// Notes that the changes of a part are made for which [`Applied::Later`] was said.
+    /// Marks a part as done after the changes that were deferred with [`Applied::Later`] have been
+    /// applied.
     fn settle(&mut self, id: PartId);
 
-    /// Notes which participants still owe an answer; none: the record is of no more use.
+    /// Records which participants have not acknowledged a commit yet. If `owed` is empty, the
+    /// commit record can be deleted.
     fn strike(&mut self, attempt: Attempt, owed: &BTreeSet<HomeId>);
 
-    /// Forgets the parts of that coordinator that are done and below this attempt, and notes that these are over.
+    /// Deletes the completed parts of `coordinator` with attempts below `over`, and records that
+    /// those attempts have ended.
     fn pass(&mut self, coordinator: HomeId, over: Attempt);
 }
 
-/// The answer to [`Storage::outcome`].
+/// The result of [`Storage::outcome`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "there is nothing else to know")]
+#[expect(clippy::exhaustive_enums, reason = "these are all possible states")]
 pub enum Known {
-    /// It was committed, with that version and those sums.
+    /// The transaction committed with this version and these sums.
     Committed(Version, Vec<Seen>),
-    /// It may have been, so long ago that this was forgotten.
+    /// The transaction is so old that its outcome may have been discarded.
     Forgotten,
-    /// It was refused, and whoever asked was told that for good.
+    /// The transaction was refused, and the refusal was reported as permanent.
     Refused,
-    /// It was not committed, as far as is known.
+    /// There is no record of the transaction.
     Nothing,
 }
 
-/// The answer to [`Storage::check`].
+/// The result of [`Storage::check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "there is nothing else to say")]
+#[expect(clippy::exhaustive_enums, reason = "these are all possible results")]
 pub enum Checked {
-    /// They can be made.
+    /// The changes can be applied.
     Fine,
-    /// They can't.
+    /// The changes are rejected for this reason.
     Rejected(Arc<str>),
-    /// [`Input::Checked`](crate::Input::Checked) will tell.
+    /// The result will be delivered later as [`Input::Checked`](crate::Input::Checked).
     Later,
 }
 
-/// The state of changes after they were committed.
+/// Whether committed changes were applied immediately or are deferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "there is nothing else to say")]
+#[expect(clippy::exhaustive_enums, reason = "these are all possible results")]
 pub enum Applied {
-    /// They are.
+    /// The changes have been applied.
     Now,
-    /// They are on disk, and whoever keeps the objects has yet to make them: [`Input::Applied`](crate::Input::Applied) will tell.
-    /// Their objects stay locked.
+    /// The changes are on disk but not applied yet. Their objects stay locked until
+    /// [`Input::Applied`](crate::Input::Applied) is delivered.
     Later,
 }
 
-/// The record of a committed transaction whose participants have not all said that they are done.
+/// The record of a committed transaction that some participants have not acknowledged yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a disk keeps each field")]
+#[expect(clippy::exhaustive_structs, reason = "storage must persist each field")]
 pub struct CommitRecord {
     /// The attempt that was committed.
     pub attempt: Attempt,
-    /// The transaction.
+    /// The ID of the transaction.
     pub transaction: TransactionId,
-    /// The version of all that it changes.
+    /// The new version of all objects that the transaction changes.
     pub version: Version,
-    /// The participants that owe an answer.
+    /// The participants that have not acknowledged the commit.
     pub owed: BTreeSet<HomeId>,
 }
 
-/// The record of a part.
+/// The stored record of a transaction's part.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a disk keeps each field")]
+#[expect(clippy::exhaustive_structs, reason = "storage must persist each field")]
 pub struct PartRecord {
-    /// Its name.
+    /// The ID of the part.
     pub id: PartId,
-    /// The attempt that it belongs to.
+    /// The attempt that the part belongs to.
     pub attempt: Attempt,
-    /// Its progress.
+    /// The state of the part.
     pub state: PartState,
 }
 
 /// The state of a part on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "a disk keeps each state")]
+#[expect(clippy::exhaustive_enums, reason = "storage must persist each state")]
 pub enum PartState {
-    /// Its outcome is not known.
+    /// The part is prepared, and its outcome is unknown.
     Prepared(Arc<Part>),
-    /// It is committed, and whoever keeps the objects has yet to make its changes.
+    /// The part is committed, and the storage has not applied its changes yet.
     Applying(Arc<Part>),
-    /// It is done.
+    /// The part has been applied.
     Done,
 }
 
-/// All that a home needs to know when it starts.
+/// The records from which an object server's state machine starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a disk keeps each field")]
+#[expect(clippy::exhaustive_structs, reason = "storage must persist each field")]
 pub struct Records {
-    /// The highest version that an object here ever had.
+    /// The highest version that any object at this server has ever had.
     pub version: Version,
-    /// Its own transactions that are committed and not done everywhere.
+    /// This server's committed transactions that some participants have not acknowledged yet.
     pub commits: Vec<CommitRecord>,
-    /// The parts of transactions.
+    /// The stored parts of transactions.
     pub parts: Vec<PartRecord>,
-    /// For each coordinator, the attempt below which all are over here.
+    /// For each coordinator, the attempt below which all attempts have ended at this server.
     pub over: Vec<(HomeId, Attempt)>,
 }

@@ -1,4 +1,4 @@
-//! A transaction: what it does at each home, and what becomes of it.
+//! The steps of a transaction at each object server, and its possible outcomes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,40 +8,41 @@ use thiserror::Error;
 use crate::id::{HomeId, Key, TransactionId, Version};
 use crate::locks::{ObjectMode, Wanted};
 
-/// The value of an object: any bytes.
+/// The value of an object, which is an arbitrary byte string.
 pub type Value = Arc<[u8]>;
 
-/// One thing that a transaction does to an object, or wants of it.
+/// A read, a condition or a change that a transaction applies to one object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_enums,
-    reason = "a home must handle every operation"
+    reason = "a server must handle every operation"
 )]
 pub enum Operation {
-    /// Tell its value. Only where nothing is changed.
+    /// Reads the object. The value is returned only if the transaction is read-only.
     Read,
-    /// It must have this version; 0: it must not exist.
+    /// Requires the object to have this version. Version 0 requires it not to exist.
     Expect(Version),
-    /// It has this value from now on.
+    /// Sets the object's value.
     Put(Value),
-    /// It does not exist from now on.
+    /// Deletes the object.
     Delete,
-    /// It is the mark of a lock, and no later holder may have been here. An odd token is that of a writer, and becomes the mark;
-    /// an even one is that of a reader, and is only compared.
+    /// Requires this fencing token to be at least the lock's high-water mark, which is stored under
+    /// the step's key. An odd token belongs to a writer and becomes the new mark. An even token
+    /// belongs to a reader and is only compared.
     Fence(u64),
     /// Adds to the value, which is a decimal `i64`. An absent object counts as 0. Once the object
     /// is locked, the step becomes a [`Put`](Self::Put) of the sum, so storage never sees it.
     Add(i64),
 }
 
-/// Returns whether a fencing token is that of a writer.
+/// Returns `true` if a fencing token belongs to a writer, which means that it is odd.
 #[must_use]
 pub const fn is_writer(token: u64) -> bool {
     token % 2 == 1
 }
 
 impl Operation {
-    /// Returns whether the operation may change the object.
+    /// Returns `true` if the operation may change the object.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         match self {
@@ -51,45 +52,52 @@ impl Operation {
         }
     }
 
-    /// Returns whether the operation changes the object, which has `version` now.
+    /// Returns `true` if the operation changes an object whose current version is `version`.
     const fn changes(&self, version: Version) -> bool {
         match self {
             Self::Read | Self::Expect(_) => false,
             Self::Put(_) | Self::Delete | Self::Add(_) => true,
-            // A mark that stands there already is only looked at, so that who shares a lock need not wait for each other.
+            // A mark that already has this token is only read, so that transactions under the same
+            // hold do not wait for each other.
             Self::Fence(token) => version < *token && is_writer(*token),
         }
     }
 }
 
-/// An operation, and its object.
+/// An operation on one object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "each field is part of the wire format"
+)]
 pub struct Step {
-    /// The object.
+    /// The key of the object.
     pub key: Key,
     /// The operation.
     pub operation: Operation,
 }
 
-/// The part of a transaction at one home.
+/// The part of a transaction at one object server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "each field is part of the wire format"
+)]
 pub struct Part {
-    /// Its operations. What they expect is compared before anything is changed.
+    /// The steps of the part. All conditions are checked before any change is applied.
     pub steps: Vec<Step>,
-    /// For people who look for whoever is in the way.
+    /// A human-readable label that helps operators identify a blocking transaction.
     pub label: Arc<str>,
 }
 
 impl Part {
-    /// Returns whether anything is to be written for it.
+    /// Returns `true` if any step may change an object.
     #[must_use]
     pub fn is_write(&self) -> bool {
         self.steps.iter().any(|step| step.operation.is_write())
     }
 
-    /// The locks for it: each key once.
+    /// Returns the locks that the part needs, with one entry per key.
     pub(crate) fn wanted(&self, version: impl Fn(&Key) -> Version) -> Wanted {
         let mut modes = BTreeMap::new();
         for Step { key, operation } in &self.steps {
@@ -108,7 +116,8 @@ impl Part {
         modes.into_iter().collect()
     }
 
-    /// Compares what it expects with what there is, under the locks that it has.
+    /// Checks the part's conditions against the current versions. `locks` are the locks that the
+    /// part holds.
     pub(crate) fn check(
         &self,
         home: HomeId,
@@ -133,7 +142,8 @@ impl Part {
                         mark: now,
                     });
                 }
-                // The mark stood when it asked for the lock, and was deleted since: it would write what others read.
+                // The mark was deleted after the part requested only a shared lock on it. Writing
+                // the mark now would conflict with other readers.
                 Operation::Fence(token) if is_writer(*token) && *token > now => {
                     let lock = (key, ObjectMode::Exclusive);
                     if locks.binary_search(&lock).is_err() {
@@ -148,31 +158,37 @@ impl Part {
     }
 }
 
-/// A transaction as its client brings it to the coordinator.
+/// A transaction as the client submits it to the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "each field is part of the wire format"
+)]
 pub struct Request {
-    /// Its identity.
+    /// The ID of the transaction.
     pub id: TransactionId,
-    /// Its part at each home.
+    /// The transaction's changes, grouped by object server.
     pub parts: BTreeMap<HomeId, Arc<Part>>,
-    /// Whether it is refused as soon as somebody is in its way.
+    /// Whether the transaction is refused instead of waiting if one of its objects is locked.
     pub is_impatient: bool,
     /// Whether it commits only after [`Input::Confirm`](crate::Input::Confirm).
     pub needs_confirmation: bool,
 }
 
-/// An object as a read found it.
+/// The state of an object as returned by a read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "each field is part of the wire format"
+)]
 pub struct Seen {
-    /// Its home.
+    /// The object server that stores the object.
     pub home: HomeId,
-    /// Its key.
+    /// The object's key.
     pub key: Key,
-    /// Its version; 0: there is no such object.
+    /// The object's version, or 0 if it does not exist.
     pub version: Version,
-    /// Its value.
+    /// The object's value, or `None` if it does not exist.
     pub value: Option<Value>,
 }
 
@@ -183,77 +199,84 @@ impl Seen {
     }
 }
 
-/// The end of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "the variants are part of the wire format"
+)]
 pub enum Outcome {
-    /// Every object that the transaction changed has this version. The list contains the new
-    /// value of each object with an [`Operation::Add`].
+    /// The transaction committed, and every object that it changed has this version. The list
+    /// contains the new value of each object with an [`Operation::Add`].
     Committed(Version, Vec<Seen>),
-    /// It changes nothing: this is what it read, all at one moment.
+    /// The transaction was read-only, and read these objects at a single point in time.
     Read(Vec<Seen>),
-    /// Nothing was done.
+    /// The transaction was refused and changed nothing.
     Refused(Refusal),
-    /// It is so old that the coordinator does not know what became of it. It is not carried out now.
+    /// The transaction is so old that the coordinator no longer knows its outcome. It will not be
+    /// executed now.
     Forgotten,
 }
 
-/// The reason why nothing was done.
+/// The reason why a transaction was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "the variants are part of the wire format"
+)]
 pub enum Refusal {
-    /// An object has another version than expected.
+    /// An object does not have the expected version.
     #[error("{key} was changed: it has version {version} now")]
     Changed {
-        /// The home of the object.
+        /// The object server that stores the object.
         home: HomeId,
-        /// The object.
+        /// The object's key.
         key: Key,
-        /// The version that it has.
+        /// The object's current version.
         version: Version,
     },
-    /// Somebody else has the lock by now.
+    /// The lock that fences the transaction has had a later holder.
     #[error("the lock of {key} has been taken since, with token {mark}")]
     Fenced {
-        /// The home that refuses.
+        /// The object server that refused the transaction.
         home: HomeId,
-        /// The mark of the lock.
+        /// The key of the lock's high-water mark.
         key: Key,
-        /// The highest token that was seen.
+        /// The highest token that the server has seen.
         mark: u64,
     },
-    /// Somebody is in its way, and it does not wait.
-    #[error("{} is in the way", whoever(.by))]
+    /// An object is locked, and the transaction was configured not to wait.
+    #[error("{} is blocking one of the objects", whoever(.by))]
     Busy {
-        /// The transaction in the way; `None`: somebody reads.
+        /// The blocking transaction, or `None` if the blocker is a reader.
         by: Option<TransactionId>,
     },
-    /// Its time was over, or its client gave it up, before it had all of its objects.
-    #[error("there was no time left{}", behind(.by))]
+    /// The transaction timed out or was withdrawn before it had locked all of its objects.
+    #[error("the transaction timed out{}", behind(.by))]
     Withdrawn {
-        /// Whoever was in its way, as far as that is known.
+        /// The blocking transaction, if it is known.
         by: Option<TransactionId>,
     },
-    /// A home has as many transactions under way as it may.
-    #[error("a home has too many transactions under way: try again later")]
+    /// An object server has reached its limit of transactions in flight.
+    #[error("an object server has too many transactions in flight: try again later")]
     TooMany,
-    /// A home cannot write to its disk.
+    /// An object server cannot write to its disk.
     #[error("{why}")]
     Unavailable {
-        /// Its name, and the reason.
+        /// The server's name and the cause.
         why: Arc<str>,
     },
-    /// A participant with storage of its own refuses.
+    /// An object server or its application storage rejected the transaction.
     #[error("refused: {why}")]
     Rejected {
-        /// Its reason.
+        /// The reason for the rejection.
         why: Arc<str>,
     },
 }
 
 fn behind(by: &Option<TransactionId>) -> String {
     by.map_or_else(String::new, |by| {
-        format!(": transaction {by} is in the way")
+        format!(": transaction {by} is blocking one of the objects")
     })
 }
 

@@ -1,5 +1,5 @@
-//! The machine of transactions, one behaviour at a time: what clients are told, versions, tokens and limits. The search in
-//! `explore` looks at who dies when.
+//! Tests of individual behaviors of the transaction state machine: outcomes, versions, fencing
+//! tokens and limits. The model checker in `explore` covers crashes.
 
 #[path = "explore/disk.rs"]
 mod disk;
@@ -18,14 +18,15 @@ const A: HomeId = HomeId(1);
 const B: HomeId = HomeId(2);
 const C: HomeId = HomeId(3);
 
-/// Three homes whose messages arrive at once, except at the one that is away.
+/// Three servers whose messages are delivered immediately, except to the server that is offline
+/// (`away`).
 struct Homes {
     nodes: BTreeMap<HomeId, (Home, Disk)>,
     away: Option<HomeId>,
-    /// What waits for the one that is away.
+    /// The inputs that are queued for the offline server.
     held: VecDeque<(HomeId, Input)>,
     told: BTreeMap<TransactionId, Outcome>,
-    /// The answers to reads, by their tokens.
+    /// The results of reads, by token.
     values: BTreeMap<u64, Result<Vec<Seen>, Refusal>>,
 }
 
@@ -68,7 +69,7 @@ impl Homes {
                 self.held.push_back((id, input));
                 continue;
             }
-            let (home, disk) = self.nodes.get_mut(&id).expect("there are three");
+            let (home, disk) = self.nodes.get_mut(&id).expect("the server exists");
             let mut effects = Vec::new();
             home.input(input, disk, &mut effects);
             for effect in effects {
@@ -87,14 +88,14 @@ impl Homes {
         }
     }
 
-    /// Brings back the home that was away: it hears all that was said to it.
+    /// Brings the offline server back and delivers its queued inputs.
     fn come_back(&mut self) {
         self.away = None;
         let held = std::mem::take(&mut self.held);
         self.deliver(held);
     }
 
-    /// Home A coordinates the transaction. Returns its end, if it has one.
+    /// Submits a transaction with server A as the coordinator. Returns its outcome if it has ended.
     fn run(&mut self, request: Request) -> Option<Outcome> {
         self.run_at(A, request)
     }
@@ -105,7 +106,7 @@ impl Homes {
         self.told.get(&id).cloned()
     }
 
-    /// Carries out a transaction that nothing is in the way of.
+    /// Commits a transaction that is not blocked, and returns its version.
     fn commit(&mut self, request: Request) -> Version {
         self.commit_at(A, request)
     }
@@ -113,7 +114,7 @@ impl Homes {
     fn commit_at(&mut self, coordinator: HomeId, request: Request) -> Version {
         match self.run_at(coordinator, request) {
             Some(Outcome::Committed(version, _)) => version,
-            other => panic!("it is committed, and not {other:?}"),
+            other => panic!("expected a commit, and got {other:?}"),
         }
     }
 
@@ -122,7 +123,8 @@ impl Homes {
         self.told.get(&id(number)).cloned()
     }
 
-    /// The versions and values of objects at one home; `None`: the read waits.
+    /// Reads objects at one server. Returns each key and version and whether the object exists, or
+    /// `None` if the read has to wait.
     fn read(&mut self, home: HomeId, names: &[&str]) -> Option<Vec<(String, Version, bool)>> {
         let keys = names.iter().map(|name| key(name)).collect();
         self.input(home, Input::Read { token: 0, keys });
@@ -151,7 +153,7 @@ fn put() -> Operation {
     Operation::Put(Arc::new([7]))
 }
 
-/// A transaction that does one thing to each of these objects.
+/// Builds a transaction from a list of servers, keys and operations.
 fn transaction<const N: usize>(number: u64, does: [(HomeId, &str, Operation); N]) -> Request {
     let mut parts = BTreeMap::<_, Part>::new();
     for (home, name, operation) in does {
@@ -180,7 +182,7 @@ fn refused(refusal: Refusal) -> Option<Outcome> {
 }
 
 #[test]
-fn an_impatient_transaction_hears_who_is_in_its_way() {
+fn no_wait_transaction_reports_its_blocker() {
     let mut homes = Homes::without(C);
     homes.run(transaction(1, [(A, "x", put()), (C, "x", put())]));
     let end = homes.run(impatient(transaction(2, [(A, "x", put())])));
@@ -188,7 +190,7 @@ fn an_impatient_transaction_hears_who_is_in_its_way() {
 }
 
 #[test]
-fn an_impatient_transaction_hears_who_is_in_its_way_at_another_home() {
+fn no_wait_transaction_reports_its_blocker_at_a_participant() {
     let mut homes = Homes::without(C);
     homes.run(transaction(1, [(B, "x", put()), (C, "x", put())]));
     let end = homes.run(impatient(transaction(2, [(B, "x", put())])));
@@ -196,9 +198,14 @@ fn an_impatient_transaction_hears_who_is_in_its_way_at_another_home() {
 }
 
 #[test]
-fn an_impatient_transaction_does_not_wait_for_changes_of_another_home() {
+fn no_wait_transaction_does_not_wait_for_a_participant_to_apply_changes() {
     let mut homes = Homes::new();
-    homes.nodes.get_mut(&B).expect("it is there").1.is_slow = true;
+    homes
+        .nodes
+        .get_mut(&B)
+        .expect("the server exists")
+        .1
+        .is_slow = true;
     homes.commit(transaction(1, [(B, "x", put())]));
     let end = homes.run(impatient(transaction(2, [(B, "x", put())])));
     assert_eq!(end, refused(Refusal::Busy { by: Some(id(1)) }));
@@ -213,12 +220,12 @@ fn an_impatient_transaction_does_not_wait_for_changes_of_another_home() {
     assert_eq!(
         homes.nodes[&B].0.pending_count(),
         0,
-        "it left nothing there"
+        "the refused transaction left nothing at B"
     );
 }
 
 #[test]
-fn a_withdrawn_transaction_hears_whom_it_waited_behind() {
+fn withdrawn_transaction_reports_its_blocker() {
     let mut homes = Homes::without(C);
     homes.run(transaction(1, [(A, "x", put()), (C, "x", put())]));
     assert_eq!(homes.run(transaction(2, [(A, "x", put())])), None);
@@ -227,7 +234,7 @@ fn a_withdrawn_transaction_hears_whom_it_waited_behind() {
 }
 
 #[test]
-fn a_withdrawn_transaction_hears_whom_it_waited_behind_at_another_home() {
+fn withdrawn_transaction_reports_its_blocker_at_a_participant() {
     let mut homes = Homes::without(C);
     homes.run(transaction(1, [(B, "x", put()), (C, "x", put())]));
     assert_eq!(homes.run(transaction(2, [(B, "x", put())])), None);
@@ -236,7 +243,7 @@ fn a_withdrawn_transaction_hears_whom_it_waited_behind_at_another_home() {
 }
 
 #[test]
-fn a_withdrawn_transaction_hears_of_nobody_who_let_it_pass() {
+fn withdrawn_transaction_does_not_report_a_former_blocker() {
     let mut homes = Homes::without(C);
     homes.run(transaction(1, [(A, "x", put()), (C, "x", put())]));
     homes.run(transaction(2, [(A, "x", put()), (C, "y", put())]));
@@ -257,7 +264,7 @@ fn a_token_below_the_mark_is_refused() {
 }
 
 #[test]
-fn those_with_the_token_of_the_mark_do_not_wait_for_each_other() {
+fn transactions_with_the_current_token_do_not_block_each_other() {
     let mut homes = Homes::without(C);
     let fence = || (B, "lock", Operation::Fence(5));
     homes.commit(transaction(1, [fence()]));
@@ -267,7 +274,7 @@ fn those_with_the_token_of_the_mark_do_not_wait_for_each_other() {
 }
 
 #[test]
-fn a_higher_token_waits_for_those_with_the_lower_one() {
+fn higher_token_waits_for_transactions_with_the_lower_token() {
     let mut homes = Homes::without(C);
     homes.commit(transaction(1, [(B, "lock", Operation::Fence(5))]));
     homes.run(transaction(
@@ -304,13 +311,13 @@ fn a_token_whose_mark_is_deleted_while_it_waits_is_refused() {
 }
 
 #[test]
-fn all_that_a_transaction_changes_has_one_version_above_those_before() {
+fn all_changed_objects_get_the_same_higher_version() {
     let mut homes = Homes::new();
     homes.commit_at(B, transaction(1, [(B, "y", put())]));
     let before = homes.commit_at(B, transaction(2, [(B, "y", put())]));
     let all = [(A, "x", put()), (B, "y", put()), (C, "x", put())];
     let version = homes.commit(transaction(3, all));
-    assert!(version > before, "{version} comes after {before}");
+    assert!(version > before, "{version} must be higher than {before}");
     for (home, name) in [(A, "x"), (B, "y"), (C, "x")] {
         let seen = homes.read(home, &[name]);
         assert_eq!(seen, Some(vec![(name.into(), version, true)]));
@@ -318,13 +325,13 @@ fn all_that_a_transaction_changes_has_one_version_above_those_before() {
 }
 
 #[test]
-fn an_object_that_comes_back_has_a_higher_version_than_before_its_deletion() {
+fn recreated_object_has_a_higher_version_than_before_its_deletion() {
     let mut homes = Homes::new();
     let first = homes.commit(transaction(1, [(B, "x", put())]));
     homes.commit(transaction(2, [(B, "x", Operation::Delete)]));
     assert_eq!(homes.read(B, &["x"]), Some(vec![("x".into(), 0, false)]));
     let second = homes.commit_at(B, transaction(3, [(B, "x", put())]));
-    assert!(second > first, "{second} comes after {first}");
+    assert!(second > first, "{second} must be higher than {first}");
 }
 
 #[test]
@@ -341,7 +348,7 @@ fn a_read_waits_for_a_prepared_transaction_and_sees_all_of_it() {
 }
 
 #[test]
-fn a_read_tells_each_of_its_objects_once_by_their_keys() {
+fn read_returns_each_object_once_in_key_order() {
     let mut homes = Homes::new();
     homes.commit(transaction(1, [(B, "y", put())]));
     let seen = vec![("w".into(), 0, false), ("y".into(), 1, true)];
@@ -349,12 +356,12 @@ fn a_read_tells_each_of_its_objects_once_by_their_keys() {
 }
 
 #[test]
-fn a_transaction_that_only_reads_tells_what_it_saw_at_all_homes() {
+fn read_only_transaction_returns_values_from_all_servers() {
     let mut homes = Homes::new();
     homes.commit(transaction(1, [(A, "x", put()), (B, "x", put())]));
     let reads = [(B, "x", Operation::Read), (A, "x", Operation::Read)];
     let Some(Outcome::Read(seen)) = homes.run(transaction(2, reads)) else {
-        panic!("it reads");
+        panic!("expected a read outcome");
     };
     let seen: Vec<_> = seen.iter().map(|seen| (seen.home, seen.version)).collect();
     assert_eq!(seen, [(A, 1), (B, 1)]);
@@ -362,7 +369,7 @@ fn a_transaction_that_only_reads_tells_what_it_saw_at_all_homes() {
 }
 
 #[test]
-fn a_home_with_too_many_transactions_refuses_the_next() {
+fn coordinator_with_too_many_transactions_refuses_the_next() {
     let limits = Limits {
         pending_max: 1,
         ..Limits::default()
@@ -389,9 +396,9 @@ fn a_participant_with_too_many_transactions_refuses_the_next() {
 }
 
 #[test]
-fn a_home_that_never_answers_keeps_no_other_from_forgetting_what_is_done() {
+fn unresponsive_server_does_not_block_cleanup_at_other_servers() {
     let mut homes = Homes::new();
-    let (home, disk) = homes.nodes.get_mut(&A).expect("it is there");
+    let (home, disk) = homes.nodes.get_mut(&A).expect("the server exists");
     let mut say = |input| {
         let mut effects = Vec::new();
         home.input(input, disk, &mut effects);
@@ -417,7 +424,7 @@ fn a_home_that_never_answers_keeps_no_other_from_forgetting_what_is_done() {
     let asked = say(Input::Run(transaction(2, both.clone())));
     assert_eq!(
         asked[&B].over, asked[&C].over,
-        "neither has done the first one"
+        "neither server has acknowledged the first transaction"
     );
     let first = Message {
         attempt: asked[&B].over,
@@ -430,21 +437,27 @@ fn a_home_that_never_answers_keeps_no_other_from_forgetting_what_is_done() {
         message: first,
     });
     let asked = say(Input::Run(transaction(3, both)));
-    assert!(asked[&B].over > asked[&C].over, "home B has");
+    assert!(
+        asked[&B].over > asked[&C].over,
+        "only server B has acknowledged the first transaction"
+    );
 }
 
-/// A waiting transaction of home A, with a part at B that it has not asked for yet.
+/// Returns servers with a transaction that waits at A and has not requested its locks at B yet.
 fn with_one_that_waits(limits: Limits) -> Homes {
     let mut homes = Homes::with(limits);
     homes.away = Some(C);
     homes.run(transaction(1, [(A, "x", put()), (C, "x", put())]));
     let waits = homes.run(transaction(2, [(A, "x", put()), (B, "x", put())]));
-    assert_eq!(waits, None, "it waits at A, and has asked nobody");
+    assert_eq!(
+        waits, None,
+        "the transaction waits at A and has sent no lock request"
+    );
     homes
 }
 
 #[test]
-fn one_transaction_that_waits_does_not_fill_another_home_with_those_that_are_done() {
+fn waiting_transaction_does_not_fill_a_participant_with_completed_parts() {
     let mut homes = with_one_that_waits(Limits {
         read_bytes_max: usize::MAX,
         pending_max: 8,
@@ -458,13 +471,13 @@ fn one_transaction_that_waits_does_not_fill_another_home_with_those_that_are_don
 }
 
 #[test]
-fn one_client_whose_clock_is_ahead_does_not_end_the_transactions_of_all_others() {
+fn client_with_a_fast_clock_does_not_lock_out_other_clients() {
     let mut homes = Homes::with(Limits {
         read_bytes_max: usize::MAX,
         pending_max: 8,
         refusals_max: 8,
     });
-    // Its object was changed: a refusal like any other.
+    // The version does not match, which causes an ordinary refusal.
     let expect = Operation::Expect(7);
     homes.run(transaction(
         1_000_000,

@@ -1,5 +1,5 @@
-//! The data directory of a standalone server: its epoch, whether clients may hold locks, and
-//! [which clients](borrowers).
+//! The data directory of a standalone server. It records the server's epoch, whether clients may
+//! hold locks, and [which clients](borrowers) may hold them.
 //!
 //! The file `lock` stays locked for the life of the process ([`directory`]). `state.json` is
 //! replaced as a whole, and synced before the server acts on it:
@@ -51,20 +51,22 @@ const STATE: &str = "state.json";
 /// 2020-01-01, in seconds since 1970.
 const SECONDS_TO_2020: u64 = 1_577_836_800;
 
-/// The directory, locked.
+/// The locked data directory of a standalone server.
 #[derive(Debug)]
 pub(crate) struct Store {
     dir: LockedDir,
-    /// What is acted upon.
+    /// The state that is currently in effect.
     state: StateFile,
-    /// It is what is on disk, synced. If not, the last write failed, and nobody knows how far it got.
+    /// Whether `state` is known to be on disk and synced. If not, the last write failed at an
+    /// unknown point.
     is_on_disk: bool,
-    /// The directory was that of a server before.
+    /// Whether a server has used the directory before.
     has_past: bool,
-    /// The lease of this life.
+    /// The lease length that this process is configured with.
     lease: Duration,
     borrowers: BorrowerList,
-    /// Who may have something of the life before; `None`: anybody.
+    /// The clients that may still hold loans from the previous process, or `None` if they are
+    /// unknown.
     former_borrowers: Option<BTreeSet<Party>>,
     /// The ledgers that the previous process saved, until the server starts to use them.
     ledgers: Option<SavedLedgers>,
@@ -72,7 +74,7 @@ pub(crate) struct Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        // The start has failed, so the ledgers are still current.
+        // Startup failed before the ledgers were used, so they are still current.
         if let Some(saved) = self.ledgers.take() {
             let epoch = Some(self.state.epoch);
             self.save_ledgers(&SavedLedgers { epoch, ..saved });
@@ -140,9 +142,10 @@ impl Inheritance {
 }
 
 impl Store {
-    /// Opens the directory for a server with that lease: makes it if need be, locks it, and enters a new epoch.
+    /// Creates the directory if necessary, locks it, and enters a new epoch. `lease` is the
+    /// server's configured lease.
     ///
-    /// Returns the longest lease that may still be trusted from the life before.
+    /// Also returns the longest lease granted by an earlier process that may still be valid.
     pub(crate) fn open(
         path: FixedPath,
         lease: Duration,
@@ -154,7 +157,12 @@ impl Store {
         let epoch = former
             .epoch
             .map_or(Some(first_epoch()), |it| it.checked_add(1));
-        let exhausted = || damaged(&dir.file(STATE), "its epoch is the last there is".into());
+        let exhausted = || {
+            damaged(
+                &dir.file(STATE),
+                "its epoch has reached the maximum value".into(),
+            )
+        };
         let epoch = epoch.ok_or_else(exhausted)?;
         let state = StateFile {
             format: FORMAT,
@@ -196,12 +204,13 @@ impl Store {
         ledgers::save(&self.dir, SavedBy::Standalone, saved);
     }
 
-    /// Returns whether there was a life before this one.
+    /// Returns `true` if a server has used the directory before.
     pub(crate) const fn has_past(&self) -> bool {
         self.has_past
     }
 
-    /// The runs that may have something of the life before; `None`: anybody.
+    /// Returns the process incarnations that may still hold loans from the previous process, or
+    /// `None` if they are unknown.
     pub(crate) const fn former_borrowers(&self) -> Option<&BTreeSet<Party>> {
         self.former_borrowers.as_ref()
     }
@@ -210,7 +219,7 @@ impl Store {
         self.state.epoch
     }
 
-    /// From now on somebody may trust something. Synced when it returns.
+    /// Records that clients may hold locks from now on. Syncs the record before returning.
     pub(crate) fn set_lent(&mut self) -> io::Result<()> {
         self.replace(StateFile {
             lent: true,
@@ -218,7 +227,7 @@ impl Store {
         })
     }
 
-    /// Nobody trusts anything any more, of this life or the one before.
+    /// Records that no client holds a valid loan from this process or an earlier one.
     pub(crate) fn set_all_back(&mut self) -> io::Result<()> {
         self.replace(StateFile {
             lent: false,
@@ -227,10 +236,11 @@ impl Store {
         })
     }
 
-    /// Enters the next epoch. Synced when it returns.
+    /// Enters the next epoch, and syncs it before returning.
     pub(crate) fn next_epoch(&mut self) -> io::Result<u32> {
         let next = self.state.epoch.checked_add(1);
-        let epoch = next.ok_or_else(|| io::Error::other("there is no later epoch"))?;
+        let epoch =
+            next.ok_or_else(|| io::Error::other("the epoch has reached the maximum value"))?;
         self.replace(StateFile {
             epoch,
             ..self.state.clone()
@@ -239,7 +249,7 @@ impl Store {
         Ok(epoch)
     }
 
-    /// Writes `state` and acts on it from now on. After an error, the old state stays in force.
+    /// Writes `state` and puts it into effect. After an error, the old state remains in effect.
     fn replace(&mut self, state: StateFile) -> io::Result<()> {
         self.dir.check_owner()?;
         if self.is_on_disk && self.state == state {
@@ -267,19 +277,19 @@ impl Store {
     }
 }
 
-/// The notes of what is lent.
+/// The persistent record of whether credit is lent, and to which clients.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "a node has one")]
+#[expect(clippy::large_enum_variant, reason = "there is only one per node")]
 pub(crate) enum LoanNotes {
     Disk(Store),
-    /// In the middle of a tree.
+    /// The node is a relay, which needs no record.
     Needless,
-    /// The node has stopped: the directory is free for the next one.
+    /// The node has stopped and has unlocked the directory.
     Closed,
 }
 
 impl LoanNotes {
-    /// Before anybody may trust anything.
+    /// Records that clients may hold locks. Must be called before any credit is lent.
     pub(crate) fn set_lent(&mut self) -> io::Result<()> {
         match self {
             Self::Disk(store) => store.set_lent(),
@@ -288,7 +298,8 @@ impl LoanNotes {
         }
     }
 
-    /// Notes that nobody trusts anything any more. Returns whether that is so from here on.
+    /// Records that no client holds a valid loan. Returns `false` without recording it if the node
+    /// has stopped.
     pub(crate) fn set_all_back(&mut self) -> io::Result<bool> {
         match self {
             Self::Disk(store) => store.set_all_back().map(|()| true),
@@ -297,7 +308,8 @@ impl LoanNotes {
         }
     }
 
-    /// A session with that run begins. On an error nothing may be lent over it.
+    /// Records the start of a session with `party`. If this fails, nothing may be lent over that
+    /// session.
     pub(crate) fn add_borrower(&mut self, party: Party) -> io::Result<()> {
         match self {
             Self::Disk(store) => store.borrowers()?.add(party),
@@ -306,21 +318,22 @@ impl LoanNotes {
         }
     }
 
-    /// Such a session is over, and what was lent over it is back.
+    /// Records that a session with `party` has ended and that its loans have been returned.
     pub(crate) fn remove_borrower(&mut self, party: Party) {
         if let Some(borrowers) = self.borrowers() {
             borrowers.remove(party);
         }
     }
 
-    /// Notes that a run has claimed what it had of the life before.
+    /// Records that `party` has claimed all its loans from the previous process.
     pub(crate) fn on_claims_said(&mut self, party: Party) {
         if let Some(borrowers) = self.borrowers() {
             borrowers.on_claims_said(party);
         }
     }
 
-    /// Nobody has anything of the life before.
+    /// Records that the grace period has ended, so no client holds a loan from the previous
+    /// process.
     pub(crate) fn on_grace_over(&mut self) {
         if let Some(borrowers) = self.borrowers() {
             borrowers.on_grace_over();
@@ -346,7 +359,8 @@ fn stopped<T>() -> io::Result<T> {
     Err(io::Error::other("the server is stopping"))
 }
 
-/// Rounded up: who waits a lease out must not wait too short.
+/// Converts a lease to milliseconds. Rounds up, so that a server never waits less than the full
+/// lease.
 fn millis(lease: Duration) -> u64 {
     u64::try_from(lease.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
@@ -377,7 +391,7 @@ fn check_format(path: &Path, format: u32) -> Result<(), StartError> {
     if format == FORMAT {
         return Ok(());
     }
-    let what = format!("its format is {format}, and this server knows {FORMAT} only");
+    let what = format!("it has format {format}, but this server supports only format {FORMAT}");
     Err(damaged(path, what))
 }
 
@@ -398,8 +412,9 @@ fn damaged(path: &Path, what: String) -> StartError {
     }
 }
 
-/// The first epoch of an empty directory: the minutes since 2020. So a server whose directory was lost starts
-/// above its past, unless it had more than one epoch a minute.
+/// Returns the first epoch for an empty directory, which is the number of minutes since 2020. A
+/// server that has lost its directory therefore starts above its earlier epochs, unless it used
+/// more than one epoch per minute.
 pub(crate) fn first_epoch() -> u32 {
     minutes_since_2020(SystemTime::now())
 }

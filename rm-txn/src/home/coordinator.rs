@@ -1,5 +1,5 @@
-//! The coordinator's part of a home: it collects the locks of a transaction, decides, and tells everybody until all have
-//! heard.
+//! The coordinator role of an object server. The coordinator collects a transaction's locks,
+//! decides the outcome, and resends the commit until all participants have acknowledged it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,19 +11,20 @@ use crate::message::{Effect, Say};
 use crate::storage::{Applied, CommitRecord, Known, Storage};
 use crate::transaction::{Outcome, Part, Refusal, Request, Seen};
 
-/// A transaction that is not decided.
+/// An undecided transaction.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Running {
     pub(super) request: Arc<Request>,
     pub(super) attempt: Attempt,
-    /// Whether it asks one home after the other, and waits.
+    /// Whether this is an ordered attempt, which locks one server at a time and waits in each
+    /// queue.
     is_in_order: bool,
     asked: BTreeSet<HomeId>,
-    /// The homes at which it has all that it needs, with what they said.
+    /// The servers that have granted all locks, with the version and the values that each reported.
     pub(super) locked: BTreeMap<HomeId, (Version, Vec<Seen>)>,
     /// The coordinator's own part with its sums, once its objects are locked.
     own: Option<Arc<Part>>,
-    /// Whoever was in its way last.
+    /// The most recent blocking transaction.
     pub(super) behind: Option<TransactionId>,
 }
 
@@ -32,20 +33,21 @@ impl Running {
         self.locked.len() == self.request.parts.len()
     }
 
-    /// The homes that were asked and have not answered.
+    /// Returns the servers that have not yet granted the locks that were requested from them.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = HomeId> {
         let asked = self.asked.iter().copied();
         asked.filter(|home| !self.locked.contains_key(home))
     }
 
-    /// The homes that are to be asked next.
+    /// Returns the servers from which to request locks next.
     fn due(&self, own: HomeId) -> Vec<HomeId> {
         let homes = self.request.parts.keys().copied();
         let mut open = homes.filter(|home| !self.locked.contains_key(home));
         let due: Vec<_> = if self.is_in_order {
             open.next().into_iter().collect()
         } else if self.request.parts.contains_key(&own) && !self.locked.contains_key(&own) {
-            // There it may wait, since it holds nothing elsewhere.
+            // Lock the local objects first. Waiting for them is safe, because the transaction holds
+            // no locks elsewhere.
             vec![own]
         } else {
             open.collect()
@@ -55,7 +57,7 @@ impl Running {
             .collect()
     }
 
-    /// Asks these homes for their locks.
+    /// Sends lock requests to `homes`, except this server.
     pub(super) fn say_locks(
         &self,
         home: &Home,
@@ -72,33 +74,34 @@ impl Running {
     }
 }
 
-/// The knowledge that a coordinator has of a transaction.
+/// The state of a transaction as known to its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "there is nothing else to know")]
+#[expect(clippy::exhaustive_enums, reason = "these are all possible states")]
 pub enum Standing {
-    /// It is not decided.
+    /// The transaction is not decided yet.
     Running,
-    /// It is over.
+    /// The transaction has ended with this outcome.
     Ended(Outcome),
-    /// It was never brought here, or changes nothing.
+    /// The transaction was never submitted to this server, or it was read-only.
     Unknown,
 }
 
 impl Home {
-    /// Returns whether this home coordinates that transaction, and has yet to decide.
+    /// Returns `true` if this server coordinates `transaction` and has not decided it yet.
     #[must_use]
     pub fn is_running(&self, transaction: TransactionId) -> bool {
         self.running.contains_key(&transaction)
     }
 
-    /// Returns the attempt of `transaction` that waits for [`Input::Confirm`](crate::Input::Confirm).
+    /// Returns the attempt of `transaction` that waits for
+    /// [`Input::Confirm`](crate::Input::Confirm).
     #[must_use]
     pub fn awaits_confirmation(&self, transaction: TransactionId) -> Option<Attempt> {
         let running = self.running.get(&transaction)?;
         running.has_all_locks().then_some(running.attempt)
     }
 
-    /// Returns what this home knows of a transaction that it coordinates.
+    /// Returns the state of a transaction that this server coordinates.
     pub fn standing(&self, transaction: TransactionId, storage: &impl Storage) -> Standing {
         if self.is_running(transaction) {
             return Standing::Running;
@@ -112,7 +115,8 @@ impl Home {
         ended.map_or(Standing::Unknown, Standing::Ended)
     }
 
-    /// The homes that have not answered about a transaction which is not decided, where nobody is known to be in its way.
+    /// Returns the servers that have not responded to an undecided transaction's lock requests.
+    /// Returns an empty list if the transaction is known to be blocked by another one.
     pub fn silent(&self, transaction: TransactionId) -> Vec<HomeId> {
         let running = self.running.get(&transaction);
         let running = running.filter(|running| running.behind.is_none());
@@ -120,13 +124,13 @@ impl Home {
         silent.filter(|home| *home != self.id).collect()
     }
 
-    /// Returns whether that attempt is committed, and not done everywhere.
+    /// Returns `true` if the attempt is committed and some participant has not acknowledged it yet.
     fn is_committed(&self, (transaction, attempt): (TransactionId, Attempt)) -> bool {
         let record = self.commits.get(&attempt);
         record.is_some_and(|record| record.transaction == transaction)
     }
 
-    /// Tells those who owe an answer that it is committed.
+    /// Sends the commit message to the participants that have not acknowledged it.
     pub(super) fn say_commit(&self, record: &CommitRecord, effects: &mut Vec<Effect>) {
         let version = record.version;
         for to in &record.owed {
@@ -147,7 +151,7 @@ impl<S: Storage> HomeTransition<'_, S> {
     pub(super) fn run(&mut self, request: Request) {
         let transaction = request.id;
         match self.home.standing(transaction, self.storage) {
-            // The client has reconnected, and may have missed the question.
+            // The client has reconnected, and may have missed the confirmation request.
             Standing::Running if self.home.running[&transaction].has_all_locks() => {
                 self.advance(transaction);
             }
@@ -192,7 +196,8 @@ impl<S: Storage> HomeTransition<'_, S> {
         self.advance(transaction);
     }
 
-    /// Does what is due next for a transaction.
+    /// Takes the next step of a transaction, which is to request more locks, request a
+    /// confirmation, or commit.
     fn advance(&mut self, transaction: TransactionId) {
         let own = self.home.id;
         let Some(running) = self.home.running.get_mut(&transaction) else {
@@ -217,11 +222,11 @@ impl<S: Storage> HomeTransition<'_, S> {
         }
     }
 
-    /// Asks for the locks of its own part.
+    /// Requests the locks for the coordinator's own part.
     fn ask_own(&mut self, transaction: TransactionId) {
         let id = self.home.own_part(transaction);
         let running = self.home.running.get_mut(&transaction);
-        let running = running.expect("it asks for itself");
+        let running = running.expect("the transaction is running");
         let part = &running.request.parts[&self.home.id];
         let wanted = part.wanted(|key| self.storage.version(key));
         let obstacles = self.home.locks.obstacles(&wanted);
@@ -235,7 +240,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         self.ask(Locker::Part(id), wanted);
     }
 
-    /// The coordinator's own objects are locked.
+    /// Continues a transaction after the coordinator's own objects have been locked.
     pub(super) fn on_own_locks(&mut self, id: PartId) {
         let Some(running) = self.home.running.get(&id.transaction) else {
             return;
@@ -282,10 +287,10 @@ impl<S: Storage> HomeTransition<'_, S> {
         }
     }
 
-    /// Everything is locked everywhere: the transaction is committed, here and now.
+    /// Commits a transaction whose objects are locked at all servers. This is the commit point.
     fn decide(&mut self, transaction: TransactionId) {
         let running = self.home.running.remove(&transaction);
-        let running = running.expect("it is decided once");
+        let running = running.expect("a transaction is decided only once");
         let Running {
             request,
             attempt,
@@ -331,7 +336,8 @@ impl<S: Storage> HomeTransition<'_, S> {
             self.home.say_commit(&record, self.effects);
             self.home.commits.insert(attempt, record);
         }
-        // Nothing is to be done there, so nobody has to hear that it is.
+        // Read-only participants have nothing to apply, so they are unlocked without an
+        // acknowledgment.
         for (home, _) in readers {
             self.send(*home, transaction, attempt, Say::Unlock);
         }
@@ -345,7 +351,8 @@ impl<S: Storage> HomeTransition<'_, S> {
         }
     }
 
-    /// Nothing is done: whoever was asked is told, and the attempt is over.
+    /// Aborts the current attempt, and unlocks its objects at every server that received a lock
+    /// request.
     fn give_up(&mut self, transaction: TransactionId) -> Option<Running> {
         let running = self.home.running.remove(&transaction)?;
         for home in running.request.parts.keys() {
@@ -372,13 +379,13 @@ impl<S: Storage> HomeTransition<'_, S> {
         if let Some(by) = running.map(|running| running.behind) {
             self.refuse(transaction, Refusal::Withdrawn { by });
         } else if self.home.standing(transaction, self.storage) == Standing::Unknown {
-            // Whoever gave it up relies on it: a request that was overtaken comes to nothing.
+            // Record the refusal, so that a request that the withdrawal overtook cannot commit.
             let refusal = Refusal::Withdrawn { by: None };
             self.home.refusals.add(transaction, refusal);
         }
     }
 
-    /// The transaction, if that is its present attempt.
+    /// Returns the running transaction if `attempt` is its current attempt.
     fn present(
         &mut self,
         (transaction, attempt): (TransactionId, Attempt),

@@ -1,5 +1,6 @@
-//! The participant's part of a home: it locks what others' transactions need, keeps it until their outcome is known, and never
-//! decides by itself.
+//! The participant role of an object server. A participant locks objects for transactions that
+//! other servers coordinate, and keeps them locked until it learns the outcome. It never decides an
+//! outcome itself.
 
 use std::sync::Arc;
 
@@ -10,13 +11,13 @@ use crate::message::{Effect, Say};
 use crate::storage::{Applied, Storage};
 use crate::transaction::{Part, Refusal, Seen};
 
-/// The lowest identity of a transaction.
+/// The lowest transaction ID.
 const FIRST: TransactionId = TransactionId {
     stamp: 0,
     client: 0,
 };
 
-/// The part of another home's transaction.
+/// This server's part of a transaction that another server coordinates.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Guest {
     pub(super) attempt: Attempt,
@@ -26,19 +27,19 @@ pub(super) struct Guest {
 /// The state of a part.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum GuestState {
-    /// It waits for its locks, or for whoever keeps the objects to check it.
+    /// The part is waiting for its locks, or for the storage to check it.
     Waiting(Arc<Part>),
-    /// It is locked and on disk.
+    /// The part holds its locks and is on disk.
     Prepared,
-    /// It is committed, and whoever keeps the objects makes its changes.
+    /// The part is committed, and the storage is applying its changes.
     Applying,
-    /// It is done. That is kept until its coordinator says that the attempt is over everywhere: a message that comes late must
-    /// not begin it anew.
+    /// The part has been applied. It is kept until the coordinator reports that the attempt has
+    /// ended, so that a delayed message cannot start the part again.
     Done,
 }
 
 impl GuestState {
-    /// Returns whether its outcome is known.
+    /// Returns `true` if the part's outcome is known.
     pub(super) const fn is_decided(&self) -> bool {
         match self {
             Self::Waiting(_) | Self::Prepared => false,
@@ -48,7 +49,8 @@ impl GuestState {
 }
 
 impl<S: Storage> HomeTransition<'_, S> {
-    /// All attempts of that coordinator below this one are over everywhere.
+    /// Records that all attempts of `coordinator` below `over` have ended, and discards their
+    /// completed parts.
     pub(super) fn on_over(&mut self, coordinator: HomeId, over: Attempt) {
         let known = self.home.over.entry(coordinator).or_default();
         if *known >= over {
@@ -92,7 +94,8 @@ impl<S: Storage> HomeTransition<'_, S> {
                 }
                 return;
             }
-            // An earlier attempt is over, or this one would not be. Whoever waited behind it comes first.
+            // A new attempt implies that the earlier one has ended. Requests that waited behind the
+            // earlier attempt go first.
             self.forget(id);
         }
         if self.home.guests.len() - self.home.done.len() >= self.home.limits.pending_max {
@@ -119,8 +122,9 @@ impl<S: Storage> HomeTransition<'_, S> {
         self.ask(Locker::Part(id), wanted);
     }
 
-    /// The first blocker of a part that comes now; and whether the part may wait, though it has locks elsewhere: if all blockers only
-    /// wait for their changes to be made, and nobody else waits.
+    /// Returns the first blocker of a new part, and whether the part may wait although it holds
+    /// locks at other servers. It may wait if all holders are only applying their changes and no
+    /// other request is queued. Returns `None` if nothing blocks the part.
     fn obstacle(&self, wanted: &Wanted) -> Option<(Option<TransactionId>, bool)> {
         let obstacles = self.home.locks.obstacles(wanted);
         let first = obstacles.first?;
@@ -135,7 +139,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         Some((first.transaction(), may_wait))
     }
 
-    /// The same question came again.
+    /// Responds to a duplicate lock request.
     fn answer_again(&mut self, id: PartId, part: &Arc<Part>) {
         let guest = &self.home.guests[&id];
         let attempt = guest.attempt;
@@ -157,7 +161,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         }
     }
 
-    /// A part has all of its locks.
+    /// Continues a part that has acquired all of its locks.
     pub(super) fn on_guest_locks(&mut self, id: PartId) {
         let Some(Guest {
             attempt,
@@ -177,7 +181,8 @@ impl<S: Storage> HomeTransition<'_, S> {
         (id, attempt): (PartId, Attempt),
         verdict: Result<(), Refusal>,
     ) {
-        // What was said for an earlier attempt says nothing of this one, which may still wait for its locks.
+        // Ignore a result for an earlier attempt. The current attempt may still be waiting for its
+        // locks.
         let guest = self.home.guests.get(&id);
         let Some(guest) = guest.filter(|guest| guest.attempt == attempt) else {
             return;
@@ -200,7 +205,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         self.send(id.coordinator, id.transaction, attempt, say);
     }
 
-    /// Nothing is done for a part whose outcome is not known here.
+    /// Aborts an undecided part and releases its locks.
     fn forget(&mut self, id: PartId) {
         let guest = self.home.guests.remove(&id);
         if guest.is_some_and(|guest| guest.state == GuestState::Prepared) {
@@ -233,7 +238,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         }
     }
 
-    /// The changes of a committed part are made.
+    /// Completes a committed part after the storage has applied its changes.
     pub(super) fn on_applied(&mut self, id: PartId) {
         let guest = self.home.guests.get_mut(&id);
         let Some(guest) = guest.filter(|guest| guest.state == GuestState::Applying) else {
@@ -245,7 +250,7 @@ impl<S: Storage> HomeTransition<'_, S> {
         self.on_done_here(id, attempt);
     }
 
-    /// The changes of a part are made: others may have its objects.
+    /// Marks an applied part as done and releases its locks.
     fn on_done_here(&mut self, id: PartId, attempt: Attempt) {
         if id.coordinator == self.home.id {
             self.home.guests.remove(&id);

@@ -1,4 +1,4 @@
-//! The view that people get of a home's transactions.
+//! Diagnostic views of the transactions at an object server.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,52 +7,55 @@ use super::participant::GuestState;
 use super::{Home, Locker};
 use crate::id::{Attempt, HomeId, Key, TransactionId};
 
-/// A transaction that is under way at a home.
+/// A transaction that is in flight at an object server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PendingView {
-    /// The transaction.
+    /// The ID of the transaction.
     pub transaction: TransactionId,
-    /// The attempt to carry it out.
+    /// The transaction's current attempt.
     pub attempt: Attempt,
-    /// The home that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: HomeId,
-    /// Its role and progress here.
+    /// The transaction's state at this server.
     pub role: Role,
-    /// Its objects here.
+    /// The keys of the transaction's objects at this server.
     pub keys: Vec<Key>,
-    /// The homes that have not answered.
+    /// The servers that have not responded yet.
     pub waits_for: BTreeSet<HomeId>,
-    /// Whoever was in its way last.
+    /// The most recent blocking transaction.
     pub behind: Option<TransactionId>,
-    /// Its client's label, where that is known here.
+    /// The label that the client set, or an empty string if this server does not know it.
     pub label: Arc<str>,
 }
 
-/// The state of a transaction at one home.
+/// The state of a transaction at one object server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "the variants are part of the wire format"
+)]
 pub enum Role {
-    /// This home coordinates it, and collects its locks.
+    /// This server coordinates the transaction and is collecting its locks.
     Collecting,
-    /// This home has committed it, and some participants have not said that they are done.
+    /// This server has committed the transaction, and some participants have not acknowledged it.
     Committed,
-    /// It waits here for its locks.
+    /// The transaction is waiting for locks at this server.
     Waiting,
-    /// It is locked here, and its outcome is not known.
+    /// The transaction holds its locks at this server, which does not know the outcome yet.
     Prepared,
-    /// It is committed, and whoever keeps the objects makes its changes.
+    /// The part is committed, and the storage is applying its changes.
     Applying,
 }
 
 impl Home {
-    /// The number of transactions that are under way here.
+    /// Returns the number of transactions in flight at this server.
     #[must_use]
     pub fn pending_count(&self) -> usize {
         self.running.len() + self.commits.len() + self.guests.len() - self.done.len()
     }
 
-    /// The coordinator of a transaction that has a part here, whose outcome is not known here.
+    /// Returns the coordinator of `transaction` if this server has an undecided part of it.
     #[must_use]
     pub fn coordinator_of(&self, transaction: TransactionId) -> Option<HomeId> {
         let mut guests = self.guests.iter();
@@ -61,7 +64,7 @@ impl Home {
         open.map(|(id, _)| id.coordinator)
     }
 
-    /// The transactions that are under way here.
+    /// Returns the transactions in flight at this server.
     pub fn pending(&self) -> impl Iterator<Item = PendingView> + '_ {
         let running = self.running.values().map(|running| PendingView {
             waits_for: running.unanswered().collect(),

@@ -1,4 +1,4 @@
-//! The disk of a home in the search: it has all that was written to it.
+//! The simulated disk of an object server. Every write is immediately durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,13 +20,13 @@ pub(crate) struct Disk {
     over: BTreeMap<HomeId, Attempt>,
     version: Version,
     last_deletion: Version,
-    /// Changes are made in a step of their own.
+    /// Whether changes are applied in a separate step.
     pub(crate) is_slow: bool,
-    /// Changes are looked at in a step of their own.
+    /// Whether changes are checked in a separate step.
     is_careful: bool,
-    /// The parts whose changes are yet to be made.
+    /// The parts whose changes have not been applied yet.
     pub(crate) to_apply: BTreeSet<PartId>,
-    /// The parts that are looked at: in memory alone.
+    /// The parts whose checks are pending. This state is lost in a crash.
     pub(crate) to_check: BTreeSet<(PartId, Attempt)>,
 }
 
@@ -135,7 +135,7 @@ impl Storage for Disk {
     fn apply(&mut self, id: PartId, version: Version) -> Applied {
         match self.parts.remove(&id) {
             Some((attempt, PartState::Prepared(part))) => self.make(id, attempt, part, version),
-            other => panic!("it is prepared, and not {other:?}"),
+            other => panic!("expected a prepared part, and got {other:?}"),
         }
     }
 
@@ -146,7 +146,7 @@ impl Storage for Disk {
             self.commits.insert(record.attempt, record.clone());
         }
         let id = PartId {
-            coordinator: self.id.expect("it has one"),
+            coordinator: self.id.expect("the disk has an ID"),
             transaction: record.transaction,
         };
         let applied = self.make(id, record.attempt, Arc::new(own.clone()), record.version);

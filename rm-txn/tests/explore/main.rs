@@ -1,11 +1,20 @@
-//! The machine of transactions in every interleaving of a few of them: homes die between any two steps, with or without what
-//! they said, messages are lost, come twice and overtake each other, and clients give up.
+//! Explores every interleaving of a few transactions. Servers crash between any two steps, with or
+//! without losing the messages that they sent. Messages are lost, duplicated and reordered, and
+//! clients withdraw their transactions.
 //!
-//! In every state: no transaction is applied twice, and none whose client heard that it is refused; and some steps lead to an
-//! end. In every end: each is applied everywhere or nowhere, all clients know, nothing is locked, and there is one order of all
-//! transactions, and of a reader of two objects, that all homes agree on.
+//! In every state, the explorer checks that:
 //!
-//! A failure prints its run, step by step.
+//! * no transaction is applied twice,
+//! * no transaction is applied if its client received a refusal, and
+//! * a final state is reachable.
+//!
+//! In every final state, it checks that:
+//!
+//! * each transaction is applied at all of its servers or at none,
+//! * every client knows its outcome and no object is locked, and
+//! * all servers agree on one serial order of the transactions and of a reader of two objects.
+//!
+//! A failure prints the steps that led to it.
 
 mod disk;
 mod world;
@@ -14,10 +23,10 @@ use std::collections::HashMap;
 
 use self::world::{Budget, Does, Plan, Scenario, World};
 
-/// The search gives up after so many states.
+/// Maximum number of states. The search fails if it finds more.
 const STATES_MAX: usize = 40_000_000;
 
-/// Returns whether to add what takes minutes: `cargo xtask explore --long`.
+/// Returns `true` if the scenarios that take minutes are enabled (`cargo xtask explore --long`).
 fn is_long() -> bool {
     std::env::var_os("RM_EXPLORE").is_some()
 }
@@ -30,7 +39,7 @@ const CALM: Budget = Budget {
     failed_writes: 0,
 };
 
-/// A transaction that writes at all of these homes, the first of which coordinates it.
+/// Returns a transaction that writes at all of `homes`. The first server is the coordinator.
 fn writes(homes: &[usize]) -> Plan {
     let does = homes.iter().map(|home| (*home, Does::Write));
     (homes[0], does.collect())
@@ -45,25 +54,26 @@ fn scenario(name: &'static str, homes: usize, transactions: Vec<Plan>) -> Scenar
     }
 }
 
-/// A state on the way to the present one.
+/// A state on the path from the initial state to the current one.
 struct Visit {
     world: World,
-    /// What can happen next, and was not looked at.
+    /// The successor states that have not been visited yet.
     steps: Vec<(String, World)>,
-    /// Its place among the open states.
+    /// The state's index in the stack of open states.
     place: usize,
-    /// The first open state to which it leads back.
+    /// The lowest index of an open state that is reachable from this one (Tarjan's low-link).
     back_to: usize,
-    /// Whether it is an end, or leads to a state that never comes back to it.
+    /// Whether this state is final or can leave its strongly connected component.
     leads_on: bool,
 }
 
-/// Visits every state, and fails with the run that leads to a wrong one.
+/// Visits every state, and panics with a trace if a state violates a property.
 ///
-/// Homes say things again for ever, so a deadlock is no end but a circle that nothing leads out of. Tarjan's algorithm finds
-/// it: a state stays open until all of the circles through it are known.
+/// Servers retransmit forever, so a deadlock appears as a cycle of states without an exit rather
+/// than as a final state. Tarjan's algorithm finds such cycles. A state stays open until its
+/// strongly connected component is complete.
 fn explore(scenario: &Scenario) {
-    // The places of open states, and `None` for the others.
+    // Maps each visited state to its index in `open`, or to `None` once it is closed.
     let mut known = HashMap::new();
     let mut open = Vec::new();
     let mut way: Vec<Visit> = Vec::new();
@@ -88,7 +98,11 @@ fn explore(scenario: &Scenario) {
             if let Some(what) = wrong {
                 fail(scenario, &what, &way);
             }
-            assert!(known.len() <= STATES_MAX, "{}: too many", scenario.name);
+            assert!(
+                known.len() <= STATES_MAX,
+                "{}: too many states",
+                scenario.name
+            );
         }
         let Some(visit) = way.last_mut() else {
             break;
@@ -104,7 +118,7 @@ fn explore(scenario: &Scenario) {
         let (back_to, mut leads_on) = (visit.back_to, visit.leads_on);
         if back_to == visit.place {
             if !leads_on {
-                fail(scenario, "deadlock: nothing leads out of a circle", &way);
+                fail(scenario, "deadlock: a cycle of states has no exit", &way);
             }
             known.extend(open.drain(back_to..).map(|print| (print, None)));
             leads_on = true;
@@ -115,11 +129,15 @@ fn explore(scenario: &Scenario) {
             before.leads_on |= leads_on;
         }
     }
-    println!("{}: {} states, {ends} ends", scenario.name, known.len());
-    assert!(ends > 0, "{}: it ends", scenario.name);
+    println!(
+        "{}: {} states, {ends} final states",
+        scenario.name,
+        known.len()
+    );
+    assert!(ends > 0, "{}: no final state was reached", scenario.name);
 }
 
-/// Fails with what the steps from one state to the next are called, a line each.
+/// Panics with `what` and the names of the steps along `way`, one per line.
 fn fail(scenario: &Scenario, what: &str, way: &[Visit]) -> ! {
     let name = |pair: &[Visit]| {
         let [from, to] = pair else {
@@ -134,7 +152,7 @@ fn fail(scenario: &Scenario, what: &str, way: &[Visit]) -> ! {
 }
 
 #[test]
-fn one_transaction_at_three_homes_that_die_twice() {
+fn one_transaction_at_three_servers_with_two_crashes() {
     let budget = Budget { crashes: 2, ..CALM };
     explore(&Scenario {
         budget,
@@ -143,7 +161,7 @@ fn one_transaction_at_three_homes_that_die_twice() {
 }
 
 #[test]
-fn one_transaction_to_which_everything_happens_once() {
+fn one_transaction_with_one_fault_of_each_kind() {
     let budget = Budget {
         crashes: 1,
         losses: 1,
@@ -169,9 +187,10 @@ fn one_transaction_whose_writes_arrive_but_are_reported_as_failed() {
     });
 }
 
-/// Orders of a transaction that is over come late, when its participant has forgotten it.
+/// Duplicate messages of a finished transaction arrive after the participant has discarded its
+/// record.
 #[test]
-fn one_transaction_after_another_whose_messages_come_twice() {
+fn consecutive_transactions_with_duplicated_messages() {
     let budget = Budget { copies: 2, ..CALM };
     let at_the_other = || (0, vec![(1, Does::Write)]);
     explore(&Scenario {
@@ -180,13 +199,13 @@ fn one_transaction_after_another_whose_messages_come_twice() {
     });
 }
 
-/// Two that write the same two objects, and begin at opposite ends.
+/// Returns two transactions that write the same two objects and have different coordinators.
 fn opposite(name: &'static str) -> Scenario {
     scenario(name, 2, vec![writes(&[0, 1]), writes(&[1, 0])])
 }
 
 #[test]
-fn two_in_each_others_way_beside_a_reader() {
+fn two_conflicting_transactions_with_a_reader() {
     explore(&Scenario {
         reads: Some((0, 1)),
         ..opposite("opposite")
@@ -194,7 +213,7 @@ fn two_in_each_others_way_beside_a_reader() {
 }
 
 #[test]
-fn two_in_each_others_way_at_homes_that_die() {
+fn two_conflicting_transactions_with_a_crash() {
     let budget = Budget { crashes: 1, ..CALM };
     explore(&Scenario {
         budget,
@@ -204,7 +223,7 @@ fn two_in_each_others_way_at_homes_that_die() {
 }
 
 #[test]
-fn two_in_each_others_way_whose_messages_are_lost_and_doubled() {
+fn two_conflicting_transactions_with_lost_and_duplicated_messages() {
     let budget = Budget {
         losses: 1,
         copies: 1,
@@ -212,12 +231,12 @@ fn two_in_each_others_way_whose_messages_are_lost_and_doubled() {
     };
     explore(&Scenario {
         budget,
-        ..opposite("opposite, lost and doubled")
+        ..opposite("opposite, lost and duplicated")
     });
 }
 
 #[test]
-fn two_in_each_others_way_whose_clients_give_up() {
+fn two_conflicting_transactions_with_a_withdrawal() {
     let budget = Budget {
         crashes: u8::from(is_long()),
         copies: 1,
@@ -227,12 +246,12 @@ fn two_in_each_others_way_whose_clients_give_up() {
     explore(&Scenario {
         budget,
         is_patient: true,
-        ..opposite("opposite, given up")
+        ..opposite("opposite, withdrawn")
     });
 }
 
 #[test]
-fn two_in_each_others_way_whose_changes_take_time() {
+fn two_conflicting_transactions_with_slow_storage() {
     let budget = Budget { crashes: 1, ..CALM };
     explore(&Scenario {
         budget,
@@ -242,9 +261,10 @@ fn two_in_each_others_way_whose_changes_take_time() {
     });
 }
 
-/// A transaction that waits for the changes of the third may hold the other object only where nobody else waits.
+/// A transaction may wait for the third one's changes while it holds the other object, but only if
+/// no other request is queued.
 #[test]
-fn two_in_each_others_way_behind_a_third_whose_changes_take_time() {
+fn two_conflicting_transactions_behind_a_third_with_slow_storage() {
     explore(&Scenario {
         is_slow: true,
         is_patient: true,
@@ -257,7 +277,7 @@ fn two_in_each_others_way_behind_a_third_whose_changes_take_time() {
 }
 
 #[test]
-fn three_on_two_objects() {
+fn three_transactions_on_two_objects() {
     explore(&Scenario {
         is_slow: is_long(),
         is_patient: true,
@@ -270,7 +290,7 @@ fn three_on_two_objects() {
 }
 
 #[test]
-fn a_ring_of_three() {
+fn three_transactions_conflicting_in_a_ring() {
     explore(&Scenario {
         reads: Some((0, 2)),
         is_patient: true,
@@ -283,7 +303,7 @@ fn a_ring_of_three() {
 }
 
 #[test]
-fn a_wide_transaction_beside_a_narrow_one() {
+fn three_server_transaction_conflicts_with_two_server_transaction() {
     let crashes = u8::from(is_long());
     let budget = Budget { crashes, ..CALM };
     explore(&Scenario {
@@ -298,7 +318,7 @@ fn a_wide_transaction_beside_a_narrow_one() {
 }
 
 #[test]
-fn each_of_two_expects_that_the_other_does_nothing() {
+fn write_skew_is_prevented() {
     let budget = Budget { crashes: 1, ..CALM };
     let first = (0, vec![(0, Does::Write), (1, Does::Expect)]);
     let second = (1, vec![(1, Does::Write), (0, Does::Expect)]);

@@ -1,4 +1,4 @@
-//! A few homes, clients and a reader, and all that can happen to them next.
+//! The model of a few object servers, their clients and a reader, with all possible next steps.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher as _};
@@ -20,10 +20,10 @@ mod failed_writes;
 mod fencing;
 mod reader;
 
-/// No transaction needs more attempts than that: else it goes on for ever.
+/// Maximum number of attempts. More attempts indicate a livelock.
 const ATTEMPTS_MAX: u64 = 12;
 
-/// The number of times that each of these may happen in one run.
+/// The number of times that each kind of fault may occur in one execution.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct Budget {
     pub(crate) crashes: u8,
@@ -34,18 +34,18 @@ pub(crate) struct Budget {
     pub(crate) failed_writes: u8,
 }
 
-/// The use that a transaction has for the object of one home.
+/// The action of a transaction on the object at one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Does {
     Write,
     Delete,
     /// Adds 1.
     Add,
-    /// It expects that nobody has changed the object.
+    /// Requires that no transaction has changed the object.
     Expect,
 }
 
-/// A transaction: the home that coordinates it, and what it does at each home.
+/// A transaction's coordinator and its action at each server.
 pub(crate) type Plan = (usize, Vec<(usize, Does)>);
 
 #[derive(Clone, Debug, Default)]
@@ -54,11 +54,12 @@ pub(crate) struct Scenario {
     pub(crate) homes: usize,
     pub(crate) transactions: Vec<Plan>,
     pub(crate) budget: Budget,
-    /// Somebody reads the objects of these two homes.
+    /// The two servers whose objects a client reads as a snapshot.
     pub(crate) reads: Option<(usize, usize)>,
-    /// Whoever keeps the objects makes changes in a step of its own.
+    /// Whether the storage applies changes in a separate step.
     pub(crate) is_slow: bool,
-    /// Homes ask only where nothing about the attempt is under way: fewer orders, for larger worlds.
+    /// Whether participants query an outcome only when no message about the attempt is in flight.
+    /// This reduces the number of interleavings in larger models.
     pub(crate) is_patient: bool,
     /// The first transaction runs under a lock that passes to a successor.
     pub(crate) is_fenced: bool,
@@ -69,7 +70,8 @@ enum Told {
     #[default]
     Nothing,
     Committed,
-    /// By that run of the coordinator. What was said to that run is lost with it, so the request comes to no later one.
+    /// Refused by this incarnation of the coordinator. Requests to an incarnation are lost when it
+    /// ends, so a duplicate cannot reach a later one.
     Refused(u64),
 }
 
@@ -89,7 +91,7 @@ struct Envelope {
     message: Message,
 }
 
-/// The whole state. Homes are shared between worlds until they change.
+/// The complete model state. Servers are shared between states and copied on write.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
     nodes: Vec<(u128, Rc<Node>)>,
@@ -124,7 +126,7 @@ fn id_of(transaction: usize) -> TransactionId {
     }
 }
 
-/// Takes what a step is called, and the world after it.
+/// A callback that receives the name of a step and the resulting state.
 type Push<'a> = dyn FnMut(String, World) + 'a;
 
 impl World {
@@ -152,7 +154,8 @@ impl World {
         }
     }
 
-    /// 128 bits of it: two worlds of the same print are taken for one.
+    /// Returns a 128-bit fingerprint of the state. States with equal fingerprints are treated as
+    /// identical.
     pub(crate) fn print(&self) -> u128 {
         let nodes: Vec<_> = self.nodes.iter().map(|(print, _)| print).collect();
         let net: Vec<_> = self.net.iter().map(|(print, _)| print).collect();
@@ -166,7 +169,7 @@ impl World {
         ))
     }
 
-    /// All that can happen next. What it is called is only made up where that is asked for.
+    /// Returns all possible next steps. Their names are generated only if `is_named` is set.
     pub(crate) fn steps(&self, scenario: &Scenario, is_named: bool) -> Vec<(String, Self)> {
         let before = self.print();
         let mut steps = Vec::new();
@@ -177,7 +180,8 @@ impl World {
         };
         let push: &mut Push<'_> = &mut push;
         let name = |make: &dyn Fn() -> String| if is_named { make() } else { String::new() };
-        // A client that hears what is decided changes nothing for anybody else, so no other order needs to be tried.
+        // A client that learns a decided outcome affects nothing else, so other interleavings need
+        // not be explored.
         let hears = |transaction: &usize| {
             let (coordinator, _) = &scenario.transactions[*transaction];
             self.told[*transaction] == Told::Nothing
@@ -192,7 +196,7 @@ impl World {
             let mut next = self.clone();
             next.run(scenario, transaction);
             push(
-                name(&|| format!("T{transaction}: its client asks, and hears")),
+                name(&|| format!("T{transaction}: its client queries and receives the outcome")),
                 next,
             );
             return steps;
@@ -233,7 +237,7 @@ impl World {
                 let mut next = self.clone();
                 next.run(scenario, transaction);
                 push(
-                    name(&|| format!("T{transaction} comes to home {coordinator}")),
+                    name(&|| format!("T{transaction} arrives at server {coordinator}")),
                     next,
                 );
                 if self.left.withdrawals > 0 {
@@ -245,7 +249,7 @@ impl World {
                 next.left.withdrawals -= 1;
                 next.input(coordinator, Input::Withdraw(id_of(transaction)));
                 push(
-                    name(&|| format!("T{transaction}: its client gives up")),
+                    name(&|| format!("T{transaction}: its client withdraws it")),
                     next,
                 );
             }
@@ -254,7 +258,7 @@ impl World {
                 next.left.copies -= 1;
                 next.run(scenario, transaction);
                 push(
-                    name(&|| format!("T{transaction}: its request comes a second time")),
+                    name(&|| format!("T{transaction}: a duplicate request arrives")),
                     next,
                 );
             }
@@ -262,7 +266,7 @@ impl World {
         }
     }
 
-    /// The withdrawal overtakes the request.
+    /// Adds the step in which the withdrawal overtakes the request.
     fn give_up_before_it_comes(
         &self,
         scenario: &Scenario,
@@ -277,7 +281,7 @@ impl World {
         next.told[transaction] = Told::Refused(next.nodes[coordinator].1.run);
         next.run(scenario, transaction);
         push(
-            name(&|| format!("T{transaction}: its client gives up, and then it comes")),
+            name(&|| format!("T{transaction}: its withdrawal arrives before its request")),
             next,
         );
     }
@@ -335,7 +339,10 @@ impl World {
             let mut next = self.clone();
             next.left.copies -= 1;
             deliver(&mut next);
-            push(name(&|| format!("{}, and once more later", words())), next);
+            push(
+                name(&|| format!("{}, and a duplicate stays in flight", words())),
+                next,
+            );
         }
     }
 
@@ -351,7 +358,7 @@ impl World {
             let mut next = self.clone();
             next.input(home, Input::Applied(*id));
             push(
-                name(&|| format!("{home}: the changes of {id:?} are made")),
+                name(&|| format!("{home}: the changes of {id:?} are applied")),
                 next,
             );
         }
@@ -370,14 +377,14 @@ impl World {
                 },
             );
             push(
-                name(&|| format!("{home}: {id:?} {attempt} can be done")),
+                name(&|| format!("{home}: {id:?} {attempt} passes its check")),
                 next,
             );
         }
         for reminder in &node.reminders {
             let mut next = self.clone();
             if next.remind(scenario, home, *reminder) {
-                push(name(&|| format!("{home} says again: {reminder:?}")), next);
+                push(name(&|| format!("{home} resends: {reminder:?}")), next);
             }
         }
         if self.left.crashes > 0 {
@@ -385,17 +392,19 @@ impl World {
             next.left.crashes -= 1;
             next.restart(home);
             push(
-                name(&|| format!("{home} dies and starts again")),
+                name(&|| format!("{home} crashes and restarts")),
                 next.clone(),
             );
             next.net.retain(|(_, envelope)| envelope.from != home);
             push(
-                name(&|| format!("{home} dies, and what it said is lost")),
+                name(&|| format!("{home} crashes, and its outgoing messages are lost")),
                 next.clone(),
             );
             next.net.retain(|(_, envelope)| envelope.to != home);
             push(
-                name(&|| format!("{home} dies, and what it said or was told is lost")),
+                name(&|| {
+                    format!("{home} crashes, and its incoming and outgoing messages are lost")
+                }),
                 next,
             );
         }
@@ -427,7 +436,7 @@ impl World {
         self.input(*coordinator, Input::Run(request));
     }
 
-    /// Gives a home an input, and carries out what comes of it.
+    /// Passes an input to a server and executes the resulting effects.
     fn input(&mut self, home: usize, input: Input) {
         for effect in self.effects(home, input) {
             self.carry_out(home, effect);
@@ -463,7 +472,7 @@ impl World {
 
     fn carry_out(&mut self, home: usize, effect: Effect) {
         match effect {
-            // For people alone.
+            // `Queued` is only diagnostic in these scenarios, so the model drops it.
             Effect::Send { message, .. } if matches!(message.say, Say::Queued { .. }) => {}
             Effect::Send { to, message } => {
                 self.attempts = self.attempts.max(message.attempt.number);
@@ -485,11 +494,11 @@ impl World {
                 let news = match outcome {
                     Outcome::Committed(..) => Told::Committed,
                     Outcome::Refused(_) => Told::Refused(run),
-                    other => panic!("it is not told {other:?}"),
+                    other => panic!("unexpected outcome {other:?}"),
                 };
                 assert!(
                     *told == Told::Nothing || *told == news,
-                    "the client of {transaction:?} hears {news:?} after {told:?}"
+                    "the client of {transaction:?} receives {news:?} after {told:?}"
                 );
                 *told = news;
             }
@@ -498,8 +507,9 @@ impl World {
         }
     }
 
-    /// Says something again, unless something about it is under way; a question gets its answer at once, since that never
-    /// changes. Returns whether anything was said.
+    /// Resends a message, unless another message about the same attempt is in flight. A query for
+    /// the outcome is answered immediately, because the answer never changes. Returns `true` if
+    /// anything was sent.
     fn remind(&mut self, scenario: &Scenario, home: usize, reminder: Reminder) -> bool {
         let mut effects = Vec::new();
         self.nodes[home].1.home.remind(reminder, &mut effects);

@@ -1,17 +1,18 @@
-//! The list of the borrowers in the data directory: which runs of nodes may have something of this server.
+//! The list of borrowers in the data directory. It names the process incarnations that may hold
+//! loans from this server.
 //!
-//! The next life of the server reads it, and waits only until these have claimed what they have ([`Borrowers`]). It is a text, to
-//! whose end each change is written:
+//! After a restart, the server reads the list and waits only until these borrowers have claimed
+//! their loans (see [`Borrowers`]). The list is a text file, and each change appends a line:
 //!
 //! ```text
-//! borrowers 1 3651234 0b1e…          format, epoch of the server, boot of the machine
-//! + 9f86d081884c7d65 1b4f0e9851971998    a run has its first session
-//! - 9f86d081884c7d65 1b4f0e9851971998    and nothing any more
+//! borrowers 1 3651234 0b1e…              format, server epoch, boot ID of the machine
+//! + 9f86d081884c7d65 1b4f0e9851971998    an incarnation opened its first session
+//! - 9f86d081884c7d65 1b4f0e9851971998    the incarnation no longer holds any loans
 //! ```
 //!
-//! The list is not synced, so it survives the process but not the machine. It counts only if the
-//! immediately preceding process began it during the current boot. Without a list, the next process
-//! waits a full lease.
+//! The list is not synced, so it survives a process crash but not a reboot. It is valid only if the
+//! immediately preceding process created it during the current boot. Without a valid list, the next
+//! process waits a full lease.
 //!
 //! A list that cannot be written is removed or emptied. If that fails too, the next process may
 //! still trust the list, so no new borrower is admitted until one of these operations succeeds.
@@ -31,14 +32,15 @@ const LOG_TARGET: &str = "rm_net::store::borrowers";
 
 const LIST: &str = "borrowers";
 
-/// A list is written anew when it has so many lines, and four times as many as entries.
+/// The file is rewritten once it has at least this many lines and at least four times as many lines
+/// as entries.
 const LINES_MIN: usize = 1_024;
 
-/// The list, and the file that has it.
+/// The list of borrowers and the file that stores it.
 #[derive(Debug)]
 pub(super) struct BorrowerList {
     dir: PathBuf,
-    /// Since when the machine is up, where it says so.
+    /// The boot ID of the machine, if the operating system provides one.
     machine: Option<String>,
     epoch: u32,
     borrowers: Borrowers,
@@ -58,7 +60,8 @@ enum ListFile {
 }
 
 impl BorrowerList {
-    /// Reads the list of the life of that epoch; `None` where it is not known to be complete.
+    /// Reads the list that the process with `epoch` wrote. Returns `None` unless the list is known
+    /// to be complete.
     pub(super) fn read(dir: &Path, machine: Option<&str>, epoch: u32) -> Option<BTreeSet<Party>> {
         let mut file = File::open(dir.join(LIST)).ok()?;
         // The kernel may have dropped lines that it failed to write back. A sync reports that.
@@ -68,7 +71,7 @@ impl BorrowerList {
         let mut lines = text.split_inclusive('\n');
         (lines.next()? == head(epoch, machine?)).then_some(())?;
         let mut listed = BTreeSet::new();
-        // A line without an end was not finished, so nothing followed from it.
+        // Ignore an unterminated line. Its write never completed, so the server did not act on it.
         for line in lines.filter_map(|line| line.strip_suffix('\n')) {
             let (change, party) = line.split_once(' ')?;
             let (node, boot) = party.split_once(' ')?;
@@ -86,7 +89,7 @@ impl BorrowerList {
         Some(listed)
     }
 
-    /// The list of a new life.
+    /// Creates the list for a newly started server.
     pub(super) fn begin(
         dir: &Path,
         machine: Option<String>,
@@ -105,13 +108,14 @@ impl BorrowerList {
         list
     }
 
-    /// The server enters that epoch.
+    /// Records that the server has entered `epoch`.
     pub(super) fn on_epoch(&mut self, epoch: u32) {
         self.epoch = epoch;
         self.refresh();
     }
 
-    /// A session with that run begins. On an error the list may miss it: nothing may be lent over the session.
+    /// Records the start of a session with `party`. If this fails, the list may lack `party`, so
+    /// nothing may be lent over that session.
     pub(super) fn add(&mut self, party: Party) -> io::Result<()> {
         if !self.borrowers.add(party) {
             return Ok(());
@@ -122,20 +126,21 @@ impl BorrowerList {
         })
     }
 
-    /// Such a session is over, and what was lent over it is back.
+    /// Records that a session with `party` has ended and that its loans have been returned.
     pub(super) fn remove(&mut self, party: Party) {
         if self.borrowers.remove(party) {
-            // If it stays on the list, the next life waits for it in vain: that is safe.
+            // A stale entry is safe. It only makes the next process wait longer than necessary.
             let _ = self.append('-', party);
         }
     }
 
-    /// Notes that a run has claimed what it had of the former life.
+    /// Records that `party` has claimed all its loans from the previous process.
     pub(super) fn on_claims_said(&mut self, party: Party) {
         self.borrowers.on_claims_said(party);
     }
 
-    /// Nobody has anything of the former life.
+    /// Records that the grace period has ended, so no client holds a loan from the previous
+    /// process.
     pub(super) fn on_grace_over(&mut self) {
         let is_missing = !matches!(self.file, ListFile::Open(_)) && self.machine.is_some();
         if self.borrowers.on_grace_over() || is_missing {
@@ -207,7 +212,7 @@ fn head(epoch: u32, machine: &str) -> String {
 fn line(change: char, party: Party) -> String {
     let mut line = String::with_capacity(36);
     let Party { node, boot } = party;
-    // Text takes all that is written.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(line, "{change} {:016x} {:016x}", node.0, boot.0);
     line
 }
@@ -234,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_life_reads_who_has_a_session() {
+    fn next_process_reads_borrowers_with_open_sessions() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut list = begin(dir.path(), 7, Some(BTreeSet::new()));
         for boot in 1..=3 {
@@ -245,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_counts_for_the_life_just_before_and_while_the_machine_is_up() {
+    fn list_is_valid_only_for_previous_epoch_and_same_boot() {
         let dir = tempfile::tempdir().expect("a directory");
         drop(begin(dir.path(), 7, Some(BTreeSet::new())));
         assert_eq!(read(dir.path(), 7), Some(vec![]));
@@ -255,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_list_is_none_until_the_grace_is_over() {
+    fn incomplete_list_is_unreadable_until_grace_period_ends() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut list = begin(dir.path(), 7, None);
         list.add(party(1)).expect("nothing to write");
@@ -265,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_was_not_finished_counts_for_nothing_and_one_that_says_nothing_spoils_the_list() {
+    fn unterminated_line_is_ignored_and_malformed_line_invalidates_list() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join(LIST);
         let whole = head(7, MACHINE) + &line('+', party(1));
@@ -276,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn however_many_come_and_go_the_file_stays_small() {
+    fn file_stays_small_under_borrower_churn() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut list = begin(dir.path(), 7, Some(BTreeSet::new()));
         for boot in 0..10_000 {
@@ -284,7 +289,7 @@ mod tests {
             list.remove(party(boot));
         }
         let length = fs::metadata(dir.path().join(LIST))
-            .expect("it is there")
+            .expect("the file exists")
             .len();
         assert!(length <= 40 * LINES_MIN as u64, "{length}");
         assert_eq!(read(dir.path(), 7), Some(vec![]));
@@ -294,9 +299,10 @@ mod tests {
     fn a_list_that_cannot_be_written_is_removed() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut list = begin(dir.path(), 7, Some(BTreeSet::new()));
-        list.file = ListFile::Open(File::open(dir.path().join(LIST)).expect("to read only"));
-        fs::create_dir(staged(&dir.path().join(LIST))).expect("it blocks a rewrite");
-        list.add(party(1)).expect("removed instead");
+        list.file = ListFile::Open(File::open(dir.path().join(LIST)).expect("open read-only"));
+        fs::create_dir(staged(&dir.path().join(LIST)))
+            .expect("create a directory that blocks the rewrite");
+        list.add(party(1)).expect("the list is removed instead");
         assert_eq!(read(dir.path(), 7), None);
         assert!(!dir.path().join(LIST).exists());
     }
@@ -309,7 +315,8 @@ mod tests {
         list.dir = dir.path().join(LIST);
         list.on_epoch(7);
         for boot in [1, 1, 2] {
-            list.add(party(boot)).expect_err("the list would miss it");
+            list.add(party(boot))
+                .expect_err("the list would lack the borrower");
         }
         list.dir = dir.path().into();
         list.add(party(1)).expect("written");

@@ -1,4 +1,4 @@
-//! The lock on a data directory, and the identity that tells the directory from its copies.
+//! The lock on a data directory, and the identity that distinguishes the directory from its copies.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -112,8 +112,8 @@ impl LockedDir {
 
 /// Records the name of the server that has locked `dir`, and warns if it had another one.
 ///
-/// Locks do not depend on the name, so a change is no error. Objects do, and their database has a
-/// record of its own.
+/// Locks do not depend on the name, so a change is not an error. Objects do depend on it, and the
+/// object database records the name separately.
 pub(crate) fn record_name(dir: &Path, name: &str) {
     let path = dir.join(NAME);
     match fs::read_to_string(&path) {

@@ -48,7 +48,8 @@ struct LedgersHeader {
     seal: SealIdentity,
     /// Whether a resource without a ledger may be lent.
     may_be_lent: bool,
-    /// The types of which a resource without a ledger may have lost its value. `None` means all.
+    /// The resource types for which a resource without a ledger may have lost its value. `None`
+    /// means all types.
     doubted_types: Option<Vec<u32>>,
 }
 
@@ -64,7 +65,7 @@ impl SealIdentity {
         let file = fs::metadata(path)?;
         let created = file.created().ok();
         let created = created.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
-        // The change time is the second choice, because `chown` and `chmod` also update it.
+        // Use the change time only as a fallback, because `chown` and `chmod` also update it.
         let changed = i128::from(file.ctime()) * 1_000_000_000 + i128::from(file.ctime_nsec());
         let created = created.and_then(|at| i128::try_from(at.as_nanos()).ok());
         Ok(Self {
@@ -74,12 +75,14 @@ impl SealIdentity {
     }
 }
 
-/// Writes and syncs the ledgers. A failure is logged, and the next start doubts all values.
+/// Writes and syncs the ledgers. A failure is logged, and after the next start all values are
+/// marked as possibly stale.
 pub(super) fn save(dir: &LockedDir, saved_by: SavedBy, saved: &SavedLedgers) {
     if dir.check_owner().is_ok()
         && let Err(error) = write(dir, saved_by, saved)
     {
-        tracing::error!(target: LOG_TARGET, %error, "cannot save counters and lock values: they will be in doubt after the next start");
+        tracing::error!(target: LOG_TARGET, %error, "cannot save counters and lock values: they will be marked as possibly stale after \
+         the next start");
     }
 }
 

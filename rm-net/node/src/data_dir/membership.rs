@@ -150,7 +150,8 @@ fn first_ledgers(dir: &LockedDir, standalone_epoch: Option<u32>) -> Option<Saved
     let Some(epoch) = standalone_epoch else {
         return saved.and_then(|(by, saved)| (by == SavedBy::Member).then_some(saved));
     };
-    // A cluster that this member founds continues the server's counters, or doubts them.
+    // A cluster that this member founds continues the standalone server's counters. If the counters
+    // were not saved, they are marked as possibly stale.
     let lost = SavedLedgers {
         epoch: None,
         lease: Duration::ZERO,

@@ -16,7 +16,7 @@ use crate::sys::durable::{stage_private, staged};
 
 /// Minimum time between two test writes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// A test write that takes longer means that the disk hangs.
+/// If a test write takes longer than this, the disk is considered hung.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The health check of one data directory.
@@ -30,7 +30,7 @@ pub(crate) struct DataDirMonitor {
 struct WriteProbe {
     started: Option<Instant>,
     is_running: bool,
-    /// The error of the last test write that ended.
+    /// The error from the last completed test write.
     error: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl DataDirMonitor {
         self.probe.lock().unpoisoned()
     }
 
-    /// Returns the free space, and why the directory cannot be written. Blocks.
+    /// Returns the free space and, if the directory cannot be written, the reason. Blocks.
     pub(crate) fn check(&self) -> DataDirView {
         let (free_bytes, error) = match statvfs(&self.dir) {
             Ok(volume) if volume.f_flag.contains(StatVfsMountFlags::RDONLY) => {

@@ -21,7 +21,7 @@ fn every_start_has_a_later_epoch() {
 }
 
 #[test]
-fn a_start_waits_only_if_something_was_lent_and_not_all_came_back() {
+fn start_waits_only_if_loans_are_outstanding() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut store, trusted) = open(dir.path(), LEASE);
     assert_eq!(trusted, None);
@@ -43,7 +43,7 @@ fn a_shorter_lease_does_not_shorten_the_wait_for_loans_under_the_longer_one() {
     assert_eq!(
         open(dir.path(), short).1,
         Some(LEASE),
-        "and again, after a start in between"
+        "the longer lease still applies after another restart"
     );
 }
 
@@ -56,7 +56,7 @@ fn a_second_server_is_refused() {
 }
 
 #[test]
-fn a_lease_is_noted_rounded_up() {
+fn lease_is_recorded_rounded_up() {
     let dir = tempfile::tempdir().expect("a directory");
     let lease = LEASE + Duration::from_nanos(1);
     let mut store = open(dir.path(), lease).0;
@@ -67,14 +67,16 @@ fn a_lease_is_noted_rounded_up() {
 }
 
 #[test]
-fn after_a_note_that_failed_nothing_is_taken_to_be_on_disk() {
+fn state_is_rewritten_after_a_failed_write() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
     let mut store = open(&data, LEASE).0;
     store.set_lent().expect("written");
     fs::remove_dir_all(&data).expect("removed");
-    store.set_all_back().expect_err("there is no directory");
-    store.set_lent().expect_err("there is none yet");
+    store.set_all_back().expect_err("the directory is missing");
+    store
+        .set_lent()
+        .expect_err("the directory is still missing");
     fs::create_dir(&data).expect("made");
     store.set_lent().expect("written");
     let on_disk = read(&data.join(STATE)).expect("sound").expect("there");
@@ -82,14 +84,14 @@ fn after_a_note_that_failed_nothing_is_taken_to_be_on_disk() {
 }
 
 #[test]
-fn a_note_that_finds_no_room_leaves_what_is_on_disk() {
+fn write_to_full_disk_keeps_the_old_state() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut store = open(dir.path(), LEASE).0;
     store.set_lent().expect("written");
     // Makes the next write fail, as a full disk would.
     fs::create_dir(staged(&dir.path().join(STATE))).expect("made");
-    store.set_all_back().expect_err("there is no room");
-    store.set_lent().expect("that is what is there");
+    store.set_all_back().expect_err("the disk is full");
+    store.set_lent().expect("this state is already on disk");
     drop(store);
     assert_eq!(
         read(&dir.path().join(STATE))
@@ -100,7 +102,7 @@ fn a_note_that_finds_no_room_leaves_what_is_on_disk() {
 }
 
 #[test]
-fn a_state_that_no_server_writes_is_damaged() {
+fn out_of_range_state_is_reported_as_damaged() {
     for (epoch, lease_ms) in [(0, 15_000), (7, u64::MAX), (7, 999)] {
         let dir = tempfile::tempdir().expect("a directory");
         let text =
@@ -201,7 +203,7 @@ fn a_member_refuses_a_copy_of_a_standalone_directory() {
 }
 
 #[test]
-fn a_registration_of_an_older_version_shows_a_cluster_but_proves_no_death() {
+fn registration_from_older_version_identifies_cluster_but_does_not_prove_death() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("member.json"), r#"{"format":1,"reg":5}"#).expect("written");
     let member = open_member(dir.path());

@@ -1,11 +1,13 @@
-//! A connection to one endpoint of etcd: requests with a limit of time, and the watch.
+//! A connection to one etcd endpoint, which supports requests with a timeout and a watch stream.
 //!
 //! # Invariants
 //!
-//! * Every request ends within [`EtcdClient::patience`], with an answer or an error. A server is told the same limit, so what it
-//!   has not begun by then it does not begin.
-//! * A request is sent once; again only where the server refused the token and so did nothing.
-//! * Whoever drops a future of this file stops waiting. Whether the request is done then is not known.
+//! * Every request ends with a response or an error within [`EtcdClient::patience`]. The same
+//!   timeout is sent to the server, so the server does not start a request after its deadline.
+//! * A request is sent only once, unless the server rejected the auth token and therefore did
+//!   nothing.
+//! * Dropping a future from this module only stops the wait. The request may or may not be
+//!   executed.
 
 use std::error::Error;
 use std::fs;
@@ -41,21 +43,21 @@ const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// More keys than that are not read: all of a cluster are far fewer.
+/// Maximum number of keys to read. A cluster has far fewer keys.
 const KEYS_MAX: i64 = 4_096;
 
-/// A token of etcd's, and what it is got for.
+/// An etcd auth token and the credentials that are used to obtain it.
 #[derive(Debug)]
 struct Login {
     user: (String, String),
     token: Mutex<Option<AsciiMetadataValue>>,
 }
 
-/// The endpoints, one after the other.
+/// A client that connects to the configured endpoints in round-robin order.
 #[derive(Debug)]
 pub(super) struct EtcdClient {
     config: EtcdConfig,
-    /// How long anything may take.
+    /// The timeout for connecting and for each request.
     patience: Duration,
     next: usize,
 }
@@ -69,9 +71,9 @@ impl EtcdClient {
         }
     }
 
-    /// The number of endpoints.
+    /// Returns the number of endpoints.
     pub(super) const fn count(&self) -> u32 {
-        // At most `ENDPOINTS_MAX`.
+        // The cast is lossless, because there are at most `ENDPOINTS_MAX` endpoints.
         self.config.endpoints.len() as u32
     }
 
@@ -83,7 +85,7 @@ impl EtcdClient {
     }
 }
 
-/// One connection.
+/// A connection to one etcd endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct EtcdConnection {
     channel: Channel,
@@ -137,12 +139,12 @@ impl EtcdConnection {
         self.keys.clone()
     }
 
-    /// An error at this endpoint.
+    /// Creates an error that reports this endpoint as unreachable.
     pub(super) fn broken(&self, what: impl Into<String>) -> CoordinatorError {
         unreachable(&self.endpoint, what.into())
     }
 
-    /// Everything below the prefix.
+    /// Reads all keys under the cluster's prefix.
     pub(super) async fn read(&self) -> Result<pb::RangeResponse, CoordinatorError> {
         let request = pb::RangeRequest {
             key: self.keys.begin().into(),
@@ -160,10 +162,11 @@ impl EtcdConnection {
         Ok(read)
     }
 
-    /// Has etcd forget what stood under its keys before that revision, if all of them are this cluster's: history that others may
-    /// want is theirs. Returns whether they are.
+    /// Compacts etcd's history up to `revision`, but only if all keys belong to this cluster,
+    /// because other applications may need their history. Returns `true` if it compacted the
+    /// history.
     pub(super) async fn compact(&self, revision: u64) -> Result<bool, CoordinatorError> {
-        // To etcd, that is every key.
+        // etcd interprets this range as all keys.
         let (first, after_last) = (vec![0], vec![0]);
         let all = self.count(first, after_last).await?;
         if all != self.count(self.keys.begin(), self.keys.end()).await? {
@@ -186,7 +189,7 @@ impl EtcdConnection {
         Ok(answer.count)
     }
 
-    /// Does a transaction. New records hang on that lease of etcd's.
+    /// Executes an etcd transaction. Records that it writes are attached to the etcd lease `lease`.
     pub(super) async fn transact(
         &self,
         transaction: &Transaction,
@@ -215,7 +218,7 @@ impl EtcdConnection {
         })
     }
 
-    /// Makes a lease of etcd's.
+    /// Creates an etcd lease and returns its ID.
     pub(super) async fn grant(&self, ttl: Duration) -> Result<i64, CoordinatorError> {
         let ttl = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX);
         let request = pb::LeaseGrantRequest { ttl };
@@ -223,7 +226,7 @@ impl EtcdConnection {
         Ok(answer.id)
     }
 
-    /// Keeps a lease of etcd's alive. Returns whether there is one.
+    /// Renews an etcd lease. Returns `true` if the lease still exists.
     pub(super) async fn keep_alive(&self, id: i64) -> Result<bool, CoordinatorError> {
         let request = pb::LeaseKeepAliveRequest { id };
         let ask = async {
@@ -235,14 +238,14 @@ impl EtcdConnection {
         self.within(ask).await
     }
 
-    /// Ends a lease of etcd's, and deletes what hangs on it.
+    /// Revokes an etcd lease, which deletes the keys that are attached to it.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), CoordinatorError> {
         let request = pb::LeaseRevokeRequest { id };
         let _: pb::LeaseRevokeResponse = self.call(LEASE_REVOKE, request).await?;
         Ok(())
     }
 
-    /// Watches what happens below the prefix from that revision on.
+    /// Watches the keys under the cluster's prefix, starting at revision `from`.
     pub(super) async fn watch(
         &self,
         from: u64,
@@ -256,7 +259,7 @@ impl EtcdConnection {
         let request = pb::WatchRequest {
             request_union: Some(create),
         };
-        // A watch lasts as long as nobody ends its requests.
+        // Keep the request stream open, because closing it ends the watch.
         let requests = tokio_stream::once(request).chain(tokio_stream::pending());
         self.within(self.stream(WATCH, requests)).await
     }
@@ -309,7 +312,8 @@ impl EtcdConnection {
         }
     }
 
-    /// One request and its answer. Where the token is refused, a new one is got, and the request sent again.
+    /// Sends a unary request and returns the response. If the auth token is rejected, logs in again
+    /// and resends the request once.
     async fn call<A, B>(&self, path: &'static str, message: A) -> Result<B, CoordinatorError>
     where
         A: Message + Clone + Send + Sync + 'static,
@@ -357,7 +361,8 @@ impl EtcdConnection {
         let mut grpc = Grpc::new(self.channel.clone());
         ready(&mut grpc).await?;
         let mut request = self.request(messages);
-        // A server that has lost its cluster ends the stream instead of staying silent.
+        // With this header, a server that has no leader ends the stream instead of becoming
+        // unresponsive.
         let has_leader = AsciiMetadataValue::from_static("true");
         request.metadata_mut().insert("hasleader", has_leader);
         let path = PathAndQuery::from_static(path);
@@ -379,13 +384,13 @@ impl EtcdConnection {
         request
     }
 
-    /// Gets a token, where there is a user.
+    /// Obtains an auth token if a user is configured.
     async fn log_in(&self) -> Result<(), CoordinatorError> {
         let Some(login) = &self.login else {
             return Ok(());
         };
         let (name, password) = login.user.clone();
-        // An old token would have the request refused.
+        // Clear the old token, which would cause the request to be rejected.
         *login.token.lock().unpoisoned() = None;
         let request = pb::AuthenticateRequest { name, password };
         let answer = timeout(self.patience, self.send(AUTHENTICATE, request)).await;
@@ -397,14 +402,16 @@ impl EtcdConnection {
         };
         let token = match answer {
             Ok(answer) => answer.token,
-            // Nobody needs to log in there.
+            // Authentication is disabled at this etcd.
             Err(status) if status.message().contains("not enabled") => return Ok(()),
             Err(status) if status.message().contains("authentication failed") => {
                 return Err(refused(status.message()));
             }
             Err(status) => return Err(self.fail(&status)),
         };
-        let token = token.parse().map_err(|_| refused("its token is no text"))?;
+        let token = token
+            .parse()
+            .map_err(|_| refused("etcd returned a token that is not valid ASCII"))?;
         *login.token.lock().unpoisoned() = Some(token);
         Ok(())
     }
@@ -420,7 +427,7 @@ impl EtcdConnection {
         }
     }
 
-    /// Says what a status means, and what to do about it.
+    /// Converts a gRPC status into an error that describes the cause and the remedy.
     pub(super) fn fail(&self, status: &Status) -> CoordinatorError {
         let endpoint = self.endpoint.to_string();
         let what = status.message().to_owned();
@@ -432,7 +439,7 @@ impl EtcdConnection {
             },
             _ if is_about_token(status) => CoordinatorError::Authentication { endpoint, what },
             _ if what.contains("database space exceeded") => CoordinatorError::Full { endpoint },
-            // These are its own words: it was reached.
+            // This message comes from etcd itself, so the endpoint was reachable.
             _ if what.starts_with("etcdserver: ") => CoordinatorError::Failed { endpoint, what },
             _ => {
                 let text = chain(status.message(), status.source());
@@ -442,8 +449,9 @@ impl EtcdConnection {
                         what: text,
                     }
                 } else if self.is_secure && text.contains("closed") {
-                    // A server refuses a certificate after the handshake, without a word.
-                    let hint = "if it goes on, etcd may not accept this node's certificate";
+                    // A server rejects a client certificate after the handshake by closing the
+                    // connection without an error message.
+                    let hint = "if this persists, etcd may be rejecting this node's certificate";
                     unreachable(&endpoint, format!("{text} ({hint})"))
                 } else {
                     unreachable(&endpoint, text)
@@ -462,7 +470,7 @@ fn signed(revision: u64) -> i64 {
     i64::try_from(revision).unwrap_or(i64::MAX)
 }
 
-/// Returns whether a new token may help.
+/// Returns `true` if the request may succeed with a new auth token.
 fn is_about_token(status: &Status) -> bool {
     let about = [
         "invalid auth token",
@@ -489,7 +497,8 @@ fn reach_error(endpoint: &str, url: &str, error: &dyn Error) -> CoordinatorError
     }
 }
 
-/// `rustls` and `tonic` hide what failed in texts.
+/// Returns `true` if the message describes a TLS failure. `rustls` and `tonic` expose the cause
+/// only as text.
 fn is_about_tls(what: &str) -> bool {
     let what = what.to_ascii_lowercase();
     [
@@ -503,7 +512,7 @@ fn is_about_tls(what: &str) -> bool {
     .any(|it| what.contains(it))
 }
 
-/// Says what failed, and why, and why that.
+/// Appends the chain of error sources to `what`, skipping messages that it already contains.
 fn chain(what: &str, mut cause: Option<&(dyn Error + 'static)>) -> String {
     let mut text = what.to_owned();
     while let Some(error) = cause {

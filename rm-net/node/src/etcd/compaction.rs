@@ -1,25 +1,29 @@
-//! The history of a cluster's keys at etcd, which is forgotten after an hour.
+//! Compaction of the cluster's key history in etcd, which is retained for one hour.
 //!
-//! Each member writes its record every second, and etcd keeps each version until it is told to forget it: without that it is full
-//! after some weeks, and takes no more writes. One member tells it, where all keys are the cluster's. Where others use the same
-//! etcd, or the user of the cluster may not look at their keys, its operator has to: `--auto-compaction-retention=1h`.
+//! Each member writes its record every second, and etcd keeps every revision until it is compacted.
+//! Without compaction, etcd fills up after a few weeks and rejects writes.
+//!
+//! If all keys in etcd belong to the cluster, one member requests the compaction. If other
+//! applications share the etcd, or the cluster's user may not read all keys, the etcd operator must
+//! set `--auto-compaction-retention=1h`.
 
 use std::time::Duration;
 
 use rm_core::time::Time;
 
-/// What is forgotten is at least so old.
+/// Minimum age of the history that is compacted.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
 
-/// The times at which history is forgotten.
+/// The compaction schedule.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Compaction {
-    /// The revision of some time ago.
+    /// An earlier revision and the time at which it was current.
     noted: Option<(Time, u64)>,
 }
 
 impl Compaction {
-    /// Takes note of the present revision. Returns the one before which all is to be forgotten, if it is time for that.
+    /// Returns the revision up to which to compact, if a compaction is due. `revision` is the
+    /// current revision, which becomes the target of the following compaction.
     pub(super) fn due(&mut self, now: Time, revision: u64) -> Option<u64> {
         match self.noted {
             Some((since, _)) if now.since(since) < RETENTION => None,
@@ -36,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_in_the_last_hour_is_kept() {
+    fn history_of_the_last_hour_is_kept() {
         let at = |minutes: u64| Time::ZERO.after(Duration::from_secs(60 * minutes));
         let mut compaction = Compaction::default();
         let due = [(1, 10), (30, 20), (61, 30), (90, 40), (121, 50)]
@@ -53,11 +57,11 @@ mod tests_with_etcd {
     use crate::testing::Etcd;
 
     #[tokio::test]
-    async fn history_is_forgotten_where_all_keys_are_the_clusters() {
+    async fn history_is_compacted_only_if_all_keys_belong_to_the_cluster() {
         let Some(etcd) = Etcd::start() else { return };
         let config = EtcdConfig::new("c", &etcd.endpoint()).expect("an address");
         let connection = EtcdConnection::open(&config, &etcd.endpoint(), RETENTION).await;
-        let connection = connection.expect("it is there");
+        let connection = connection.expect("etcd is running");
         let put = |key: &str, value: &str| drop(etcd.ctl(&["put", key, value]));
         for value in ["1", "2", "3"] {
             put("/rm/c/view", value);
@@ -73,6 +77,9 @@ mod tests_with_etcd {
         drop(etcd.ctl(&["del", "/another/key"]));
         assert!(connection.compact(4).await.expect("compacted"));
         assert_eq!(at("4").trim(), "3");
-        assert!(connection.compact(3).await.is_err(), "it was forgotten");
+        assert!(
+            connection.compact(3).await.is_err(),
+            "the revision was already compacted"
+        );
     }
 }

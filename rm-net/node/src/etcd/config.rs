@@ -1,11 +1,13 @@
-//! The settings by which etcd is reached, and what can be wrong with them.
+//! The settings for connecting to etcd, and their validation.
 
 use std::fmt;
 use std::path::PathBuf;
 
 use crate::error::etcd::{CLUSTER_BYTES_MAX, CoordinatorError, ENDPOINTS_MAX};
 
-/// The addresses of etcd, and the user who speaks to it.
+/// The endpoints, key prefix, TLS settings and credentials for connecting to etcd.
+///
+/// # Examples
 ///
 /// ```
 /// use rm_net::etcd::EtcdConfig;
@@ -22,25 +24,32 @@ pub struct EtcdConfig {
     pub(super) user: Option<(String, String)>,
 }
 
-/// The certificates of connections to etcd. All files are PEM, and are read at each connection, so that renewed certificates are
-/// taken without a restart.
+/// The TLS settings for connections to etcd.
+///
+/// All files are in PEM format. They are read for each new connection, so renewed certificates take
+/// effect without a restart.
 #[derive(Clone, Debug, Default)]
-#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct EtcdTls {
-    /// The authority whose signature a server's certificate needs. There is no default: name it.
+    /// The CA certificate that is used to verify etcd's certificate. It is required and has no
+    /// default.
     pub ca: PathBuf,
-    /// This node's certificate and its key, where etcd asks for one.
+    /// This node's certificate and private key, if etcd requires a client certificate.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// The name that a server's certificate must have, where it is not the one in its endpoint.
+    /// The name to expect in etcd's certificate, if it differs from the endpoint's host name.
     pub server_name: Option<String>,
 }
 
 impl EtcdConfig {
-    /// The cluster called `cluster`, at these endpoints: host and port, separated by commas, with or without `http://` or
-    /// `https://`.
+    /// Creates the configuration for the cluster named `cluster`.
+    ///
+    /// `endpoints` is a comma-separated list of `host:port` pairs, each optionally prefixed with
+    /// `http://` or `https://`.
     ///
     /// # Errors
-    /// Where the name or an endpoint cannot be one.
+    ///
+    /// Fails if the cluster name or an endpoint is invalid, or if there are no endpoints or too
+    /// many.
     pub fn new(cluster: &str, endpoints: &str) -> Result<Self, CoordinatorError> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         if !(1..=CLUSTER_BYTES_MAX).contains(&cluster.len()) || !cluster.bytes().all(is_plain) {
@@ -77,22 +86,23 @@ impl EtcdConfig {
         })
     }
 
-    /// Under which keys the cluster is: `/rm/<cluster>/` where nothing else is said.
+    /// Returns the prefix of the cluster's keys. The default is `/rm/<cluster>/`.
     #[must_use]
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// The addresses of etcd, as configured.
+    /// Returns the etcd endpoints as they were configured.
     #[must_use]
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints
     }
 
-    /// Under other keys. A slash is added at the end where there is none.
+    /// Sets the prefix of the cluster's keys. A trailing slash is added if it is missing.
     ///
     /// # Errors
-    /// Where it is empty, or longer than 255 bytes.
+    ///
+    /// Fails if the prefix is empty, consists only of slashes, or is longer than 255 bytes.
     pub fn with_prefix(mut self, prefix: &str) -> Result<Self, CoordinatorError> {
         let trimmed = prefix.trim_end_matches('/');
         if trimmed.is_empty() || prefix.len() > 255 {
@@ -103,10 +113,11 @@ impl EtcdConfig {
         Ok(self)
     }
 
-    /// Over TLS.
+    /// Enables TLS.
     ///
     /// # Errors
-    /// Where an endpoint says `http://`.
+    ///
+    /// Fails if an endpoint starts with `http://`.
     pub fn with_tls(mut self, tls: EtcdTls) -> Result<Self, CoordinatorError> {
         let mut plain = self.endpoints.iter().filter(|it| it.starts_with("http://"));
         if let Some(endpoint) = plain.next() {
@@ -117,17 +128,18 @@ impl EtcdConfig {
         Ok(self)
     }
 
-    /// As that user of etcd.
+    /// Sets the user name and password for authenticating to etcd.
     #[must_use]
     pub fn with_user(mut self, name: &str, password: &str) -> Self {
         self.user = Some((name.into(), password.into()));
         self
     }
 
-    /// The address of an endpoint, with its scheme.
+    /// Returns the URL of an endpoint, including the scheme.
     ///
     /// # Errors
-    /// Where it asks for TLS, and no certificate authority is configured.
+    ///
+    /// Fails if the endpoint starts with `https://` and no CA certificate is configured.
     pub(super) fn url(&self, endpoint: &str) -> Result<String, CoordinatorError> {
         match &self.tls {
             None if endpoint.starts_with("https://") => Err(CoordinatorError::NoAuthority {
@@ -141,7 +153,7 @@ impl EtcdConfig {
 }
 
 impl fmt::Debug for EtcdConfig {
-    /// Without the password.
+    /// Formats the configuration without the password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EtcdConfig")
             .field("endpoints", &self.endpoints)
@@ -194,7 +206,7 @@ mod tests {
     #[test]
     fn tls_is_all_or_nothing() {
         let config = EtcdConfig::new("c", "https://a:1").expect("good");
-        assert!(config.url("https://a:1").is_err(), "without an authority");
+        assert!(config.url("https://a:1").is_err(), "no CA is configured");
         let config = config.with_tls(EtcdTls::default()).expect("good");
         assert_eq!(config.url("a:1").expect("good"), "https://a:1");
         let plain = EtcdConfig::new("c", "http://a:1").expect("good");

@@ -1,15 +1,20 @@
-//! The driver of coordination: it brings the pure machine what happens at etcd, and does there what the machine says.
+//! The driver of the coordination state machine. It passes etcd events to the state machine and
+//! executes the machine's commands against etcd.
 //!
-//! One task, and one *session* with one endpoint at a time: connect, read everything, watch from there on. Any
-//! failure ends the session, and the next endpoint is tried. So there is one way to recover from whatever happened.
+//! The driver is a single task that has one *session* with one endpoint at a time. A session
+//! connects, reads all keys, and then watches for changes from that revision. Any failure ends the
+//! session, and the driver tries the next endpoint, so all failures share one recovery path.
 //!
 //! # Invariants
 //!
-//! * Each command of the machine is answered: by etcd, or as unknown when its session ends.
-//! * The machine is told of a session only when the watch stands, and of its end before the next one begins.
-//! * Time is read from the [`BootClock`], after what is handed in has arrived, and before what is asked is sent.
+//! * Every command from the state machine gets a result. It is either etcd's response, or "unknown"
+//!   if the session ends first.
+//! * The state machine is notified of a session only after the watch is established, and of the
+//!   session's end before the next session begins.
+//! * The [`BootClock`] is read after an input has arrived and before a request is sent.
 //!
-//! Its end: when the handle is dropped, or the node has left, or can be no member ([`State::problem`] says why).
+//! The driver stops when the handle is dropped, when the node has left the cluster, or when the
+//! node is permanently refused membership. In the last case, [`State::problem`] has the reason.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -36,43 +41,47 @@ use self::session::{EtcdSession, OpenedSession, open};
 
 const LOG_TARGET: &str = "rm_net::etcd::driver";
 
-/// Requests of the node's that wait for the driver.
+/// Maximum number of requests from the node that can be queued for the driver.
 const REQUESTS_MAX: usize = 16;
-/// The longest that anything at etcd may take.
+/// Upper bound on the timeout for etcd requests.
 const PATIENCE_MAX: Duration = Duration::from_secs(5);
-/// The longest pause between two rounds over the endpoints.
+/// Maximum pause between two rounds of connection attempts over all endpoints.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The shortest lease of etcd's under which records are cleaned up.
+/// Minimum TTL of the etcd lease that cleans up abandoned records.
 const CLEAN_UP_MIN: Duration = Duration::from_secs(60);
 
 /// The record with which a node registers.
 #[derive(Clone, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct NodeRecord {
-    /// Its configured name.
+    /// The node's configured name.
     pub name: Vec<u8>,
-    /// The address at which others reach it.
+    /// The address at which other nodes reach this node.
     pub address: String,
-    /// Its share of the resources, beside the others'.
+    /// The node's share of the resources, relative to the weights of the other members.
     pub weight: u32,
-    /// The lease it is configured with.
+    /// The node's configured lease.
     pub lease: LeaseTerms,
 }
 
-/// A node's membership by way of etcd.
+/// The entry point for managing a node's cluster membership through etcd.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct EtcdCoordinator;
 
 impl EtcdCoordinator {
-    /// Starts to register the node, and to keep it a member for as long as the handle lives. It does not wait for etcd: the
-    /// state says how far it is.
+    /// Starts registering the node, and maintains its membership for as long as the handle exists.
+    ///
+    /// This function does not wait for etcd. Use the returned receiver to follow the progress.
     ///
     /// # Errors
-    /// Where the node cannot be registered like that.
+    ///
+    /// Fails if `node` is invalid, for example if its lease is not a whole number of milliseconds,
+    /// or if the operating system provides no random numbers.
     ///
     /// # Panics
-    /// Outside of a tokio runtime.
+    ///
+    /// Panics if called outside a tokio runtime.
     pub fn start(
         config: EtcdConfig,
         node: NodeRecord,
@@ -99,7 +108,7 @@ impl EtcdCoordinator {
         let clock = BootClock::new();
         let run = getrandom::u64().map_err(|error| CoordinatorError::Unreachable {
             endpoint: "this machine".into(),
-            what: format!("it gives no random numbers: {error}"),
+            what: format!("cannot get random numbers: {error}"),
         })?;
         let mut machine = Coordination::new(clock.now(), &node.name, run, record)?
             .above_epoch(dir.map_or(0, |dir| dir.standalone_epoch));
@@ -139,19 +148,24 @@ impl EtcdCoordinator {
     }
 }
 
-/// The outcome of a departure.
+/// The outcome of leaving the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "there is no third")]
+#[expect(clippy::exhaustive_enums, reason = "there are only two outcomes")]
 pub enum Departure {
-    /// No view has this node any more.
+    /// The node has been removed from the view.
     Told,
-    /// Nobody could be told: the others find out by its silence.
+    /// The departure was not confirmed. The other members will detect it when the node's heartbeats
+    /// stop.
     Untold,
 }
 
-/// A node's say in its membership. When the last clone is dropped, heartbeats end, and the others find out by the silence.
+/// A handle for controlling a node's membership.
 ///
-/// All its futures may be dropped at any time: what was asked is asked then, or not.
+/// When the last clone is dropped, the node stops sending heartbeats, and the other members
+/// eventually remove it.
+///
+/// Any future returned by this handle may be dropped at any time. The request may or may not have
+/// been submitted by then.
 #[derive(Clone, Debug)]
 pub struct EtcdHandle {
     requests: mpsc::Sender<DriverRequest>,
@@ -160,12 +174,16 @@ pub struct EtcdHandle {
 }
 
 impl EtcdHandle {
-    /// Go, in good order: stay a member, but be the root of nothing. The view says when.
+    /// Starts a drain. The node remains a member, but stops being the root of any resource. The
+    /// view shows when this has taken effect.
     pub async fn drain(&self) {
         self.ask(DriverRequest::Drain).await;
     }
 
-    /// Go now. Membership is given up before anybody is told. It waits until no view has this node, for up to `M`.
+    /// Leaves the cluster immediately.
+    ///
+    /// The node gives up its membership before it notifies etcd. The call then waits until the node
+    /// has been removed from the view, for at most the membership lease (`M`).
     pub async fn leave(&self) -> Departure {
         self.ask(DriverRequest::Leave).await;
         let mut states = self.states.clone();
@@ -176,20 +194,23 @@ impl EtcdHandle {
         }
     }
 
-    /// Have a new epoch with the same members: for numbers that run out.
+    /// Requests a new epoch with the same members. Use this when the numbers available in the
+    /// current epoch are running out.
     pub async fn new_epoch(&self) {
         self.ask(DriverRequest::NewEpoch).await;
     }
 
-    /// The process behind that registration is dead, by proof such as the exclusive lock of its data directory.
+    /// Reports that the process with the registration `reg` has ended. The caller must have proof,
+    /// such as the exclusive lock on that process's data directory.
     pub async fn proof_of_death(&self, reg: u64) {
         self.ask(DriverRequest::Dead(reg)).await;
     }
 
-    /// Bid for resources with that weight from now on.
+    /// Sets the node's weight, which determines its share of the resources.
     ///
     /// # Errors
-    /// Where it is out of bounds.
+    ///
+    /// Fails if the weight is out of range.
     pub async fn set_weight(&self, weight: u32) -> Result<(), CoordinatorError> {
         if !(1..=rm_core::view::WEIGHT_MAX).contains(&weight) {
             return Err(rm_core::coordination::BadRecord::Weight(weight).into());
@@ -199,7 +220,7 @@ impl EtcdHandle {
     }
 
     async fn ask(&self, ask: DriverRequest) {
-        // A driver that has ended has nothing to do any more.
+        // If the driver has stopped, the request no longer matters.
         let _ = self.requests.send(ask).await;
     }
 }
@@ -213,7 +234,7 @@ enum DriverRequest {
     Weight(u32),
 }
 
-/// The request that an answer belongs to.
+/// Identifies the request that a response belongs to.
 #[derive(Clone, Copy, Debug)]
 enum RequestTag {
     Register,
@@ -221,7 +242,7 @@ enum RequestTag {
     Propose,
 }
 
-/// The machine, and who is told of it.
+/// The coordination state machine and the channel that publishes its state.
 struct Core {
     clock: BootClock,
     machine: Coordination,
@@ -240,7 +261,7 @@ impl Core {
             DriverRequest::Drain => self.machine.drain(now),
             DriverRequest::Leave => self.machine.leave(now),
             DriverRequest::NewEpoch => self.machine.request_epoch(now),
-            // It was checked.
+            // `EtcdHandle::set_weight` has already validated the weight.
             DriverRequest::Weight(weight) => drop(self.machine.set_weight(now, weight)),
         }
         self.publish();
@@ -264,7 +285,8 @@ impl Core {
         self.publish();
     }
 
-    /// Returns whether it is the member that does what one of them has to do.
+    /// Returns `true` if this node is the first member in the view. That member performs the tasks
+    /// that only one member needs to perform.
     fn is_first(&self) -> bool {
         let view = self.machine.view();
         let first = view.and_then(|view| view.members().first());
@@ -294,7 +316,7 @@ impl Core {
             if let Some(why) = problem.as_ref().filter(|_| is_refused(&problem))
                 && !is_refused(&state.problem)
             {
-                tracing::error!(target: LOG_TARGET, %why, "no member of the cluster");
+                tracing::error!(target: LOG_TARGET, %why, "not a member of the cluster");
             }
             let text = |problem: &Option<Arc<CoordinatorError>>| {
                 problem.as_ref().map(|problem| problem.to_string())
@@ -332,9 +354,9 @@ struct EtcdDriver {
     client: EtcdClient,
     inbox: mpsc::Receiver<DriverRequest>,
     pause_max: Duration,
-    /// After this etcd deletes the record of a node that is gone.
+    /// The TTL after which etcd deletes the record of a node that has stopped renewing it.
     clean_up: Duration,
-    /// etcd's lease on the record.
+    /// The ID of the etcd lease to which this node's record is attached.
     lease: Option<i64>,
 }
 
@@ -355,7 +377,7 @@ impl EtcdDriver {
                         self.end(&connection).await;
                         break;
                     };
-                    // One that ends at once is no better than none.
+                    // Reset the backoff only after a session that lasted for a while.
                     if began.elapsed() > 2 * self.pause_max {
                         failures = 0;
                     }
@@ -377,7 +399,8 @@ impl EtcdDriver {
         self.core.publish();
     }
 
-    /// The time to wait after so many failures: not at all in the first round over the endpoints, then longer and longer.
+    /// Returns the delay after `failures` consecutive failures. There is no delay during the first
+    /// round over the endpoints. After that, the delay grows exponentially.
     fn pause(&self, failures: u32) -> Duration {
         let rounds = failures / self.client.count();
         if rounds == 0 {
@@ -387,7 +410,8 @@ impl EtcdDriver {
         pause.min(self.pause_max)
     }
 
-    /// One session. It ends well when there is nothing more to do, else with what failed.
+    /// Runs one session. Returns `Ok` when the driver has no more work, or the error that ended the
+    /// session.
     async fn serve(&mut self, opened: OpenedSession) -> Result<(), CoordinatorError> {
         let now = self.core.clock.now();
         self.core.machine.on_connected(now);
@@ -410,7 +434,7 @@ impl EtcdDriver {
                 self.clean_up / 3,
             )
             .await;
-        // What is under way may be done or not.
+        // Transactions that are still in flight may or may not have been executed.
         for ticket in session.tickets.into_values() {
             self.core.on_answer(ticket, Answer::Unknown);
         }
@@ -420,17 +444,20 @@ impl EtcdDriver {
         outcome
     }
 
-    /// The node is no member any more, or never will be: nothing of it stays at etcd.
+    /// Revokes the etcd lease, which deletes this node's record. Called when the node has left the
+    /// cluster or can never join it.
     async fn end(&mut self, connection: &EtcdConnection) {
         if let Some(lease) = self.lease.take()
             && let Err(error) = connection.revoke(lease).await
         {
-            tracing::info!(target: LOG_TARGET, %error, "etcd will delete the record of this node by itself");
+            tracing::info!(target: LOG_TARGET, %error, "cannot revoke the etcd lease: etcd will delete this node's record when the \
+             lease expires");
         }
     }
 }
 
-/// Does what the node asks for while something else is under way. `None`: the handle is gone.
+/// Handles the node's requests while waiting for `work`. Returns `None` if all handles have been
+/// dropped.
 async fn attend<T>(
     core: &mut Core,
     inbox: &mut mpsc::Receiver<DriverRequest>,

@@ -1,4 +1,4 @@
-//! The health of etcd, for people: versions, leaders, alarms.
+//! Diagnostic health checks of etcd, which cover versions, leadership and alarms.
 
 use std::time::{Duration, Instant};
 
@@ -9,33 +9,34 @@ use super::generated::StatusResponse;
 use crate::address::is_loopback;
 use crate::error::etcd::CoordinatorError;
 
-/// The versions without any fault that is known.
+/// The earliest versions that have none of the known bugs.
 const MENDED: &str = "3.5.28, 3.6.9";
-/// How long one endpoint may take.
+/// The timeout for connecting to an endpoint and for each request to it.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Bytes that its database may have where nobody said otherwise. Versions before 3.6 do not tell.
+/// etcd's default database quota in bytes. Versions before 3.6 do not report their quota.
 const QUOTA_DEFAULT: i64 = 2 << 30;
-/// An answer that takes longer is worth a word: a heartbeat is due every second.
+/// A slower response causes a warning, because a heartbeat is due every second.
 const SLOW: Duration = Duration::from_millis(250);
 
-/// The health of one endpoint, as it tells it itself.
+/// The health of one etcd endpoint, as reported by that endpoint.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct EndpointHealth {
     /// The address of the endpoint.
     pub endpoint: String,
-    /// Its version, such as `3.5.30`; empty where it is told to root alone.
+    /// The etcd version, such as `3.5.30`. Empty if etcd reports it only to the root user.
     pub version: String,
     /// The time that it took to read the cluster's keys.
     pub latency: Duration,
-    /// The things that somebody should look at, in sentences.
+    /// Human-readable descriptions of problems that an operator should investigate.
     pub warnings: Vec<String>,
 }
 
 impl EtcdCoordinator {
-    /// Asks each endpoint how it is, one after the other, and reads the cluster's keys from it. It changes nothing.
+    /// Queries the status of each endpoint in turn, and reads the cluster's keys from it. Does not
+    /// modify anything.
     ///
-    /// It can be dropped at any time.
+    /// This function is cancel safe.
     pub async fn check(
         config: &EtcdConfig,
     ) -> Vec<(String, Result<EndpointHealth, CoordinatorError>)> {
@@ -53,7 +54,8 @@ async fn check_one(
 ) -> Result<EndpointHealth, CoordinatorError> {
     let connection = EtcdConnection::open(config, endpoint, PATIENCE).await?;
     let status = match connection.status().await {
-        // Since 3.6 only root is told. Locks need no more than the cluster's keys.
+        // Since etcd 3.6, only the root user may query the status. Locking needs access only to the
+        // cluster's keys.
         Err(CoordinatorError::Permission { .. }) => None,
         status => Some(status?),
     };
@@ -63,7 +65,7 @@ async fn check_one(
     let mut warnings = status.as_ref().map_or_else(Vec::new, of_status);
     if latency > SLOW {
         warnings.push(format!(
-            "it took {latency:?} to read the cluster's keys: are its disks busy?"
+            "reading the cluster's keys took {latency:?}: check whether etcd's disks are overloaded"
         ));
     }
     warnings.extend(of_way(config, endpoint));
@@ -75,21 +77,22 @@ async fn check_one(
     })
 }
 
-/// Returns what is to be said against the way to an endpoint: within this machine, nothing.
+/// Returns a warning if the connection is unencrypted and the endpoint is not a loopback address.
 fn of_way(config: &EtcdConfig, endpoint: &str) -> Option<String> {
     let address = endpoint.strip_prefix("http://").unwrap_or(endpoint);
     let is_open = config.tls.is_none() && !is_loopback(address);
     is_open.then(|| "the connection is not encrypted: use --etcd-ca".into())
 }
 
-/// Returns what an endpoint's own words tell against it.
+/// Returns warnings about the status that an endpoint reported.
 fn of_status(status: &StatusResponse) -> Vec<String> {
     let mut warnings = of_version(&status.version);
     if status.leader == 0 {
-        warnings.push("it has no leader: most of its servers are down or cut off".into());
+        warnings
+            .push("etcd has no leader: a majority of its servers are down or unreachable".into());
     }
     let errors = status.errors.iter();
-    warnings.extend(errors.map(|error| format!("it says: {error}")));
+    warnings.extend(errors.map(|error| format!("etcd reports: {error}")));
     let quota = match status.db_size_quota {
         0 => QUOTA_DEFAULT,
         quota => quota,
@@ -97,29 +100,31 @@ fn of_status(status: &StatusResponse) -> Vec<String> {
     if status.db_size / 8 >= quota / 10 {
         let percent = 100 * status.db_size / quota;
         warnings.push(format!(
-            "its database has {percent} % of its quota, and at 100 % nobody stays a member: start it with \
-             --auto-compaction-retention=1h, and run 'etcdctl compact' and 'etcdctl defrag' now"
+            "etcd's database uses {percent} % of its quota, and at 100 % all servers lose \
+             their membership: start etcd with --auto-compaction-retention=1h, and run \
+             'etcdctl compact' and 'etcdctl defrag' now"
         ));
     }
     warnings
 }
 
-/// Returns what is known against a version. None of it touches the safety of locks.
+/// Returns warnings about known bugs in an etcd version. Only the loss of writes in versions 3.5.0
+/// to 3.5.2 affects the safety of locks.
 fn of_version(text: &str) -> Vec<String> {
     let mut numbers = text.split(['.', '-']).map(str::parse::<u32>);
     let (Some(Ok(major)), Some(Ok(minor)), Some(Ok(patch))) =
         (numbers.next(), numbers.next(), numbers.next())
     else {
-        return vec![format!("its version '{text}' cannot be read")];
+        return vec![format!("cannot parse the etcd version '{text}'")];
     };
     let version = (major, minor, patch);
     let mut warnings = Vec::new();
     if version < (3, 5, 0) {
         warnings.push(format!(
-            "version {text} is mended no more: use {MENDED} or later"
+            "version {text} is no longer maintained: use {MENDED} or later"
         ));
     }
-    // A fault ends in each line of versions with another one.
+    // Each release series fixed a bug in a different patch version.
     let is_mended = |ends: &[(u32, u32, u32)]| {
         let of_line = ends.iter().find(|end| (end.0, end.1) == (major, minor));
         match of_line {
@@ -139,7 +144,8 @@ fn of_version(text: &str) -> Vec<String> {
     }
     if ((3, 5, 0)..(3, 5, 3)).contains(&version) {
         warnings.push(format!(
-            "version {text} may lose writes when it is killed, and then nothing is safe: use {MENDED} or later"
+            "version {text} may lose writes when it is killed, which breaks all safety \
+             guarantees: use {MENDED} or later"
         ));
     }
     warnings
@@ -150,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_with_known_faults_are_named() {
+    fn versions_with_known_bugs_cause_warnings() {
         for (version, count) in [
             ("3.3.27", 3),
             ("3.4.23", 3),
@@ -169,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_text_is_warned_of_where_it_leaves_the_machine() {
+    fn unencrypted_remote_endpoint_causes_a_warning() {
         let warnings = |endpoint| {
             let config = EtcdConfig::new("c", endpoint).expect("good");
             of_way(&config, endpoint)
@@ -181,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guide_asks_for_the_versions_that_are_mended() {
+    fn operations_guide_recommends_the_fixed_versions() {
         let guide = include_str!("../../../../docs/OPERATIONS.md");
         let wanted = format!("{} and later", MENDED.replace(", ", " or "));
         assert!(
@@ -191,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_that_fills_up_is_told_before_it_is_full() {
+    fn nearly_full_database_causes_a_warning() {
         let with = |db_size, db_size_quota| {
             let status = StatusResponse {
                 version: "3.6.9".into(),

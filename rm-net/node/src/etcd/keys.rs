@@ -1,32 +1,33 @@
-//! The keys of one cluster at etcd.
+//! The layout of one cluster's keys in etcd.
 //!
-//! All are below one prefix that ends in `/`, so clusters whose names begin alike do not see each other. A node's
-//! name may have any bytes; in a key, all but letters, digits, `.`, `_` and `-` are written as `%XX`.
+//! All keys share a prefix that ends in `/`, so the key ranges of clusters with similar names do
+//! not overlap. A node name may contain any bytes. In a key, every byte other than a letter, a
+//! digit, `.`, `_` or `-` is escaped as `%XX`.
 
 use rm_core::coordination::{Key, RecordKey};
 
-/// The place of a cluster's keys.
+/// The mapping between a cluster's keys and etcd keys.
 #[derive(Clone, Debug)]
 pub(super) struct KeyLayout {
     prefix: String,
 }
 
 impl KeyLayout {
-    /// Below `prefix`, which ends in `/`.
+    /// Creates the layout for `prefix`, which must end in `/`.
     pub(super) const fn new(prefix: String) -> Self {
         Self { prefix }
     }
 
-    /// The prefix of all of them.
+    /// Returns the start of the cluster's key range, which is the prefix.
     pub(super) fn begin(&self) -> Vec<u8> {
         self.prefix.clone().into_bytes()
     }
 
-    /// The first key behind them.
+    /// Returns the exclusive end of the cluster's key range.
     pub(super) fn end(&self) -> Vec<u8> {
         let mut end = self.begin();
         if let Some(last) = end.last_mut() {
-            // It is a slash.
+            // The last byte is a slash, so this cannot overflow.
             *last += 1;
         }
         end
@@ -45,7 +46,7 @@ impl KeyLayout {
         }
     }
 
-    /// The meaning of a key. `None`: nothing to us.
+    /// Parses an etcd key. Returns `None` if it is not one of this cluster's keys.
     pub(super) fn parse(&self, key: &[u8]) -> Option<Key> {
         let key = str::from_utf8(key).ok()?;
         let rest = key.strip_prefix(&self.prefix)?;
@@ -59,12 +60,12 @@ impl KeyLayout {
             run: u64::from_str_radix(run, 16).ok()?,
             attempt: attempt.parse().ok()?,
         });
-        // Only what would be written the same way: one key has one text.
+        // Accept only the canonical spelling, so that each key has exactly one text form.
         (self.text(&parsed) == key).then_some(parsed)
     }
 }
 
-/// A name as text that can stand in a key.
+/// Escapes a node name for use in a key.
 pub(super) fn escape(name: &[u8]) -> String {
     let mut text = String::with_capacity(name.len());
     for &byte in name {
@@ -77,7 +78,7 @@ pub(super) fn escape(name: &[u8]) -> String {
     text
 }
 
-/// The name that was written as `text`.
+/// Decodes a name that was escaped with [`escape`].
 pub(super) fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut name = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();
@@ -88,7 +89,9 @@ pub(super) fn unescape(text: &str) -> Result<Vec<u8>, String> {
         }
         let digit = |byte: Option<u8>| byte.and_then(|it| char::from(it).to_digit(16));
         let (Some(high), Some(low)) = (digit(bytes.next()), digit(bytes.next())) else {
-            return Err(format!("the name '{text}' is not written as names are"));
+            return Err(format!(
+                "the name '{text}' contains an invalid escape sequence"
+            ));
         };
         name.push(u8::try_from(high * 16 + low).expect("two hexadecimal digits"));
     }
@@ -100,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_read_as_it_was_written() {
+    fn keys_round_trip() {
         let keys = KeyLayout::new("/rm/c/".into());
         for name in [&b"a"[..], b"a/b", b"%", b"\x00\xff", "ä".as_bytes()] {
             let key = Key::Record(RecordKey {
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_mean_nothing() {
+    fn unrelated_keys_are_ignored() {
         let keys = KeyLayout::new("/rm/c/".into());
         for key in [
             "/rm/cc/view",
@@ -130,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_has_this_cluster_alone() {
+    fn key_range_contains_only_this_cluster() {
         let keys = KeyLayout::new("/rm/c/".into());
         let (begin, end) = (keys.begin(), keys.end());
         let inside = |key: &str| (begin.as_slice()..end.as_slice()).contains(&key.as_bytes());

@@ -1,10 +1,13 @@
-//! The mirror of what stands at etcd, as far as is known here: read once, then kept up by the watch.
+//! A local copy of the cluster's keys in etcd. It is read once and then kept up to date by the
+//! watch.
 //!
 //! # Invariants
 //!
-//! * The mirror is the state of one revision: an answer of the watch has all events of a revision, or none.
-//! * A record that cannot be read is left out, with a warning: one damaged record must not keep others from their work. A
-//!   view that cannot be read is an error: without it nothing can be decided.
+//! * The mirror always reflects a single revision, because a watch response contains either all
+//!   events of a revision or none.
+//! * A record that cannot be parsed is skipped with a warning, so that one damaged record does not
+//!   block the other members.
+//! * A view that cannot be parsed is an error, because every decision depends on the view.
 
 use rm_core::coordination::{Key, Snapshot, Stored};
 
@@ -23,7 +26,7 @@ pub(super) struct Mirror {
 }
 
 impl Mirror {
-    /// All that was read.
+    /// Creates a mirror from the result of reading all keys.
     pub(super) fn read(keys: KeyLayout, read: &RangeResponse) -> Result<Self, CoordinatorError> {
         let revision = read.header.as_ref().map_or(0, |header| header.revision);
         let mut mirror = Self {
@@ -43,7 +46,8 @@ impl Mirror {
         &self.snapshot
     }
 
-    /// Takes in what the watch says, revision by revision: one answer may have several views.
+    /// Applies a watch response and calls `on_revision` after each revision, because one response
+    /// may contain several views.
     pub(super) fn apply(
         &mut self,
         news: &WatchResponse,
@@ -98,7 +102,7 @@ impl Mirror {
                         target: LOG_TARGET,
                         key,
                         what,
-                        "a record at etcd is damaged: it counts as absent"
+                        "ignoring a damaged record in etcd"
                     );
                 }
             },
@@ -118,7 +122,7 @@ impl Mirror {
     }
 }
 
-/// A revision. etcd's are never negative.
+/// Converts an etcd revision, which is never negative.
 fn number(revision: i64) -> u64 {
     u64::try_from(revision).unwrap_or(0)
 }

@@ -1,50 +1,64 @@
-//! Coordinators, which keep the list of a cluster's members.
+//! Cluster coordinators, which store the list of a cluster's members.
 //!
-//! * *standalone*: nobody. One server is the only member of its view; its epoch is on its disk. See
-//!   [`State::standalone`].
-//! * *etcd*: [`EtcdCoordinator`] runs the pure machine [`rm_core::coordination`] against an etcd cluster. What the machine
-//!   decides is decided there; this module carries its transactions, brings it what stands at etcd, and keeps the time.
+//! * *Standalone*: there is no coordinator. The server is the only member of its view and stores
+//!   its epoch on disk. See [`State::standalone`].
+//! * *etcd*: [`EtcdCoordinator`] runs the [`rm_core::coordination`] state machine against an etcd
+//!   cluster. The state machine makes all decisions and performs no I/O. This module executes its
+//!   etcd transactions, and supplies it with the stored data and the current time.
 //!
 //! # For operators
 //!
-//! All of a cluster stands under one prefix, `/rm/<cluster>/` unless another is configured:
+//! All keys of a cluster share one prefix, which is `/rm/<cluster>/` by default:
 //!
-//! | key | value |
+//! | Key | Value |
 //! |---|---|
-//! | `view` | the members of the present epoch, and the cluster's lease |
-//! | `members/<node>/<run>-<attempt>` | one registration: written by its node every quarter of a member's lease |
+//! | `view` | the members in the current epoch, and the cluster's lease |
+//! | `members/<node>/<run>-<attempt>` | one registration, rewritten by its node every `M / 4` |
 //!
-//! Values are JSON objects ([`value`]); `etcdctl get --prefix /rm/` shows all. Nothing else is stored, so
-//! there is nothing to back up. Load: one write per node each quarter of `M` (1 s by default), sent on to every other node by its watch;
-//! no request depends on how many locks are in use.
+//! `M` is the length of the membership lease. Values are JSON objects (see [`value`]), and
+//! `etcdctl get --prefix /rm/` shows all of them. Nothing else is stored, so no backup is needed.
 //!
-//! A user needs read and write permission for the prefix, and no other. The cluster's lease is fixed by the first view.
-//! To change it, stop all nodes, delete the prefix, and start them again. Nodes that remember the
-//! earlier cluster wait out its leases, as they do when etcd was emptied or restored from a backup.
+//! The load on etcd is one write per node every `M / 4` (1 s by default), which the watches deliver
+//! to every other node. It does not depend on the number of locks in use.
 //!
-//! etcd's leases are used to clean up records of nodes that never come back (after 60 s, or `4 M` if that is longer). No
-//! decision rests on them, nor on any clock of etcd's machines: servers before 3.5.13 may revoke a lease
-//! that was renewed, and servers before 3.5.23 and 3.6.5 may confirm the renewal of one that was revoked.
+//! The etcd user needs only read and write permission for the prefix. The cluster's lease is fixed
+//! by the first view. To change it, stop all nodes, delete the prefix, and start the nodes again.
+//! Nodes that remember the earlier cluster wait for its leases to expire, as they do after etcd was
+//! emptied or restored from a backup.
+//!
+//! etcd leases are used only to clean up the records of nodes that never return (after 60 s, or
+//! `4 M` if that is longer). No decision depends on these leases or on the clocks of etcd's
+//! machines. The reason is that etcd before 3.5.13 may revoke a lease that was renewed, and etcd
+//! before 3.5.23 and 3.6.5 may confirm the renewal of a lease that was revoked.
 //! [`EtcdCoordinator::check`] reports such versions.
 //!
 //! # Why gRPC
 //!
-//! etcd is spoken to in its own protocol, by `tonic` with `rustls` and `ring`. The other way is its JSON gateway. It would save
-//! the HTTP/2 stack, but it is a client of the same gRPC server: a second hop that reports errors of a watch inside a stream of
-//! HTTP chunks, has no keep-alive within a connection (a dead peer is noticed when the system gives up), cannot send
-//! `hasleader` (a watch at a server that lost its cluster stays silent), and is not there with every way to configure
-//! client certificates and authentication. A watch has to be sturdy; so it is gRPC. The `etcd-client` crate
-//! would do, but needs `protoc` to build: the few messages in `proto/etcd.proto` are compiled by `cargo xtask proto`.
+//! This module uses etcd's native gRPC protocol, through `tonic` with `rustls` and `ring`. etcd's
+//! JSON gateway would avoid the HTTP/2 stack, but it is an extra hop in front of the same gRPC
+//! server, and it makes watches less reliable:
 //!
-//! # What happens when
+//! * It reports watch errors inside a stream of HTTP chunks.
+//! * It has no keep-alive within a connection, so a dead peer is detected only when the operating
+//!   system times out.
+//! * It cannot send the `hasleader` header, so a watch hangs if its server has lost the leader.
+//! * It is not available with every configuration of client certificates and authentication.
 //!
-//! * *An endpoint fails or does not answer in time*: the next one of the list is tried, at once; after a whole round
-//!   without success, later and later, up to a quarter of `M`, at most 1 s.
-//! * *A watch ends, for whatever reason, compaction included*: all is read again, and watched from that revision on. That is
-//!   at most 65 keys. So nothing is missed, and there is no history to resume.
-//! * *A watch stays silent*: this node's own heartbeats must come back by it. If one does not, the connection is given up.
-//! * *A token expires*: a new one is fetched, and the request sent again.
-//! * *etcd's own lease of the records is gone*: another is made, and the next heartbeat hangs the record on it.
+//! The `etcd-client` crate would work, but it needs `protoc` to build. Instead, `cargo xtask proto`
+//! compiles the few messages in `proto/etcd.proto`.
+//!
+//! # Failure handling
+//!
+//! * *An endpoint fails or times out.* The next endpoint in the list is tried immediately. After a
+//!   whole round without success, the delay grows up to `M / 4` or 1 s, whichever is shorter.
+//! * *A watch ends for any reason, including compaction.* All keys (at most 65) are read again, and
+//!   a new watch starts from that revision. The current state is therefore never missed, and no
+//!   history has to be replayed.
+//! * *A watch stalls.* The watch must deliver this node's own heartbeats. If one does not arrive,
+//!   the connection is closed.
+//! * *An auth token expires.* A new token is fetched, and the request is sent again.
+//! * *The etcd lease of the node's record expires.* A new lease is created, and the next heartbeat
+//!   attaches the record to it.
 
 mod client;
 mod compaction;
@@ -57,7 +71,7 @@ mod driver;
     missing_docs,
     unreachable_pub,
     unused_qualifications,
-    reason = "made by a program"
+    reason = "generated code"
 )]
 mod generated;
 mod health;

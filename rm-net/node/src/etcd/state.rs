@@ -1,4 +1,4 @@
-//! The state that a coordinator tells its node.
+//! The membership state that a cluster coordinator publishes to its node.
 
 use std::sync::Arc;
 
@@ -8,35 +8,41 @@ use rm_core::view::View;
 
 use super::CoordinatorError;
 
-/// The standing of a node in its cluster, as of now.
+/// The current membership state of a node.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct State {
-    /// The view of the largest epoch that was seen.
+    /// The view with the highest epoch seen so far.
     pub view: Option<Arc<View>>,
     /// The facts about `view` that a member records in its data directory.
     pub seen: Option<SeenView>,
-    /// The first view of the cluster, if this node saw it. A member that adopts it knows that nothing was lent before.
+    /// The first view of the cluster, if this node saw it. A member that adopts it knows that
+    /// nothing was lent before.
     pub founding: Option<Arc<View>>,
-    /// The time until which this node's membership is good, by the [`BootClock`](crate::sys::clock::BootClock); the moment itself is
-    /// outside. Compare it before each use: nobody says when it has passed. `None`: it is no member.
+    /// The time until which this node's membership is valid (exclusive), according to the
+    /// [`BootClock`](crate::sys::clock::BootClock). `None` if the node is not a member.
+    ///
+    /// Check this time before each use, because there is no notification when it passes.
     pub good_until: Option<Time>,
     /// Whether the coordinator can be reached.
     pub connected: bool,
-    /// This node's registration. If it changes, books of the earlier one are void.
+    /// This node's registration. If it changes, the ledgers from the earlier registration are
+    /// invalid.
     pub reg: Option<u64>,
-    /// Whether it has left, for good.
+    /// Whether the node has left the cluster permanently.
     pub has_left: bool,
-    /// The registration of another member of this node's name, for whose end it waits.
+    /// The registration of another member with the same name. This node waits for that registration
+    /// to end.
     pub waits_for: Option<u64>,
-    /// The latest error, until it is mended.
+    /// The most recent error, until it is resolved.
     pub problem: Option<Arc<CoordinatorError>>,
     /// The address under which this node registers.
     pub(super) address: String,
 }
 
 impl State {
-    /// The state of a server without coordinator: it is the only member of `view`, for ever, and its registration is its epoch.
+    /// Returns the state of a standalone server. The server is permanently the only member of
+    /// `view`, and its registration is the view's epoch.
     #[must_use]
     pub fn standalone(view: View) -> Self {
         let reg = u64::from(view.epoch());
@@ -49,7 +55,7 @@ impl State {
         }
     }
 
-    /// Returns whether membership is good at `now`.
+    /// Returns `true` if the membership is valid at `now`.
     #[must_use]
     pub fn is_good(&self, now: Time) -> bool {
         self.good_until.is_some_and(|until| now < until)

@@ -1,6 +1,8 @@
-//! The state of etcd for operators: whether it can be reached, what went wrong, and what is known against it.
+//! Status reporting for operators, which covers etcd's reachability, the latest error and health
+//! warnings.
 //!
-//! Nothing is decided by it. Each endpoint is asked how it is once in [`CHECK_EVERY`], whatever it is used for.
+//! This information is only diagnostic. Every endpoint is checked once per [`CHECK_EVERY`], whether
+//! or not it is in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +19,14 @@ use crate::error::etcd::CoordinatorError;
 
 const LOG_TARGET: &str = "rm_net::etcd::status";
 
-/// How often each endpoint is asked for its version, and how long it takes to answer.
+/// The interval between checks of each endpoint's version and latency.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 
-/// Pause before the next check while an endpoint fails, so that its warning does not outlast it.
+/// The interval between checks while an endpoint is failing, so that its warning clears soon after
+/// it recovers.
 const RECHECK_AFTER: Duration = Duration::from_secs(5);
 
-/// Keeps operators informed until the node no longer follows its coordinator.
+/// Publishes etcd's status for operators until the coordination driver stops.
 pub(crate) async fn tell(
     config: EtcdConfig,
     mut states: watch::Receiver<State>,
@@ -48,7 +51,7 @@ pub(crate) async fn tell(
                 view.is_connected = state.connected;
                 let namesake = namesake(&state);
                 if let Some(why) = namesake.as_ref().filter(|why| **why != view.last_error) {
-                    tracing::warn!(target: LOG_TARGET, why, "no member yet");
+                    tracing::warn!(target: LOG_TARGET, why, "not a member yet");
                 }
                 let problem = state.problem.as_ref().map(ToString::to_string);
                 view.last_error = namesake.or(problem).unwrap_or_default();
@@ -66,7 +69,7 @@ pub(crate) async fn tell(
     }
 }
 
-/// The complaint that another member has this node's name, if one has: it cannot join beside that.
+/// Returns an error message if this node cannot join because another member has its name.
 fn namesake(state: &State) -> Option<String> {
     let reg = state.waits_for?;
     let members = state.view.as_ref()?.members();
@@ -79,8 +82,9 @@ fn namesake(state: &State) -> Option<String> {
         ));
     }
     Some(format!(
-        "the name '{name}' is taken by the member at {address}: if that is another server, give this one another --name; \
-         if it was this one before a restart, wait until its lease is over"
+        "the name '{name}' is taken by the member at {address}: if that is another server, \
+         give this one a different --name; if it was this server before a restart, wait \
+         until its lease expires"
     ))
 }
 
@@ -122,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_another_member_has_is_told_with_its_address() {
+    fn name_conflict_is_reported_with_the_other_address() {
         let member = Member {
             name: b"a".into(),
             reg: 7,
@@ -136,7 +140,7 @@ mod tests {
             waits_for,
             ..State::default()
         };
-        let told = namesake(&state(Some(7))).expect("it is taken");
+        let told = namesake(&state(Some(7))).expect("the name is taken");
         assert!(told.contains("'a' is taken by the member at 10.0.0.1:7600"));
         assert!(told.contains("--name"));
         assert_eq!(namesake(&state(None)), None);
@@ -146,7 +150,7 @@ mod tests {
             address,
             ..state(Some(7))
         };
-        let told = namesake(&restarted).expect("it must wait");
+        let told = namesake(&restarted).expect("the node must wait");
         assert!(told.contains("previous run") && !told.contains("--name"));
     }
 }

@@ -1,4 +1,4 @@
-//! The values that stand under the keys: JSON objects, for other tools to read too.
+//! The values stored in etcd. They are JSON objects, so that other tools can read them.
 //!
 //! ```text
 //! .../view                        {"format":1,"epoch":3620160,"founded":3620158,"lease_ms":15000,"members":[
@@ -6,11 +6,12 @@
 //! .../members/a/9f..3c-1          {"format":1,"address":"10.0.0.1:7600","weight":1,"lease_ms":15000,"state":"full"}
 //! ```
 //!
-//! * `format` is 1. A reader refuses a larger one, and ignores fields that it does not know.
-//! * `state` is `full`, `leaving`, or, in a record alone, `left`.
-//! * `name` is text as in the key: letters, digits, `.`, `_` and `-` as they are, other bytes as `%XX`.
+//! * `format` is 1. A reader rejects any other format, and ignores unknown fields.
+//! * `state` is `full` or `leaving`. In a record, it can also be `left`.
+//! * `name` is escaped as in keys. Letters, digits, `.`, `_` and `-` are unchanged, and other bytes
+//!   are written as `%XX`.
 //! * `reg` is the creation revision of the member's record.
-//! * `lease_ms` is the cluster's lease, in milliseconds of true time.
+//! * `lease_ms` is the cluster's lease in milliseconds of real time.
 //! * A view may have an `origin`, such as `{"run":81985,"epoch":3620158,"former_lease_ms":0}`. It
 //!   identifies the view that founded or reset the cluster ([`rm_core::view::Origin`]).
 
@@ -24,16 +25,17 @@ use serde::{Deserialize, Serialize};
 use super::keys::{escape, unescape};
 use crate::data_dir::OriginValue;
 
-/// The format that is written.
+/// The format version that this module writes.
 pub const FORMAT: u32 = 1;
-/// A longer value is taken for damaged: 64 members of the longest names and addresses have less.
+/// Maximum size of a value in bytes. A longer value is treated as damaged, because even a view of
+/// 64 members with the longest names and addresses is smaller.
 pub const VALUE_BYTES_MAX: usize = 128 * 1024;
 
 #[derive(Serialize, Deserialize)]
 struct ViewValue {
     format: u32,
     epoch: u32,
-    /// 0 where it is not known.
+    /// The epoch in which the cluster was founded, or 0 if it is unknown.
     #[serde(default)]
     founded: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,13 +70,13 @@ enum StateValue {
     Left,
 }
 
-/// The format alone, read first: a later one may have other fields.
+/// Only the `format` field. It is parsed first, because a later format may have different fields.
 #[derive(Deserialize)]
 struct Format {
     format: u32,
 }
 
-/// The value of a view.
+/// Encodes a view as JSON.
 #[must_use]
 pub fn of_view(view: &View) -> Vec<u8> {
     let members = view.members().iter().map(|member| MemberValue {
@@ -97,10 +99,11 @@ pub fn of_view(view: &View) -> Vec<u8> {
     })
 }
 
-/// The view of a value.
+/// Decodes a view from JSON.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+///
+/// Returns a human-readable description if the value is invalid.
 pub fn to_view(value: &[u8]) -> Result<View, String> {
     let value: ViewValue = from_json(value)?;
     let member = |member: MemberValue| {
@@ -124,7 +127,7 @@ pub fn to_view(value: &[u8]) -> Result<View, String> {
     Ok(view.founded_in(value.founded).with_origin(origin))
 }
 
-/// The value of a record.
+/// Encodes a member's record as JSON.
 #[must_use]
 pub fn of_record(record: &Record) -> Vec<u8> {
     to_json(&RecordValue {
@@ -140,10 +143,11 @@ pub fn of_record(record: &Record) -> Vec<u8> {
     })
 }
 
-/// The record of a value.
+/// Decodes a member's record from JSON.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+///
+/// Returns a human-readable description if the value is invalid.
 pub fn to_record(value: &[u8]) -> Result<Record, String> {
     let value: RecordValue = from_json(value)?;
     let lease = LeaseTerms::new(Duration::from_millis(value.lease_ms));
@@ -165,18 +169,18 @@ fn millis(lease: LeaseTerms) -> u64 {
 }
 
 fn to_json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("texts and numbers alone can be written")
+    serde_json::to_vec(value).expect("strings and numbers always serialize")
 }
 
 fn from_json<T: for<'de> Deserialize<'de>>(value: &[u8]) -> Result<T, String> {
     if value.len() > VALUE_BYTES_MAX {
-        return Err(format!("it has {} bytes", value.len()));
+        return Err(format!("it is too large ({} bytes)", value.len()));
     }
     let format: Format = serde_json::from_slice(value).map_err(|error| error.to_string())?;
     if format.format != FORMAT {
         let format = format.format;
         return Err(format!(
-            "its format is {format}, and this version knows {FORMAT} only"
+            "its format is {format}, but this version supports only format {FORMAT}"
         ));
     }
     serde_json::from_slice(value).map_err(|error| error.to_string())
@@ -203,12 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn a_view_is_read_as_it_was_written() {
+    fn view_round_trips() {
         assert_eq!(to_view(&of_view(&view())), Ok(view()));
     }
 
     #[test]
-    fn a_record_is_read_as_it_was_written() {
+    fn record_round_trips() {
         for state in [RecordState::Full, RecordState::Leaving, RecordState::Left] {
             let record = Record {
                 address: "10.0.0.1:7600".into(),
@@ -221,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_what_the_documentation_shows() {
+    fn encoding_matches_the_documentation() {
         let text = String::from_utf8(of_view(&view())).expect("text");
         let expected = r#"{"format":1,"epoch":5,"founded":3,"lease_ms":15000,"members":[{"name":"a","reg":7,"address":"10.0.0.1:7600","state":"full","weight":3},{"name":"b%2F%FF","reg":9,"address":"10.0.0.1:7600","state":"leaving","weight":3}]}"#;
         assert_eq!(text, expected);
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_and_later_values_are_refused_in_words() {
+    fn damaged_and_newer_values_are_rejected_with_a_description() {
         let bad = [
             (r#"{"format":2}"#, "its format is 2"),
             (r#"{"format":1}"#, "missing field"),

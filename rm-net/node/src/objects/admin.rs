@@ -44,7 +44,7 @@ pub const VALUE_BYTES_MAX: usize = wire::VALUE_BYTES_MAX;
 /// How long to wait for the answer of an object server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The part of a refusal's message that shows that the server has no object database.
+/// The substring that identifies a refusal from a server without an object database.
 const KEEPS_NO_OBJECTS: &str = "this server keeps no objects";
 
 /// The answer of each server, or the reason why it gave none.
@@ -110,7 +110,7 @@ impl ObjectAdmin {
         Transaction::new(Arc::clone(&self.client))
     }
 
-    /// Reads `objects` as they were at one moment.
+    /// Creates a consistent read of `objects` at a single point in time.
     pub fn snapshot(&self, objects: Vec<Object>) -> Snapshot {
         Snapshot::new(Arc::clone(&self.client), objects)
     }
@@ -221,7 +221,7 @@ impl ObjectClient {
         };
         let timed = timeout(ANSWER_TIMEOUT, asked).await;
         timed.unwrap_or_else(|_| {
-            let text = format!("'{node}' does not answer");
+            let text = format!("'{node}' is not responding");
             Err(CommitError::Unavailable { text })
         })
     }

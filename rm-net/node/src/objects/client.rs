@@ -1,4 +1,4 @@
-//! The connections of a client to homes.
+//! A client's connections to object servers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,21 +25,23 @@ use crate::transport::Transport;
 
 const LOG_TARGET: &str = "rm_net::objects::client";
 
-/// A server welcomes whoever calls within so long, or another one is asked.
+/// How long to wait for a server's welcome before trying another server.
 const DIALLING: Duration = Duration::from_secs(3);
-/// A home says who it is within so long after its welcome. That is before the first ping: a server of an earlier version takes one for an
-/// offence, and would not be known as such.
+/// How long to wait for an object server's introduction after its welcome.
+///
+/// This must expire before the first ping is sent. An older server treats a ping as a protocol
+/// violation, and the client could then not identify it as an older server.
 const INTRODUCTION: Duration = Duration::from_secs(2);
 
-/// The homes that a client knows, and its connections to them.
+/// The object servers that a client knows, and its connections to them.
 #[derive(Debug)]
 pub(crate) struct ObjectClient {
     transport: Transport,
     endpoints: Vec<String>,
     pub(super) executor: Executor,
-    /// The client's part of the identities of its transactions.
+    /// The client's part of each transaction ID.
     number: u64,
-    /// The stamp of the last one.
+    /// The timestamp of the most recent transaction ID.
     stamp: AtomicU64,
     known: ProcessBound<Mutex<KnownHomes>>,
 }
@@ -48,15 +50,15 @@ pub(crate) struct ObjectClient {
 struct KnownHomes {
     links: HashMap<String, Arc<HomeLink>>,
     addresses: BTreeMap<String, String>,
-    /// Whoever has that of a name connects to it.
+    /// One mutex per server name. Only its holder connects to that server.
     turns: HashMap<String, Arc<tokio::sync::Mutex<()>>>,
 }
 
-/// A connection to one home.
+/// A connection to one object server.
 #[derive(Debug)]
 pub(super) struct HomeLink {
     pub(super) node: String,
-    /// The identity of the home.
+    /// The identity of the server's database.
     pub(super) home: HomeId,
     /// Whether the server asks for the confirmation of a fenced transaction.
     pub(super) confirms: bool,
@@ -68,9 +70,9 @@ pub(super) struct HomeLink {
 /// The unanswered requests of one connection.
 #[derive(Debug)]
 struct OpenRequests {
-    /// The capacity that the server has left for this connection.
+    /// The remaining request capacity that the server allows for this connection.
     lanes: RequestLanes,
-    /// `None` once the connection has ended.
+    /// The open requests by number, or `None` once the connection has ended.
     askers: Mutex<Option<HashMap<u64, OpenRequest>>>,
 }
 
@@ -100,7 +102,7 @@ impl HomeLink {
     }
 
     /// Waits in FIFO order until the connection has capacity for a request. The wait counts against
-    /// the time of a transaction. Returns `None` if the connection ends. Cancel safe.
+    /// the transaction's timeout. Returns `None` if the connection ends. Cancel safe.
     pub(super) async fn reserve(&self, mut question: Question) -> Option<ReservedRequest> {
         let weight = RequestWeight::of(&question);
         if weight.lane == RequestLane::Control {
@@ -121,7 +123,8 @@ impl HomeLink {
     pub(super) async fn send(&self, request: ReservedRequest) -> Option<Answer> {
         let bytes = request.question.encoded_len();
         if !frame::fits(bytes) {
-            // The server would close the connection, and all other requests would lose their answers.
+            // The server would close the connection, and all other requests would lose their
+            // answers.
             let text =
                 format!("the request has {bytes} bytes: at most {FRAME_BYTES_MAX} are allowed");
             return Some(Answer::Failure(wire::failure(
@@ -133,7 +136,7 @@ impl HomeLink {
     }
 
     fn enqueue(&self, request: ReservedRequest) -> Option<oneshot::Receiver<Answer>> {
-        // Relaxed: only uniqueness counts.
+        // `Relaxed` is enough, because the number only has to be unique.
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         let open = OpenRequest {
@@ -215,11 +218,11 @@ impl ObjectClient {
         })
     }
 
-    /// The identity of a new transaction.
+    /// Returns a new transaction ID.
     pub(super) fn fresh_id(&self) -> TransactionId {
         let now = stamp_now().as_nanos();
         let later = |last: u64| Some(now.max(last + 1));
-        // Relaxed: only uniqueness counts.
+        // `Relaxed` is enough, because the timestamp only has to be unique.
         let last = self
             .stamp
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
@@ -230,17 +233,21 @@ impl ObjectClient {
         }
     }
 
-    /// A home takes a new transaction for an old one, since this client's clock is behind. The next ones go by the home's.
+    /// Handles a server that mistook a new transaction for an old one because this client's clock
+    /// is behind. Advances the client's timestamp to `stamp` for later transactions, and returns
+    /// the error to report.
     pub(super) fn behind(&self, node: &str, stamp: u64) -> CommitError {
-        // Relaxed: only uniqueness counts.
+        // `Relaxed` is enough, because the timestamp only has to be unique.
         self.stamp.fetch_max(stamp, Ordering::Relaxed);
         let text = format!(
-            "nothing was done: the clock of this client is behind that of '{node}'. Try again, and let NTP set it"
+            "nothing was done: the clock of this client is behind that of '{node}'; try \
+             again, and synchronize the clock with NTP"
         );
         CommitError::Unavailable { text }
     }
 
-    /// The connection to the home of that name. Of many who want it at once, one makes it.
+    /// Returns the connection to the object server `node`, connecting if necessary. Concurrent
+    /// callers share one new connection.
     pub(super) async fn link(self: &Arc<Self>, node: &str) -> Result<Arc<HomeLink>, CommitError> {
         let open = || {
             let known = lock(&self.known);
@@ -284,23 +291,25 @@ impl ObjectClient {
                 let known: Vec<_> = lock(&self.known).addresses.keys().cloned().collect();
                 let known = known.join(", ");
                 last = Some(format!(
-                    "it is not known to '{}': name it with --homes {node}=HOST:PORT (known: {known})",
+                    "it is not known to '{}': add it with --homes {node}=HOST:PORT (known: {known})",
                     link.node
                 ));
                 continue;
             };
             match self.call(&address).await {
                 Ok(link) if link.node == node => return Ok(link),
-                Ok(link) => last = Some(format!("at {address} is the home '{}'", link.node)),
+                Ok(link) => {
+                    last = Some(format!("the server at {address} is named '{}'", link.node))
+                }
                 Err(error) => last = Some(error),
             }
         }
         let why = last.unwrap_or_else(|| "the client has no endpoint".into());
-        let text = format!("the home '{node}' cannot be reached: {why}");
+        let text = format!("the object server '{node}' cannot be reached: {why}");
         Err(CommitError::Unavailable { text })
     }
 
-    /// Returns whether some home has answered, and none knows this one.
+    /// Returns `true` if at least one object server has responded and none of them knows `node`.
     pub(super) fn is_stranger(&self, node: &str) -> bool {
         let known = lock(&self.known);
         !known.addresses.is_empty() && !known.addresses.contains_key(node)
@@ -311,12 +320,12 @@ impl ObjectClient {
         lock(&self.known).links.contains_key(node)
     }
 
-    /// The names of the homes that are known.
+    /// Returns the names of the known object servers.
     pub(super) fn nodes(&self) -> Vec<String> {
         lock(&self.known).addresses.keys().cloned().collect()
     }
 
-    /// The connection to any home.
+    /// Connects to the first endpoint that responds.
     pub(super) async fn any_link(self: &Arc<Self>) -> Result<Arc<HomeLink>, CommitError> {
         let mut last = String::new();
         for endpoint in &self.endpoints {
@@ -328,7 +337,7 @@ impl ObjectClient {
         Err(CommitError::Unavailable { text: last })
     }
 
-    /// Connects to the home at that address, and learns of others.
+    /// Connects to the object server at `address`, and records the peer addresses that it reports.
     async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<HomeLink>, String> {
         let dialling = connection::dial(&self.transport, address);
         let opened = timeout(DIALLING, dialling).await;
@@ -344,7 +353,7 @@ impl ObjectClient {
         self.executor.spawn(async move {
             let why = connection::converse(opened, inlet, |reader| requests.deliver(reader, tell));
             let why = why.await;
-            tracing::debug!(target: LOG_TARGET, why, "connection to a home is over");
+            tracing::debug!(target: LOG_TARGET, why, "connection to an object server ended");
             requests.close();
         });
         let introduction = match timeout(INTRODUCTION, told).await {
@@ -352,7 +361,8 @@ impl ObjectClient {
             Ok(Err(_)) => return Err(format!("the server at {address} closed the connection")),
             Err(_) => {
                 return Err(format!(
-                    "the server at {address} keeps no objects: it is of an earlier version, or was built without them"
+                    "the server at {address} keeps no objects: it runs an older version or \
+                     was built without object support"
                 ));
             }
         };
@@ -369,7 +379,8 @@ impl ObjectClient {
         for place in introduction.places {
             known.addresses.insert(place.node, place.address);
         }
-        // The address that led here is good; what the home says of itself may only be so for other homes.
+        // Prefer the address that just worked. The address that the server advertises may be
+        // reachable only from other object servers.
         known.addresses.insert(link.node.clone(), address.into());
         known.links.insert(link.node.clone(), Arc::clone(&link));
         Ok(link)

@@ -1,7 +1,8 @@
-//! A connection between a home and a client of it, or between two homes.
+//! A connection between a client and an object server, or between two object servers.
 //!
-//! It begins as that of a client of locks, with a hello and a welcome, so that rules and certificates hold here too. It has no
-//! session and no lease: what is lost with a connection is said again over the next.
+//! It starts with the same hello and welcome as a lock client's connection, so the same access
+//! rules and certificates apply. It has no session and no lease. Messages that are lost with a
+//! connection are resent over the next one.
 
 use std::io;
 use std::sync::Arc;
@@ -21,12 +22,12 @@ use crate::peer::role::OBJECTS_PREFIX;
 use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::{Stream, Transport};
 
-/// A side that says nothing for so long is gone.
+/// The connection is closed if the peer sends nothing for this long.
 const SILENCE: Duration = Duration::from_secs(10);
-/// So much is read at once.
+/// Maximum number of bytes per read.
 const READ_BYTES: usize = 64 << 10;
 
-/// A connection that was welcomed, and what was read behind the welcome.
+/// A connection that has completed the handshake, and the bytes received after the welcome.
 pub(crate) struct WelcomedConnection {
     pub(crate) stream: Stream,
     pub(crate) input: BytesMut,
@@ -79,16 +80,16 @@ pub(crate) async fn dial(
                     text,
                 });
             }
-            Some(_) => return Err(unreachable("it says no welcome".into())),
+            Some(_) => return Err(unreachable("the server did not send a welcome".into())),
             None if stream.read_buf(&mut input).await.map_err(broken)? == 0 => {
-                return Err(unreachable("it closed the connection".into()));
+                return Err(unreachable("the server closed the connection".into()));
             }
             None => {}
         }
     }
 }
 
-/// Says something in the format of sessions.
+/// Sends a packet in the wire format of lock sessions.
 pub(crate) async fn say(stream: &Stream, body: Body) -> io::Result<()> {
     let packet = Packet {
         epoch: 0,
@@ -127,10 +128,10 @@ impl FrameReader {
     /// Waits for more bytes. Cancel safe.
     pub(crate) async fn fill(&mut self) -> Result<(), String> {
         match timeout(SILENCE, read(&self.stream, &mut self.input)).await {
-            Ok(Ok(0)) => Err("the other side ended it".into()),
+            Ok(Ok(0)) => Err("the peer closed the connection".into()),
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("the other side said nothing for {SILENCE:?}")),
+            Err(_) => Err(format!("the peer sent nothing for {SILENCE:?}")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The reasons why a transaction or a read of objects was not carried out.
+//! The errors of object transactions and reads.
 
 use rm_txn::TransactionId;
 use thiserror::Error;
@@ -8,16 +8,19 @@ use super::{Object, marks};
 use crate::error::INHERITED;
 use crate::sys::executor::Executor;
 
-/// The reason why a transaction did nothing; or, for [`Unknown`](Self::Unknown) alone, that nobody knows whether it did.
+/// The reason why an object transaction or a read failed.
+///
+/// With every variant except [`Unknown`](Self::Unknown), the transaction changed nothing. `Unknown`
+/// means that the transaction may or may not have committed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// An object has another version than expected: somebody has changed it.
+    /// An object does not have the expected version, because another transaction changed it.
     #[error("{object} was changed since it was read: it has version {version} now")]
     Changed {
-        /// The object.
+        /// The object that changed.
         object: Object,
-        /// The version that it has.
+        /// The object's current version.
         version: u64,
     },
     /// A lock that fences the transaction is no longer held.
@@ -25,60 +28,61 @@ pub enum CommitError {
     Fenced {
         /// A later token or clock value of the lock, or 0 if none is known.
         mark: u64,
-        /// In words.
+        /// A human-readable description.
         text: String,
     },
-    /// Somebody has one of the objects, and the transaction does not wait.
+    /// One of the objects is locked, and the transaction was configured not to wait.
     #[error("{text}")]
     Busy {
-        /// The transaction that is in the way; `None`: a reader.
+        /// The blocking transaction, or `None` if the blocker is a reader.
         by: Option<TransactionId>,
-        /// In words.
+        /// A human-readable description.
         text: String,
     },
-    /// There was no time left.
+    /// The transaction's timeout expired.
     #[error("{text}")]
     Timeout {
-        /// The transaction that was in the way last, as far as that is known.
+        /// The most recent blocking transaction, if it is known.
         by: Option<TransactionId>,
-        /// In words.
+        /// A human-readable description.
         text: String,
     },
-    /// Whoever keeps the objects refuses.
+    /// An object server or its application rejected the transaction.
     #[error("{text}")]
     Rejected {
-        /// Why.
+        /// The reason for the rejection.
         text: String,
     },
-    /// A rule forbids it.
+    /// An access rule forbids the transaction.
     #[error("{text}")]
     NotAllowed {
-        /// Which one.
+        /// A description of the missing permission.
         text: String,
     },
-    /// A home cannot be reached, or cannot write to its disk.
+    /// An object server is unreachable or cannot write to its disk.
     #[error("{text}")]
     Unavailable {
-        /// Which one, and why.
+        /// The affected server and the cause.
         text: String,
     },
-    /// It makes no sense, or is larger than a transaction may be.
+    /// The transaction is malformed or exceeds a size limit.
     #[error("{text}")]
     Invalid {
-        /// Why.
+        /// A description of the problem.
         text: String,
     },
     /// The client was inherited through `fork` and belongs to the parent process.
     #[error("{INHERITED}")]
     Inherited,
-    /// Its coordinator cannot be reached any more, and may have carried it out.
+    /// The transaction coordinator became unreachable, and the transaction may have committed.
     #[error(
-        "whether transaction {id} was carried out is not known: ask 'rmctl txn show {id} --at {node}' when that server is back"
+        "the outcome of transaction {id} is not known: run 'rmctl txn show {id} --at {node}' \
+         when that server is back"
     )]
     Unknown {
-        /// The transaction.
+        /// The ID of the transaction.
         id: TransactionId,
-        /// The home that knows.
+        /// The name of the transaction coordinator, which knows the outcome.
         node: String,
     },
 }
@@ -99,7 +103,7 @@ impl CommitError {
         Self::Invalid { text }
     }
 
-    /// Returns what a home says of a transaction of which it did nothing.
+    /// Converts an object server's failure response for a transaction that changed nothing.
     pub(crate) fn of(failure: pb::Failure) -> Self {
         use pb::failure::Code;
         let by = failure.by.as_ref().map(super::wire::id_in);

@@ -81,14 +81,15 @@ impl Hold {
         self.token
     }
 
-    /// Returns `true` if object servers keep a mark for the lock.
+    /// Returns `true` if object servers keep a high-water mark for the lock.
     ///
-    /// One mark per lock is only right if the lock has one writer at a time. The writers of two
-    /// byte ranges, for example, are both valid although one has the lower token.
+    /// A single mark per lock is correct only if the lock has one writer at a time. The writers of
+    /// two byte ranges, for example, are both valid although one has the lower token.
     pub(super) fn has_mark(&self) -> bool {
         #[cfg(feature = "dlm")]
         if self.type_id == rm_dlm::DlmType::ID {
-            // A reader in CR is valid beside a later writer in PW, so it is not compared.
+            // A reader in CR mode remains valid alongside a later writer in PW mode, so its token
+            // is not compared.
             return rm_txn::is_writer(self.token);
         }
         self.type_id == rm_rwlock::RwLockType::ID
@@ -99,10 +100,10 @@ impl Hold {
         !self.is_origin_unknown || self.token >> 32 != 0
     }
 
-    /// Asks the lock service until it gives a clear answer.
+    /// Queries the lock service until it returns a definite answer.
     async fn confirm(self, client: Option<Client>, until: Instant) -> Result<(), CommitError> {
         let Some(client) = self.issuer.as_ref().or(client.as_ref()) else {
-            // Without a lock service, only the marks protect the write.
+            // Without a lock service, only the high-water marks protect the write.
             return Ok(());
         };
         let name = String::from_utf8_lossy(&self.name);
@@ -117,7 +118,8 @@ impl Hold {
         let asking = async {
             loop {
                 match client.check_hold(self.type_id, &key, self.token).await {
-                    // An old server may refuse the question. Then only the marks protect the write.
+                    // An older server may refuse the query. Then only the high-water marks protect
+                    // the write.
                     None | Some(HoldState::Live) => return Ok(()),
                     Some(HoldState::NotHeld) if self.is_origin_unknown => return Ok(()),
                     Some(HoldState::NotHeld) => return fenced(0, "is no longer held with"),

@@ -1,4 +1,5 @@
-//! Fencing marks: the highest token that an object server has seen for each lock.
+//! High-water marks, which record the highest fencing token that an object server has seen for each
+//! lock.
 
 use rm_core::id::TypeId;
 use rm_core::resource::ResourceType as _;
@@ -15,7 +16,7 @@ use crate::Client;
 
 /// Follows [`MARK`] in a key that contains a type ID. Keys without it belong to the RW lock.
 const TYPED: &[u8] = b"\xff\0t";
-/// Highest token that an object server accepts. Epochs reach it in thousands of years.
+/// Highest token that an object server accepts. Epochs take thousands of years to reach it.
 #[cfg(feature = "objects")]
 pub(crate) const TOKEN_MAX: u64 = i64::MAX.cast_unsigned();
 
@@ -55,7 +56,8 @@ pub(crate) fn lock_of(key: &[u8]) -> Option<(TypeId, &[u8])> {
 }
 
 impl Client {
-    /// Returns the fencing marks at the object server `node`, for all locks that the caller may inspect.
+    /// Returns the high-water marks at the object server `node`, for all locks that the caller may
+    /// inspect.
     ///
     /// # Errors
     /// Fails if the server cannot be reached, or if the caller lacks the right `inspect`.
@@ -91,7 +93,7 @@ impl Client {
         listed.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
     }
 
-    /// Deletes the mark of a lock at the object server `node`, which logs `reason`.
+    /// Deletes a lock's high-water mark at the object server `node`, which logs `reason`.
     ///
     /// Use this if a mark is above the tokens of the rightful holders, for example after the lock
     /// service was replaced.
@@ -110,7 +112,8 @@ impl Client {
         reset.await.map(drop)
     }
 
-    /// Raises the marks of `holds` at the object servers `nodes`, without changing an object.
+    /// Raises the high-water marks of `holds` at the object servers `nodes`, without changing any
+    /// object.
     ///
     /// Afterwards those servers refuse all earlier holders, including those whose transactions are
     /// not confirmed by the lock service, such as clients of an earlier version.

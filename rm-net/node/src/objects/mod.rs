@@ -1,8 +1,24 @@
-//! Objects that nodes keep on disk, and transactions that change them: all or nothing, also at several nodes, whatever dies on the
-//! way.
+//! Durable objects, and transactions that change them atomically.
 //!
-//! An object is called `NODE:KEY`. It lives at that node, its *home*, which is an `rmd --objects` or a node with
+//! An object transaction applies either all of its changes or none, even if it spans several nodes
+//! and some of them crash.
+//!
+//! An object is named `NODE:KEY` and is stored at the *object server* `NODE`. An object server is
+//! an `rmd --objects` process or a node built with
 //! [`NodeBuilder::objects`](crate::NodeBuilder::objects).
+//!
+//! # Examples
+//!
+//! ```no_run
+//! # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let old = client.object("n1:volumes/v0")?;
+//! let new = client.object("n2:volumes/v0")?;
+//!
+//! // Either both servers apply their change, or neither does.
+//! client.transaction().delete(&old).put(&new, "moved").await?;
+//! # Ok(())
+//! # }
+//! ```
 
 use core::fmt;
 use core::str::FromStr;
@@ -29,7 +45,10 @@ mod snapshot;
 mod transaction;
 #[cfg_attr(
     not(feature = "objects"),
-    expect(dead_code, reason = "half of it is what homes say")
+    expect(
+        dead_code,
+        reason = "half of the module is used only by object servers"
+    )
 )]
 pub(crate) mod wire;
 
@@ -43,51 +62,69 @@ pub use self::server::{Change, Participant, Rejected};
 pub use self::snapshot::Snapshot;
 pub use self::transaction::{Committed, Transaction};
 
-/// What the keys of locks' marks begin with. Clients can name no such object.
+/// The key prefix of high-water marks. Clients cannot name an object with this prefix.
 pub(crate) const MARK: &[u8] = b"\0lock/";
 
-/// The name of an object: that of its home, a colon, and its key there. Of both together at most 255 bytes.
+/// The name of an object, written as `NODE:KEY`.
+///
+/// `NODE` is the name of the object server, and `KEY` identifies the object at that server. The
+/// whole name is limited to 255 bytes.
+///
+/// # Examples
+///
+/// ```
+/// use rm_net::objects::Object;
+///
+/// let object: Object = "n1:accounts/ann".parse()?;
+/// assert_eq!(object.node(), "n1");
+/// assert_eq!(object.key(), b"accounts/ann");
+/// # Ok::<(), rm_net::objects::BadObject>(())
+/// ```
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Object {
     node: Arc<str>,
     key: Key,
 }
 
-/// The error of a text that names no object.
+/// The error returned for an invalid object name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadObject {
-    /// There is no colon in it, or nothing before it.
-    #[error("'{text}' names no object: say NODE:KEY, such as n1:accounts/ann")]
+    /// The name has no colon, or its node name is empty or contains a colon.
+    #[error("'{text}' is not a valid object name: use NODE:KEY, such as n1:accounts/ann")]
     NoNode {
-        /// The text.
+        /// The invalid name.
         text: String,
     },
-    /// It is the mark of a lock, which only transactions under that lock change.
-    #[error("an object's key cannot begin with a byte of 0 and 'lock/'")]
+    /// The key is reserved for a lock's high-water mark, which only transactions under that lock
+    /// can change.
+    #[error("an object's key cannot begin with a zero byte followed by 'lock/'")]
     Mark,
-    /// The part behind the colon is no key.
+    /// The key is empty, or the name is too long.
     #[error(transparent)]
     BadKey(#[from] BadKey),
 }
 
-/// An object as a read found it.
+/// The state of an object as returned by a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Seen {
-    /// The object.
+    /// The name of the object.
     pub object: Object,
-    /// Its version, for [`Transaction::expect`]; 0: there is no such object.
+    /// The object's version, for use with [`Transaction::expect`]. It is 0 if the object does not
+    /// exist.
     pub version: Version,
-    /// Its value.
+    /// The object's value, or `None` if the object does not exist.
     pub value: Option<Vec<u8>>,
 }
 
 impl Object {
-    /// The object of that key at that node.
+    /// Creates the name of the object `key` at the object server `node`.
     ///
     /// # Errors
-    /// Where the node has no name, or the key is empty, or both are too long together.
+    ///
+    /// Fails if `node` is empty or contains a colon, if `key` is empty or reserved, or if the whole
+    /// name is longer than 255 bytes.
     pub fn new(node: &str, key: &[u8]) -> Result<Self, BadObject> {
         if node.is_empty() || node.contains(':') {
             let text = format!("{node}:{}", String::from_utf8_lossy(key));
@@ -95,7 +132,7 @@ impl Object {
         }
         let bytes = node.len() + 1 + key.len();
         if bytes > KEY_BYTES_MAX {
-            // The limit is for both, and what is left for the key is said.
+            // The limit applies to the whole name, so the error reports the combined length.
             return Err(Key::new(&vec![0; bytes]).map(|_| ()).unwrap_err().into());
         }
         if key.starts_with(MARK) {
@@ -105,13 +142,13 @@ impl Object {
         Ok(Self { node, key })
     }
 
-    /// The name of its home.
+    /// Returns the name of the object server.
     #[must_use]
     pub fn node(&self) -> &str {
         &self.node
     }
 
-    /// The object's key at its home.
+    /// Returns the object's key.
     #[must_use]
     pub fn key(&self) -> &[u8] {
         self.key.as_bytes()

@@ -1,8 +1,9 @@
-//! Operations: named work on a set of entities, for control planes.
+//! Operations, which are named units of work on a set of entities, for use in control planes.
 //!
-//! An operation holds a lock for each of its entities, all or none. A conflicting operation is
-//! refused immediately, with the name of the running one. An optional *journal* at an object server
-//! shows each operation's phase, and blocks the entities of an operation that did not finish.
+//! An operation locks either all of its entities or none. A conflicting operation is refused
+//! immediately, and the error names the running operation. An optional *journal* at an object
+//! server shows each operation's phase, and blocks the entities of an operation that did not
+//! finish.
 
 mod begin;
 mod entry;
@@ -35,7 +36,7 @@ use crate::Client;
 
 const LOG_TARGET: &str = "rm_net::objects::operation";
 
-/// Names of operations and phases are cut to this many bytes.
+/// Operation names and phase names are truncated to this many bytes.
 const NAME_BYTES_MAX: usize = 80;
 
 /// How long a retracted operation keeps its entities while it tries to restore the journal.
@@ -86,7 +87,7 @@ impl Operation {
         self.id
     }
 
-    /// Returns whether the operation may still work on its entities.
+    /// Returns `true` if the operation may still work on its entities.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         if self.client.is_inherited() {

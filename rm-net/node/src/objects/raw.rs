@@ -29,7 +29,8 @@ pub fn decode(input: &mut BytesMut) -> Result<Option<Said>, String> {
     Ok(None)
 }
 
-/// Weighs and validates a message as a server does, and returns its canonical form if it is valid.
+/// Computes a message's weight and validates it as a server does. Returns its canonical form if it
+/// is valid.
 #[must_use]
 pub fn validate(said: Said) -> Option<Said> {
     match said {

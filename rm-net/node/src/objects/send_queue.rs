@@ -1,7 +1,8 @@
-//! The way out of a connection: a queue that is written by whoever has put something into it, or by the task of the connection.
+//! The send queue of a connection. Either the sender or the connection's task writes the queued
+//! items to the socket.
 //!
-//! To wake a task takes longer than to write. So who has something to say writes it, as far as the socket takes it, and the task
-//! does the rest.
+//! Waking a task is slower than writing to the socket. A sender therefore writes as much as the
+//! socket accepts, and the connection's task writes the rest.
 //!
 //! **Bounds.** An item that holds a slot of a request lane is always accepted, so no answer is lost
 //! while the connection lasts. All other items share a limit in bytes.
@@ -23,11 +24,11 @@ use crate::transport::Stream;
 /// Maximum memory of the queued items that hold no slot. Between servers, this is more than a
 /// million small messages. A server sends a message again if it did not fit.
 pub(crate) const OUTLET_MAX: usize = 512 << 20;
-/// So much is written at once, if there is more.
+/// Queued items are batched into one write until it reaches this many bytes.
 const WRITE_BYTES: usize = 256 << 10;
-/// Where nothing is to be said for so long, that is said.
+/// A ping is sent after the connection has been idle for this long.
 const PING: Duration = Duration::from_secs(3);
-/// So much as is written at once is read within so long, or never.
+/// The connection is closed if a blocked write makes no progress for this long.
 const WRITING: Duration = Duration::from_secs(120);
 
 /// A guard that returns reserved memory when it is dropped.
@@ -59,10 +60,11 @@ fn queued_bytes(said: &Said) -> usize {
     size_of::<OutletItem>() + said.encoded_len()
 }
 
-/// The way to the other end of a connection. When the last clone is gone, the connection ends.
+/// The sending half of a connection's send queue. The connection ends when the last clone is
+/// dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Outlet {
-    // Dropped before the word that there may be no other.
+    // Declared first, so that it is dropped before `last_word` wakes the task to check for closure.
     queue: mpsc::UnboundedSender<OutletItem>,
     /// The free bytes for items that hold no slot.
     capacity: Arc<Semaphore>,
@@ -79,7 +81,7 @@ impl Drop for LastWord {
     }
 }
 
-/// The end of an [`Outlet`] that a connection takes over.
+/// The receiving half of an [`Outlet`], which the connection's task takes over.
 #[derive(Debug)]
 pub(crate) struct Inlet {
     queue: mpsc::UnboundedReceiver<OutletItem>,
@@ -88,7 +90,7 @@ pub(crate) struct Inlet {
 
 #[derive(Debug, Default)]
 struct Writer {
-    /// While there is a connection.
+    /// The output buffer, which exists only while there is a connection.
     output: Mutex<Option<OutletBuffer>>,
     work: Notify,
 }
@@ -99,17 +101,17 @@ struct OutletBuffer {
     queue: mpsc::UnboundedReceiver<OutletItem>,
     bytes: BytesMut,
     reserved: Vec<Reservation>,
-    /// The bytes that were written so far.
+    /// The total number of bytes written so far.
     wrote: u64,
 }
 
-/// The result of writing.
+/// The result of an attempt to write the queue to the socket.
 #[derive(Debug)]
 enum OutletProgress {
     All,
-    /// The socket takes no more at the moment, or somebody else writes.
+    /// The socket's buffer is full, or another thread is writing.
     Blocked,
-    /// Nobody is left who could say something.
+    /// The queue is empty, and all senders have been dropped.
     Over,
 }
 
@@ -126,7 +128,8 @@ pub(crate) fn outlet(max: usize) -> (Outlet, Inlet) {
 }
 
 impl Outlet {
-    /// Says something: it is written at once, if the socket takes it. Returns whether there was room and a connection.
+    /// Queues an item and writes it immediately if the socket is ready. Returns `false` if the
+    /// queue is full or the connection has ended.
     pub(crate) fn say(&self, outgoing: impl Into<OutletItem>) -> bool {
         let has_room = self.put(outgoing);
         if has_room {
@@ -135,7 +138,8 @@ impl Outlet {
         has_room
     }
 
-    /// Queues something: it is written when somebody [writes](Self::write), or [wakes](Self::wake) the task.
+    /// Queues an item without writing it. Call [`write`](Self::write) or [`wake`](Self::wake) to
+    /// send it. Returns `false` if the queue is full or the connection has ended.
     pub(crate) fn put(&self, outgoing: impl Into<OutletItem>) -> bool {
         let mut item = outgoing.into();
         if item.slot.is_none() {
@@ -146,14 +150,15 @@ impl Outlet {
         item.slot.is_some() && self.queue.send(item).is_ok()
     }
 
-    /// Writes what is queued, as far as the socket takes it; the task does the rest.
+    /// Writes as much of the queue as the socket accepts, and wakes the connection's task to write
+    /// the rest.
     pub(crate) fn write(&self) {
         if !matches!(self.last_word.0.write(), Ok(OutletProgress::All)) {
             self.wake();
         }
     }
 
-    /// Lets the task write.
+    /// Wakes the connection's task, which then writes the queue.
     pub(crate) fn wake(&self) {
         self.last_word.0.work.notify_one();
     }
@@ -168,7 +173,7 @@ impl Outlet {
         self.queue.closed().await;
     }
 
-    /// Returns whether both lead to one connection.
+    /// Returns `true` if both send queues belong to the same connection.
     #[cfg(feature = "objects")]
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.queue.same_channel(&other.queue)
@@ -180,12 +185,13 @@ impl Writer {
         let mut output = match self.output.try_lock() {
             Ok(output) => output,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            // Whoever writes may have looked before this was queued: let the task look again.
+            // The current writer may have checked the queue before this item arrived, so the task
+            // must check again.
             Err(TryLockError::WouldBlock) => return Ok(OutletProgress::Blocked),
         };
         match &mut *output {
             Some(output) => output.write(),
-            // It is written first when there is a connection.
+            // Queued items are written as soon as the connection is established.
             None => Ok(OutletProgress::All),
         }
     }
@@ -194,13 +200,13 @@ impl Writer {
         *self.output.lock().unpoisoned() = output;
     }
 
-    /// The bytes that were written so far.
+    /// Returns the total number of bytes written so far.
     fn wrote(&self) -> u64 {
         let output = self.output.lock().unpoisoned();
         output.as_ref().map_or(0, |output| output.wrote)
     }
 
-    /// A frame of nothing, between two others.
+    /// Appends a ping, which is an empty frame, after the frames that are already buffered.
     fn ping(&self) {
         let mut output = self.output.lock().unpoisoned();
         if let Some(output) = &mut *output {
@@ -230,7 +236,7 @@ impl OutletBuffer {
             }
             if self.bytes.is_empty() {
                 self.reserved.clear();
-                // What a large answer took is not kept for the small ones.
+                // Free the buffer after a large response instead of keeping it for small ones.
                 if self.bytes.capacity() > 2 * WRITE_BYTES {
                     self.bytes = BytesMut::new();
                 }
@@ -238,7 +244,8 @@ impl OutletBuffer {
         }
     }
 
-    /// Gathers what is to be written. Returns whether nothing can follow.
+    /// Encodes queued items into the buffer. Returns `true` if the queue is empty and all senders
+    /// have been dropped.
     fn fill(&mut self) -> bool {
         while self.bytes.len() < WRITE_BYTES {
             match self.queue.try_recv() {
@@ -261,7 +268,8 @@ fn blocked(error: io::Error) -> io::Result<OutletProgress> {
     }
 }
 
-/// Takes the connection away from those who write when its task ends, or is dropped.
+/// A guard that detaches the connection from the writer when the connection's task ends or is
+/// dropped.
 struct Connected<'a>(&'a Writer);
 
 impl Drop for Connected<'_> {
@@ -271,7 +279,8 @@ impl Drop for Connected<'_> {
 }
 
 impl Inlet {
-    /// Writes what nobody else has written, until the connection is over. Returns why it is.
+    /// Writes the items that senders could not write themselves, until the connection ends. Returns
+    /// the reason why it ended.
     pub(super) async fn run(self, stream: Arc<Stream>) -> String {
         let Self { queue, writer } = self;
         writer.set(Some(OutletBuffer {
@@ -307,10 +316,10 @@ impl Inlet {
                     match timeout_at(last.1 + WRITING, ready).await {
                         Ok(Ok(())) => tokio::task::yield_now().await,
                         Ok(Err(error)) => return error.to_string(),
-                        Err(_) => return format!("the other side read nothing for {WRITING:?}"),
+                        Err(_) => return format!("the peer read nothing for {WRITING:?}"),
                     }
                 }
-                Ok(OutletProgress::Over) => return "nothing is to be said any more".into(),
+                Ok(OutletProgress::Over) => return "the send queue was closed".into(),
                 Err(error) => return error.to_string(),
             }
         }
@@ -330,7 +339,7 @@ mod tests {
         Said::Request(pb::Request { number, question })
     }
 
-    /// A connection: what is said comes out at the other end.
+    /// Creates a send queue and a socket pair. Sent items arrive at the last element of the tuple.
     fn connected(max: usize) -> (Outlet, Inlet, Arc<Stream>, UnixStream) {
         let (near, far) = UnixStream::pair().expect("a pair");
         let (outlet, inlet) = outlet(max);
@@ -345,14 +354,14 @@ mod tests {
                 Some(other) => panic!("{other:?}"),
                 None => {
                     let read = tokio::io::AsyncReadExt::read_buf(far, input).await;
-                    assert!(read.expect("read") > 0, "it ended");
+                    assert!(read.expect("read") > 0, "the connection ended");
                 }
             }
         }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn what_several_threads_say_comes_whole_and_in_the_order_of_each() {
+    async fn concurrent_senders_deliver_whole_frames_in_per_sender_order() {
         const EACH: u64 = 2_000;
         let (outlet, inlet, stream, mut far) = connected(OUTLET_MAX);
         let task = tokio::spawn(inlet.run(stream));
@@ -363,7 +372,7 @@ mod tests {
                     for number in 0..EACH {
                         assert!(
                             outlet.say(request(speaker * EACH + number)),
-                            "there is room"
+                            "the queue has capacity"
                         );
                     }
                 })
@@ -373,7 +382,11 @@ mod tests {
         for _ in 0..3 * EACH {
             let number = next(&mut far, &mut input).await;
             let speaker = usize::try_from(number / EACH).expect("one of three");
-            assert_eq!(number % EACH, expected[speaker], "of speaker {speaker}");
+            assert_eq!(
+                number % EACH,
+                expected[speaker],
+                "order of sender {speaker}"
+            );
             expected[speaker] += 1;
         }
         for speaker in speakers {
@@ -381,14 +394,14 @@ mod tests {
         }
         drop(outlet);
         let why = task.await.expect("no panic");
-        assert_eq!(why, "nothing is to be said any more");
+        assert_eq!(why, "the send queue was closed");
     }
 
     #[tokio::test]
-    async fn what_waits_for_a_connection_is_written_first_and_no_more_than_may() {
+    async fn items_queued_before_connecting_are_bounded_and_written_first() {
         let (outlet, inlet, stream, mut far) = connected(2 * queued_bytes(&request(1)));
         assert!(outlet.say(request(1)) && outlet.say(request(2)));
-        assert!(!outlet.say(request(3)), "that is too much");
+        assert!(!outlet.say(request(3)), "the queue is full");
         let task = tokio::spawn(inlet.run(stream));
         let mut input = BytesMut::new();
         assert_eq!(next(&mut far, &mut input).await, 1);
@@ -396,7 +409,7 @@ mod tests {
         assert!(outlet.say(request(4)));
         assert_eq!(next(&mut far, &mut input).await, 4);
         drop(far);
-        // Whoever writes finds out, and the task hears of it.
+        // The sender's write fails, and the sender wakes the task, which then ends.
         outlet.say(request(5));
         assert!(!task.await.expect("no panic").is_empty());
         assert!(outlet.is_closed() && !outlet.say(request(6)));

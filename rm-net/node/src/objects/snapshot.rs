@@ -1,4 +1,4 @@
-//! Reads of objects, all at one moment.
+//! Consistent reads of several objects at a single point in time.
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
@@ -17,16 +17,34 @@ use super::wire::pb::response::Answer;
 use super::wire::{self, pb};
 use super::{Object, Seen};
 
-/// After so many changes in between, the objects are locked to be read.
+/// Maximum number of repeated read rounds. If the objects keep changing, they are then read under
+/// locks.
 const LOOKS_MAX: usize = 3;
 
 /// One round of reads, by the identity of each server.
 type Rounds = BTreeMap<HomeId, ReadRound>;
 
-/// A read of several objects, as they were at one moment.
+/// A consistent read of several objects at a single point in time.
 ///
-/// It sends two messages to each home, or one where all objects have the same home. A read waits for a transaction that has
-/// one of the objects: so nobody sees half of one.
+/// Create one with [`Client::snapshot`](crate::Client::snapshot). Awaiting it returns the objects
+/// in the order in which they were requested.
+///
+/// The read normally sends two requests to each object server, or only one if all objects are at
+/// the same server. It waits for any transaction that has locked one of the objects, so it never
+/// observes a partially applied transaction.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let ann = client.object("n1:accounts/ann")?;
+/// let ben = client.object("n2:accounts/ben")?;
+/// for seen in client.snapshot([&ann, &ben]).await? {
+///     println!("{} has version {}", seen.object, seen.version);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 #[must_use = "it does nothing until it is awaited"]
 pub struct Snapshot {
@@ -39,10 +57,12 @@ impl Snapshot {
         Self { client, objects }
     }
 
-    /// Reads, and parks this thread until all homes have answered. It needs no runtime.
+    /// Performs the read, blocking the current thread until it completes. Does not require an async
+    /// runtime.
     ///
     /// # Errors
-    /// As the awaited read.
+    ///
+    /// Fails in the same cases as awaiting the read.
     pub fn blocking(self) -> Result<Vec<Seen>, CommitError> {
         rm_core::runtime::block_on(self.into_future())
     }
@@ -64,7 +84,7 @@ impl Snapshot {
             }
             former = rounds;
         }
-        // They change all the time: each is locked, then read.
+        // The objects keep changing, so read them under locks in a transaction.
         let new = Transaction::new(Arc::clone(&self.client)).label("snapshot");
         let reading = self.objects.iter().fold(new, Transaction::read);
         match Box::pin(reading.run()).await? {
@@ -76,7 +96,7 @@ impl Snapshot {
         }
     }
 
-    /// Reads at each home, all at one moment there.
+    /// Performs one round of reads. The objects at each server are read atomically.
     async fn look_once(
         &self,
         by_node: &BTreeMap<Arc<str>, Vec<bytes::Bytes>>,
@@ -86,14 +106,15 @@ impl Snapshot {
             let (client, node) = (Arc::clone(&self.client), Arc::clone(node));
             let keys = pb::Keys { keys: keys.clone() };
             asked.spawn(async move {
-                // Again where the connection broke: a read changes nothing.
+                // Retry once if the connection breaks. This is safe because a read has no side
+                // effects.
                 for _ in 0..2 {
                     let link = client.link(&node).await?;
                     if let Some(answer) = link.ask(Question::Read(keys.clone())).await {
                         return Ok((link.home, answer));
                     }
                 }
-                let text = format!("the connection to '{node}' breaks");
+                let text = format!("the connection to '{node}' broke repeatedly");
                 Err(CommitError::Unavailable { text })
             });
         }
@@ -123,7 +144,7 @@ impl Snapshot {
         Ok((all, rounds))
     }
 
-    /// In the order in which they were asked for.
+    /// Returns the objects in the order in which they were requested.
     fn in_order(&self, seen: BTreeMap<Object, Seen>) -> Result<Vec<Seen>, CommitError> {
         let one = |object: &Object| {
             seen.get(object)
@@ -159,7 +180,7 @@ impl IntoFuture for Snapshot {
             match looked {
                 Ok(Ok(seen)) => seen,
                 Ok(Err(_)) => {
-                    let text = "there was no time left".into();
+                    let text = "the read timed out".into();
                     Err(CommitError::Timeout { by: None, text })
                 }
                 Err(error) => Err(CommitError::not_run(&executor, &error)),

@@ -1,4 +1,5 @@
-//! A transaction of a client: its builder, and the future that carries it out.
+//! The client side of an object transaction, which consists of a builder and the future that
+//! commits it.
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
@@ -22,12 +23,17 @@ use crate::Client;
 
 mod commit;
 
-/// The time that a transaction has to lock its objects, unless it says otherwise.
+/// The default time that a transaction has to lock its objects.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest time.
+/// Maximum timeout of a transaction.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// Changes to objects at one or several homes: all of them happen, or none.
+/// An atomic set of changes to objects at one or more object servers.
+///
+/// Create one with [`Client::transaction`](crate::Client::transaction), add steps, and await it to
+/// commit. Either all changes are applied or none.
+///
+/// # Examples
 ///
 /// ```no_run
 /// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -35,32 +41,39 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
 /// let ben = client.object("n2:accounts/ben")?;
 /// let seen = client.snapshot([&ann, &ben]).await?;
 /// client.transaction()
-///     .expect(&ann, seen[0].version) // nobody has changed it since
+///     .expect(&ann, seen[0].version) // fails if the object has changed since the read
 ///     .put(&ann, b"70")
 ///     .put(&ben, b"130")
-///     .await?; // on disk at both, or at neither
+///     .await?; // durable at both servers, or at neither
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// Each error but [`CommitError::Unknown`] means that nothing was done. A future that is dropped withdraws the transaction, unless it
-/// is decided already: whoever wants to know asks with [`id`](Self::id).
+/// # Errors
+///
+/// Every error except [`CommitError::Unknown`] means that nothing was changed.
+///
+/// # Cancel safety
+///
+/// Dropping the future withdraws the transaction, unless it has already been decided. To find out
+/// which happened, save the [`id`](Self::id) first and query the outcome afterwards.
 #[derive(Debug)]
 #[must_use = "it does nothing until it is awaited"]
 pub struct Transaction {
     client: Arc<ObjectClient>,
     id: TransactionId,
     steps: BTreeMap<Arc<str>, Vec<Step>>,
-    /// The home of the first object that is written, or that was chosen.
+    /// The transaction coordinator. Unless set explicitly, it is the server of the first object
+    /// that is written.
     coordinator: Option<Arc<str>>,
     is_impatient: bool,
-    /// The holds that fence the transaction, each with the key of its mark.
+    /// The holds that fence the transaction, each with the key of its high-water mark.
     locks: Vec<(Key, Hold)>,
     /// The client whose lock service confirms the holds. A snapshot has none.
     lock_client: Option<Client>,
-    /// The reason why the name of a lock cannot have a mark.
+    /// The error to report if a lock's name is not valid as the key of a high-water mark.
     bad_lock: Option<CommitError>,
-    /// The operation that it belongs to was over.
+    /// Whether the operation passed to `under_operation` had already ended.
     is_too_late: bool,
     timeout: Duration,
     label: Arc<str>,
@@ -71,13 +84,13 @@ pub struct Transaction {
 impl UnwindSafe for Transaction {}
 impl RefUnwindSafe for Transaction {}
 
-/// A transaction that was carried out.
+/// The result of a committed transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Committed {
-    /// Its identity.
+    /// The ID of the transaction.
     pub id: TransactionId,
-    /// The version that each object has now that it changed.
+    /// The new version of every object that the transaction changed.
     pub version: Version,
 }
 
@@ -121,17 +134,19 @@ impl Transaction {
         self
     }
 
-    /// The object must have this version, or nothing is done; 0: it must not exist.
+    /// Requires the object to have `version`. Version 0 requires the object not to exist.
+    ///
+    /// Otherwise the transaction changes nothing and fails with [`CommitError::Changed`].
     pub fn expect(self, object: &Object, version: Version) -> Self {
         self.step(object, Operation::Expect(version))
     }
 
-    /// Gives the object this value: at most 262,144 bytes.
+    /// Sets the object's value, which may be at most 262,144 bytes long.
     pub fn put(self, object: &Object, value: impl AsRef<[u8]>) -> Self {
         self.step(object, Operation::Put(Value::from(value.as_ref())))
     }
 
-    /// Removes the object, if there is one.
+    /// Deletes the object if it exists.
     pub fn delete(self, object: &Object) -> Self {
         self.step(object, Operation::Delete)
     }
@@ -146,7 +161,8 @@ impl Transaction {
         self.step(object, Operation::Add(amount))
     }
 
-    /// Commits the transaction, and returns the new value of each object given to [`add`](Self::add).
+    /// Commits the transaction, and returns the new value of each object given to
+    /// [`add`](Self::add).
     ///
     /// ```no_run
     /// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -174,13 +190,14 @@ impl Transaction {
         }
     }
 
-    /// Includes `node` in the transaction, so that its marks rise although no object changes there.
+    /// Includes `node` in the transaction, so that its high-water marks are raised although no
+    /// object changes there.
     pub(super) fn fence_at(mut self, node: &str) -> Self {
         self.steps.entry(node.into()).or_default();
         self
     }
 
-    /// Deletes the mark with this key at `node`.
+    /// Deletes the high-water mark with this key at `node`.
     pub(super) fn delete_mark(self, node: &str, key: Key) -> Self {
         let node = node.into();
         self.delete(&Object { node, key })
@@ -232,51 +249,56 @@ impl Transaction {
         }
     }
 
-    /// The home of this object decides: by default that of the first one that is changed.
+    /// Makes the server of `object` the transaction coordinator. The default is the server of the
+    /// first object that is written.
     pub fn coordinator(mut self, object: &Object) -> Self {
         self.coordinator = Some(Arc::clone(&object.node));
         self
     }
 
-    /// Is refused as soon as somebody has one of its objects, naming the transaction that does.
+    /// Makes the transaction fail immediately with [`CommitError::Busy`] if one of its objects is
+    /// locked. The error names the blocking transaction.
     pub const fn no_wait(mut self) -> Self {
         self.is_impatient = true;
         self
     }
 
-    /// The time that it has to lock its objects: 5 s by default, and 10 minutes at most.
+    /// Sets how long the transaction may wait to lock its objects. The default is 5 seconds, and
+    /// the maximum is 10 minutes.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Sets what people see of it while it is under way: at most 128 bytes.
+    /// Sets a label that operators see while the transaction is in flight. It is truncated to 128
+    /// bytes.
     pub fn label(mut self, label: &str) -> Self {
         self.label = wire::cut(label, wire::LABEL_BYTES_MAX).into();
         self
     }
 
-    /// The transaction's identity, by which [`Client::outcome`](crate::Client::outcome) knows it.
+    /// Returns the transaction's ID, which can be passed to
+    /// [`Client::outcome`](crate::Client::outcome).
     #[must_use]
     pub const fn id(&self) -> TransactionId {
         self.id
     }
 
-    /// Carries it out, and parks this thread until it is decided. It needs no runtime.
+    /// Commits the transaction, blocking the current thread until it is decided. Does not require
+    /// an async runtime.
     ///
     /// # Errors
-    /// As the awaited transaction.
+    ///
+    /// Fails in the same cases as awaiting the transaction.
     pub fn blocking(self) -> Result<Committed, CommitError> {
         rm_core::runtime::block_on(self.into_future())
     }
 
-    /// Says what is wrong with it before anything is sent.
+    /// Validates the transaction before anything is sent.
     fn check(&self) -> Result<(), CommitError> {
         let invalid = |text: String| Err(CommitError::Invalid { text });
         if self.steps.is_empty() {
-            return invalid(
-                "the transaction does nothing: give it something to put or delete".into(),
-            );
+            return invalid("the transaction does nothing: add a put or delete step".into());
         }
         if self.is_too_late {
             let text = "the operation is over: its time has run out, or a lock was lost".into();
@@ -286,15 +308,15 @@ impl Transaction {
             return Err(error.clone());
         }
         if !self.locks.is_empty() && !self.locks.iter().any(|(_, hold)| is_writer(hold.token())) {
-            let text = "a shared lock protects no change: take one exclusively";
+            let text = "a shared lock cannot fence a write: hold at least one lock exclusively";
             return invalid(text.into());
         }
         if self.timeout > TIMEOUT_MAX {
-            let text = format!("a transaction waits {TIMEOUT_MAX:?} at most");
+            let text = format!("a transaction's timeout may be at most {TIMEOUT_MAX:?}");
             return invalid(text);
         }
         if self.steps.len() > HOMES_MAX {
-            let text = format!("a transaction has objects at {HOMES_MAX} homes at most");
+            let text = format!("a transaction may involve at most {HOMES_MAX} object servers");
             return invalid(text);
         }
         for (node, steps) in &self.steps {
@@ -305,7 +327,8 @@ impl Transaction {
             let count = steps.len() + self.locks.len();
             if count > STEPS_MAX {
                 return invalid(format!(
-                    "at '{node}' are {count} steps, those of its locks included: {STEPS_MAX} are allowed"
+                    "the transaction has {count} steps at '{node}', including those for its \
+                     locks: at most {STEPS_MAX} are allowed"
                 ));
             }
             if let Some(large) = steps.iter().find(|step| value(step) > VALUE_BYTES_MAX) {
@@ -353,7 +376,8 @@ impl Transaction {
         }
     }
 
-    /// Brings it to its coordinator, and again where the connection breaks, until it is decided.
+    /// Submits the transaction to its coordinator and waits for the decision. Resubmits it if the
+    /// connection breaks.
     pub(super) async fn run(self) -> Result<TransactionEnd, CommitError> {
         let client = Arc::clone(&self.client);
         if !client.executor.process().is_current() {
@@ -371,7 +395,11 @@ impl Transaction {
 
     /// Returns the name of the object server that decides the transaction.
     fn coordinator_node(&self) -> Arc<str> {
-        let first = self.steps.keys().next().expect("it does something");
+        let first = self
+            .steps
+            .keys()
+            .next()
+            .expect("a validated transaction has at least one step");
         Arc::clone(self.coordinator.as_ref().unwrap_or(first))
     }
 }

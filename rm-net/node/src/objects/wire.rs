@@ -1,4 +1,4 @@
-//! The wire format of homes and their clients: by the schema in `proto/objects.proto`.
+//! The wire format of the object protocol, as defined in `proto/objects.proto`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use thiserror::Error;
     missing_docs,
     unreachable_pub,
     unused_qualifications,
-    reason = "made by a program"
+    reason = "generated code"
 )]
 #[path = "generated.rs"]
 pub(crate) mod generated;
@@ -27,27 +27,27 @@ pub(crate) mod frame;
 pub(crate) use self::generated as pb;
 pub(crate) use self::generated::said::Body as Said;
 
-/// The most bytes of a frame: all parts of the largest transaction.
+/// Maximum size of a frame in bytes. It fits all parts of the largest transaction.
 pub(crate) const FRAME_BYTES_MAX: usize = 36 << 20;
-/// The most bytes of a value.
+/// Maximum size of a value in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 256 << 10;
-/// The most steps of one part.
+/// Maximum number of steps in one part.
 pub(crate) const STEPS_MAX: usize = 1_024;
-/// The most bytes of one part.
+/// Maximum size of one part in bytes.
 pub(crate) const PART_BYTES_MAX: usize = 512 << 10;
-/// The most bytes of values that are read at once at one home.
+/// Maximum total size in bytes of the values in one read at one object server.
 pub(crate) const READ_BYTES_MAX: usize = 32 << 20;
-/// The most homes of one transaction.
+/// Maximum number of object servers in one transaction.
 pub(crate) const HOMES_MAX: usize = 64;
-/// The most bytes of a label.
+/// Maximum length of a label in bytes.
 pub(crate) const LABEL_BYTES_MAX: usize = 128;
 
-/// The error of bytes that are no frame of this format.
+/// The error for bytes that do not form a valid frame.
 #[derive(Debug, Error)]
 pub(crate) enum BadFrame {
     #[error("a frame has {0} bytes: at most {FRAME_BYTES_MAX} are allowed")]
     TooLong(usize),
-    #[error("a frame cannot be read: {0}")]
+    #[error("cannot decode a frame: {0}")]
     Malformed(#[from] prost::DecodeError),
     #[error("{0}")]
     Invalid(&'static str),
@@ -69,7 +69,7 @@ pub(crate) const fn id_in(id: &pb::Id) -> TransactionId {
 
 pub(crate) fn some_id(id: Option<pb::Id>) -> Result<TransactionId, BadFrame> {
     id.map(|id| id_in(&id))
-        .ok_or(BadFrame::Invalid("a transaction has no identity"))
+        .ok_or(BadFrame::Invalid("a transaction has no ID"))
 }
 
 pub(crate) fn home_out(home: HomeId) -> Bytes {
@@ -78,7 +78,8 @@ pub(crate) fn home_out(home: HomeId) -> Bytes {
 
 pub(crate) fn home_in(bytes: &[u8]) -> Result<HomeId, BadFrame> {
     let bytes = bytes.try_into();
-    let bytes = bytes.map_err(|_| BadFrame::Invalid("the identity of a home has 16 bytes"))?;
+    let bytes =
+        bytes.map_err(|_| BadFrame::Invalid("an object server's identity must have 16 bytes"))?;
     Ok(HomeId(u128::from_be_bytes(bytes)))
 }
 
@@ -143,7 +144,7 @@ pub(crate) fn part_in(part: pb::Part) -> Result<Part, BadFrame> {
                 Some(In::Fence(token)) => Operation::Fence(token),
                 Some(In::Add(amount)) => Operation::Add(amount),
                 None => {
-                    return Err(BadFrame::Invalid("an operation is not known here"));
+                    return Err(BadFrame::Invalid("a step has an unknown operation"));
                 }
             },
         })
@@ -155,7 +156,7 @@ pub(crate) fn part_in(part: pb::Part) -> Result<Part, BadFrame> {
     })
 }
 
-/// The beginning of a text.
+/// Truncates `text` to at most `bytes_max` bytes, at a character boundary.
 pub(crate) fn cut(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
     while !text.is_char_boundary(end) {
@@ -183,7 +184,7 @@ pub(crate) fn seen_in(seen: pb::Seen) -> Result<Seen, BadFrame> {
     })
 }
 
-/// Values as clients are told them, with the names of their homes.
+/// Encodes values for a client, adding the names of their object servers.
 pub(crate) fn values_out(seen: &[Seen], names: &BTreeMap<HomeId, String>) -> pb::Values {
     let named = |seen: &Seen| pb::Seen {
         node: names.get(&seen.home).cloned().unwrap_or_default(),
@@ -283,14 +284,15 @@ pub(crate) fn message_out((from, to): (HomeId, HomeId), message: &Message) -> Sa
     })
 }
 
-/// The answer to a coordinator whose message cannot be read, if it asked for locks.
+/// Returns a closure that builds the refusal to send if `message` cannot be decoded. The closure
+/// returns `None` unless the message is a lock request.
 pub(crate) fn refusal_of(
     message: &pb::Message,
 ) -> impl FnOnce(HomeId, HomeId, &BadFrame) -> Option<Said> + use<> {
     let is_lock = matches!(message.say, Some(pb::message::Say::Lock(_)));
     let (id, attempt) = (message.id.filter(|_| is_lock), message.attempt);
     move |own, to, error| {
-        let why = format!("a home cannot do this: {error}").into();
+        let why = format!("an object server cannot process the request: {error}").into();
         let message = Message {
             transaction: id_in(&id?),
             attempt: attempt_in(attempt),
@@ -301,7 +303,8 @@ pub(crate) fn refusal_of(
     }
 }
 
-/// The home that a message is for, and the message; `None`: it is one of a later version.
+/// Decodes a message and the identity of its recipient. Returns `None` for an unknown message from
+/// a later version.
 pub(crate) fn message_in(message: pb::Message) -> Result<Option<(HomeId, Message)>, BadFrame> {
     use pb::message::Say as In;
     let behind = |behind: pb::Behind| behind.by.as_ref().map(id_in);

@@ -1,14 +1,14 @@
-//! The properties that the explorer checks in each state and at each end.
+//! The properties that the explorer checks in every state and in every final state.
 
 use rm_txn::TransactionId;
 
 use super::{ATTEMPTS_MAX, Does, Scenario, Told, World, home_id, id_of};
 
 impl World {
-    /// Returns what is wrong in this state.
+    /// Returns a description of the property that this state violates, if any.
     pub(crate) fn wrong(&self) -> Option<String> {
         if self.attempts > ATTEMPTS_MAX {
-            return Some("livelock: one attempt follows the other".into());
+            return Some("livelock: too many attempts".into());
         }
         for (home, (_, node)) in self.nodes.iter().enumerate() {
             let log = &node.disk.log;
@@ -19,7 +19,7 @@ impl World {
                 }
                 if matches!(self.told[number as usize], Told::Refused(_)) {
                     return Some(format!(
-                        "T{number} is applied at {home}, and its client heard that it is refused"
+                        "T{number} is applied at {home}, but its client received a refusal"
                     ));
                 }
             }
@@ -44,7 +44,7 @@ impl World {
         None
     }
 
-    /// Returns what is wrong if nothing more happens.
+    /// Returns a description of the property that this final state violates, if any.
     pub(crate) fn wrong_at_end(&self, scenario: &Scenario) -> Option<String> {
         for (transaction, (_, does)) in scenario.transactions.iter().enumerate() {
             let told = self.told[transaction];
@@ -61,7 +61,9 @@ impl World {
         for (home, (_, node)) in self.nodes.iter().enumerate() {
             if node.home.pending_count() > 0 {
                 let left: Vec<_> = node.home.pending().collect();
-                return Some(format!("something is left at {home}: {left:?}"));
+                return Some(format!(
+                    "transactions are still pending at {home}: {left:?}"
+                ));
             }
         }
         if scenario.reads.is_some() && self.seen.len() < 2 {
@@ -70,8 +72,9 @@ impl World {
         self.wrong_sum(scenario).or_else(|| self.circle(scenario))
     }
 
-    /// Returns whether homes disagree about the order. The reader is one more transaction, which changes nothing; and who expects that
-    /// nobody has changed an object comes before all who have.
+    /// Returns an error message if the execution is not serializable. The reader counts as one more
+    /// read-only transaction. A transaction that expects an object to be unchanged precedes all
+    /// transactions that change the object.
     fn circle(&self, scenario: &Scenario) -> Option<String> {
         let reader = scenario.transactions.len();
         let mut before = vec![vec![false; reader + 1]; reader + 1];
@@ -112,6 +115,6 @@ impl World {
         }
         (0..=reader)
             .any(|number| before[number][number])
-            .then(|| "there is no one order of all".into())
+            .then(|| "the execution is not serializable".into())
     }
 }

@@ -21,7 +21,7 @@ impl World {
     /// message causes no write.
     pub(super) fn deliver_and_fail(&mut self, home: usize, input: Input) -> bool {
         let before = self.nodes[home].1.disk.clone();
-        // The driver carries out no effect of a failed write.
+        // The driver executes no effects of a failed write.
         drop(self.effects(home, input));
         let written = self.nodes[home].1.disk.clone();
         if super::print_of(&written) == super::print_of(&before) {
@@ -33,14 +33,14 @@ impl World {
         self.change(home, |node| node.disk = before);
         self.restart(home);
         self.change(home, |node| {
-            // The next run cannot be recorded, and the server repeats nothing.
+            // The next incarnation cannot be recorded, and the server resends nothing.
             node.reminders.clear();
             node.failed = Some(FailedWrite { written, in_doubt });
         });
         true
     }
 
-    /// Gives `input` to a server that cannot write, which answers at most queries.
+    /// Passes `input` to a server that cannot write, which answers only queries.
     pub(super) fn effects_after_failure(&self, home: usize, input: Input) -> Vec<Effect> {
         let node = &self.nodes[home].1;
         let mut effects = Vec::new();

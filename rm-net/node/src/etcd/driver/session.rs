@@ -24,7 +24,7 @@ pub(super) enum TaskOutcome {
     Compacted(Result<bool, CoordinatorError>),
 }
 
-/// A session that can begin.
+/// A session that is connected and has established its watch.
 pub(super) struct OpenedSession {
     pub(super) connection: EtcdConnection,
     pub(super) lease: i64,
@@ -61,7 +61,7 @@ pub(super) struct EtcdSession {
     pub(super) tasks: JoinSet<TaskOutcome>,
     pub(super) tickets: BTreeMap<u64, RequestTag>,
     pub(super) counter: u64,
-    /// A revision that the watch must bring by then.
+    /// A revision that the watch must deliver, and the deadline for delivering it.
     pub(super) echo: Option<(u64, Time)>,
 }
 
@@ -83,10 +83,11 @@ impl EtcdSession {
             let now = core.clock.now();
             let echo_by = self.echo.map_or(Time::MAX, |(_, by)| by);
             if now >= echo_by {
-                let what = "its watch brings no news though writes succeed";
+                let what = "the watch delivers no events although writes succeed";
                 return Err(self.connection.broken(what));
             }
-            // The clock of timers may stand still in suspend: they only wake, the clock decides.
+            // The timer clock may stop while the machine is suspended. Timers therefore only wake
+            // the task, and the boot clock decides what is due.
             let tick = core.machine.next_tick().min(echo_by).since(now);
             tokio::select! {
                 ask = inbox.recv() => match ask {
@@ -110,7 +111,7 @@ impl EtcdSession {
         }
     }
 
-    /// Does all that the machine wants done now.
+    /// Executes all pending commands of the state machine.
     fn work(&mut self, core: &mut Core) {
         while let Some(command) = core.machine.poll(core.clock.now(), first_epoch()) {
             let (ticket, transaction) = match command {
@@ -122,7 +123,7 @@ impl EtcdSession {
         }
     }
 
-    /// Has etcd forget old history, now and then.
+    /// Starts a compaction of etcd's history if one is due and this member is responsible for it.
     fn compact(&mut self, core: &mut Core) {
         let revision = self.mirror.snapshot().revision;
         let due = core.compaction.due(core.clock.now(), revision);
@@ -155,7 +156,7 @@ impl EtcdSession {
                     return Ok(());
                 };
                 core.on_answer(ticket, answer);
-                // It may write here: all is well.
+                // A write got a response, so the endpoint is working.
                 core.problem = None;
                 if let Answer::Done { revision } = answer
                     && self.mirror.snapshot().revision < revision
@@ -166,12 +167,15 @@ impl EtcdSession {
                 Ok(())
             }
             TaskOutcome::KeptAlive(Ok(true)) => Ok(()),
-            // The next session makes another.
-            TaskOutcome::KeptAlive(Ok(false)) => Err(self.connection.broken("its lease is gone")),
+            // The next session creates a new lease.
+            TaskOutcome::KeptAlive(Ok(false)) => {
+                Err(self.connection.broken("the etcd lease no longer exists"))
+            }
             TaskOutcome::KeptAlive(Err(error)) => Err(error),
             TaskOutcome::Compacted(outcome) => {
-                // It may have no right to, or etcd has forgotten that by itself.
-                tracing::debug!(target: LOG_TARGET, ?outcome, "asked etcd to forget old history");
+                // Failure is harmless. The user may lack permission, or etcd may have compacted the
+                // revision already.
+                tracing::debug!(target: LOG_TARGET, ?outcome, "requested compaction of etcd's history");
                 Ok(())
             }
         }
@@ -184,12 +188,13 @@ impl EtcdSession {
     ) -> Result<(), CoordinatorError> {
         let news = news.map_err(|status| self.connection.fail(&status))?;
         let Some(news) = news else {
-            return Err(self.connection.broken("it ended the watch"));
+            return Err(self.connection.broken("etcd closed the watch"));
         };
         if news.canceled {
-            // Compacted, or no leader, or no permission: all is read again.
+            // The cause is a compaction, a lost leader or a missing permission. The next session
+            // reads all keys again.
             return Err(self.connection.broken(format!(
-                "it cancelled the watch: {} (compacted at {})",
+                "etcd canceled the watch: {} (compacted at {})",
                 news.cancel_reason, news.compact_revision
             )));
         }

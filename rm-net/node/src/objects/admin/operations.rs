@@ -150,8 +150,8 @@ impl ObjectAdmin {
             .await
     }
 
-    /// Removes the entries of operation `id` that `listing` shows, with `reason` in the label of the
-    /// object transactions. Returns the number of entities that had an entry.
+    /// Removes the entries of operation `id` that `listing` shows, with `reason` in the label of
+    /// the object transactions. Returns the number of entities that had an entry.
     ///
     /// # Errors
     /// Fails if a journal cannot be updated. Entries that were removed before then stay removed.

@@ -12,19 +12,19 @@ use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{self, pb};
 use crate::objects::{CommitError, ObjectClient};
 
-/// The fate of a transaction, as far as the homes that answer know it.
+/// The outcome of an object transaction, according to the object servers that responded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fate {
-    /// It is committed, with this version.
+    /// The transaction committed with this version.
     Committed(Version),
-    /// It is under way.
+    /// The transaction is still in flight.
     Running,
-    /// Nothing was done, and nothing will be.
+    /// The transaction changed nothing and never will.
     NotDone,
-    /// No home that answers knows, and these did not answer.
+    /// No responding server knows the outcome, and some servers did not respond.
     Unknown {
-        /// The names of the homes.
+        /// The names of the servers that did not respond or could not determine the outcome.
         silent: Vec<String>,
     },
 }
@@ -55,8 +55,8 @@ impl ObjectAdmin {
         let fate = self.client.fate(id, None).await?;
         let mut entries = entries.iter().map(|(_, entry)| entry);
         let prepared = entries.find(|entry| entry.state == PendingState::Prepared);
-        // A server with the coordinator's name but another database cannot know that nothing was
-        // done.
+        // A server that has the coordinator's name but a different database cannot know that the
+        // transaction was aborted.
         if let Some(entry) = prepared.filter(|_| fate == Fate::NotDone)
             && !self.reaches_coordinator(entry).await
         {
@@ -74,7 +74,8 @@ impl ObjectAdmin {
 }
 
 impl ObjectClient {
-    /// Returns what became of a transaction: as its coordinator says, where that is named, else as all homes together.
+    /// Returns the outcome of a transaction. Queries `coordinator` first if it is given, and
+    /// otherwise combines the responses of all object servers.
     pub(crate) async fn fate(
         self: &Arc<Self>,
         id: TransactionId,
@@ -101,7 +102,7 @@ impl ObjectClient {
     }
 }
 
-/// Returns what the answers of all homes come to.
+/// Combines the responses of the object servers into one outcome.
 fn fate_of(answers: &Answers) -> Fate {
     use pb::failure::Code;
     let mut is_running = false;
@@ -111,11 +112,11 @@ fn fate_of(answers: &Answers) -> Fate {
             Ok(Answer::Committed(version)) => return Fate::Committed(*version),
             Ok(Answer::Failure(failure)) => match failure.code() {
                 Code::Running => is_running = true,
-                // It names who knows more, where it can.
+                // If the server knows which other server has the outcome, it names that server.
                 Code::Forgotten if failure.node.is_empty() => drop(silent.insert(node.clone())),
                 Code::Forgotten => drop(silent.insert(failure.node.clone())),
                 Code::Nothing => {}
-                // It could not look.
+                // The server could not look up the transaction.
                 _ => drop(silent.insert(node.clone())),
             },
             Ok(_) => {}

@@ -79,7 +79,8 @@ pub enum SettleAction {
 }
 
 impl PendingTransaction {
-    /// Returns the database identity of the server `node`, if the transaction waits for that server.
+    /// Returns the database identity of the server `node`, if the transaction waits for that
+    /// server.
     #[must_use]
     pub fn awaited_database(&self, node: &str) -> Option<Bytes> {
         let index = self.waits_for.iter().position(|name| name == node)?;

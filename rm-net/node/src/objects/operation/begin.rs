@@ -42,7 +42,7 @@ const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "it does nothing until it begins"]
+#[must_use = "the operation does not start until `begin` is awaited"]
 pub struct OperationRequest {
     client: Client,
     name: String,
@@ -172,7 +172,7 @@ impl OperationRequest {
     fn slots(&self) -> Result<(Vec<JournalSlot>, Vec<JournalSlot>), BeginError> {
         let invalid = |text: String| BeginError::Invalid { text };
         if self.entities.is_empty() {
-            let text = "an operation needs an entity: name one with alone or beside";
+            let text = "an operation needs an entity: add one with `alone` or `beside`";
             return Err(invalid(text.into()));
         }
         let (mut exclusive, mut shared) = (Vec::new(), Vec::new());
@@ -319,7 +319,7 @@ impl Drop for UnclaimedOperation {
     }
 }
 
-/// The calls to `begin` of one client that may still have to restore the journal.
+/// Tracks one client's `begin` calls that may still have to restore the journal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingBegins(Arc<RwLock<()>>);
 

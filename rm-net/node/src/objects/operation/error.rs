@@ -18,10 +18,12 @@ pub enum BeginError {
         /// A description of the holder: its name, operation, client and phase, as far as known.
         by: String,
     },
-    /// An earlier operation on an entity did not finish. Check what it left, then begin
-    /// [`after`](super::OperationRequest::after) it.
+    /// An earlier operation on an entity did not finish. Inspect the state that it left behind,
+    /// then begin the new operation with [`after`](super::OperationRequest::after).
     #[error(
-        "'{name}' has not finished with {entity}: it stopped in phase '{phase}'. Make sure that it has ended, look at what it left, then begin after operation {id}"
+        "'{name}' has not finished with {entity}: it stopped in phase '{phase}'. Make sure \
+         that it has ended, inspect the state that it left behind, then begin after \
+         operation {id}"
     )]
     LeftBehind {
         /// The entity.
@@ -30,7 +32,7 @@ pub enum BeginError {
         id: OperationId,
         /// The earlier operation's name.
         name: String,
-        /// The last phase that it reported.
+        /// The last phase that the earlier operation reported.
         phase: String,
     },
     /// An entity cannot be locked at present, although no client is known to use it. This happens
@@ -57,12 +59,12 @@ pub enum BeginError {
     /// The operation has no entity, too many, or one with an invalid name.
     #[error("{text}")]
     Invalid {
-        /// A description of the mistake.
+        /// A description of the problem.
         text: String,
     },
 }
 
-/// The error of an operation that has begun.
+/// An error from an operation that has already begun.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OperationError {

@@ -18,7 +18,7 @@ const LOG_TARGET: &str = "rm_net::objects::operation::journal";
 /// Maximum number of entities in one read or transaction. An entity takes up to five steps.
 pub(super) const BATCH_MAX: usize = 128;
 
-/// Maximum number of attempts at an update whose objects others keep changing.
+/// Maximum number of attempts at an update that conflicts with concurrent changes.
 const ATTEMPTS_MAX: usize = 16;
 
 /// Fencing tokens by entity.
@@ -140,7 +140,8 @@ impl OperationJournal {
             .await
     }
 
-    /// Replaces the entries of the operation `id` with those in `former`, which is sorted by entity.
+    /// Replaces the entries of the operation `id` with those in `former`, which is sorted by
+    /// entity.
     ///
     /// `in_doubt` is a write of that operation whose outcome is unknown. The call succeeds only
     /// once that write can no longer commit. No lock is needed, because only objects that still

@@ -51,7 +51,7 @@ impl OperationRecord {
         id == self.id || self.former.iter().any(|slot| slot.entry_of(id).is_some())
     }
 
-    /// Notes that the first write failed. Returns `true` if it may have left entries.
+    /// Records that the first write failed. Returns `true` if it may have left entries.
     pub(super) fn on_first_write_failed(&mut self, error: &CommitError) -> bool {
         if let CommitError::Unknown { id, .. } = error {
             self.in_doubt = Some(*id);
@@ -71,7 +71,7 @@ impl OperationRecord {
         loop {
             let attempt = self.journal.restore(&self.former, self.id, self.in_doubt);
             let result = timeout_at(deadline, attempt).await.unwrap_or_else(|_| {
-                let text = "the journal's server does not answer".into();
+                let text = "the journal's server is not responding".into();
                 Err(CommitError::Unavailable { text })
             });
             let pause = backoff.next_exact_pause();

@@ -1,7 +1,7 @@
-//! The explanation of a refused operation.
+//! Builds the error that explains why an operation was refused.
 //!
-//! The lock service says who holds an entity. The journal only adds that holder's phase, because
-//! an entry can also be left over from an operation that has ended.
+//! The lock service reports which client holds an entity. The journal only adds that holder's
+//! phase, because an entry can also be left over from an operation that has ended.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl RefusedEntity<'_> {
         let mut blocker = main_blocker(&why);
         match why {
             AcquireError::Busy { .. } if blocker.is_some() => {}
-            // Holders describe themselves only in the answer to a try.
+            // Holders include their details only in the response to a `try` request.
             AcquireError::Busy { .. } | AcquireError::Timeout { .. } => {
                 let retry = self.client.try_lock_all([self.entity.clone()]);
                 match self.client.executor().within(QUERY_TIMEOUT, retry).await {
@@ -75,7 +75,7 @@ impl RefusedEntity<'_> {
         text += match blocker.kind {
             BlockerKind::Holder | BlockerKind::Rule => "",
             BlockerKind::Older => ", which requested it earlier and is waiting",
-            BlockerKind::Silent => ", which does not answer",
+            BlockerKind::Silent => ", which is not responding",
         };
         text
     }
@@ -96,7 +96,7 @@ impl RefusedEntity<'_> {
     }
 }
 
-/// Returns the blocker that says most about who uses the entity.
+/// Returns the blocker that best identifies the entity's current user.
 fn main_blocker(why: &AcquireError) -> Option<Holder> {
     let rank = |blocker: &&Holder| {
         let is_unknown = blocker.node == BEFORE_RESTART;

@@ -4,13 +4,13 @@
 //! key too. The *reserve* key is the primary key followed by [`RESERVE_SUFFIX`], so the same access
 //! rules apply to both.
 //!
-//! | primary | reserve | the entity's entry |
+//! | Primary | Reserve | Location of the entity's entry |
 //! |---|---|---|
-//! | entry | copy, or nothing | the primary, which a release that knows no reserve may have updated |
-//! | user's object | entry | the reserve: the user's object was there first |
-//! | user's object | copy | the reserve: a user has overwritten the primary |
-//! | nothing | entry | the reserve: the user's object was deleted |
-//! | nothing | copy | none: a release that knows no reserve has removed the entry |
+//! | entry | copy, or nothing | the primary, which an older release may have updated without the reserve |
+//! | user's object | entry | the reserve, because the user's object existed first |
+//! | user's object | copy | the reserve, because a user has overwritten the primary |
+//! | nothing | entry | the reserve, because the user's object was deleted |
+//! | nothing | copy | none, because an older release has removed the entry from the primary |
 //!
 //! This module only decides what to write. Every [`CellWrite`] names the version that it replaces,
 //! so an object that a user writes concurrently is not lost either.
@@ -26,7 +26,7 @@ pub(crate) const JOURNAL_PREFIX: &[u8] = b"op/";
 /// Suffix that turns a primary key into its reserve key.
 pub(super) const RESERVE_SUFFIX: &[u8] = b"\0entry";
 
-/// Prefix of a copy's value. It hides the copy from releases that know no reserve key.
+/// Prefix of a copy's value. It hides the copy from older releases that do not use reserve keys.
 const COPY_PREFIX: &[u8] = b"copy ";
 
 /// The journal objects of one entity, as they were read.
@@ -111,8 +111,8 @@ impl JournalSlot {
         });
     }
 
-    /// Returns the entity's entries. There are two only if a release that knows no reserve key has
-    /// written the primary while the reserve held an entry.
+    /// Returns the entity's entries. There are two only if an older release, which does not use
+    /// reserve keys, has written the primary while the reserve held an entry.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (OperationId, &JournalEntry)> {
         self.cells().filter_map(|cell| match &cell.content {
             CellContent::Entry(id, entry) => Some((*id, entry)),
@@ -127,12 +127,14 @@ impl JournalSlot {
         entries.find_map(|(owner, entry)| (owner == id).then_some(entry))
     }
 
-    /// Returns the writes that store `entry`, or an error if users' objects leave no room.
+    /// Returns the writes that store `entry`, or an error if user objects occupy all of the slot's
+    /// keys.
     pub(crate) fn store(&self, entry: &JournalEntry) -> Result<Vec<CellWrite>, CommitError> {
         let mut writable = self.cells().filter(|cell| cell.is_writable());
         let Some(first) = writable.next() else {
             let text = format!(
-                "{} is not a journal entry, and the entry has no other place: move that object, or use a shorter entity name",
+                "{} is not a journal entry, and no other key is available for the entry: \
+                 move that object, or use a shorter entity name",
                 self.primary.object
             );
             return Err(CommitError::Rejected { text });

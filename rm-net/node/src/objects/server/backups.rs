@@ -67,7 +67,7 @@ impl DatabaseReaders {
             Ok(()) => {}
             Err(Full((_, reply))) => reply.fail(Code::TooMany, "the backup is busy"),
             Err(Disconnected((_, reply))) => {
-                let text = "the server has abandoned the backup: its log has the reason";
+                let text = "the server has abandoned the backup: see its log for the reason";
                 reply.fail(Code::Withdrawn, text);
             }
         }
@@ -104,7 +104,8 @@ pub(super) struct DatabaseReader {
 }
 
 impl DatabaseReader {
-    /// Starts a thread that answers a request for a backup, or for a summary with that many keys.
+    /// Starts a thread that serves a backup or, if `keys` is set, a summary with at most that many
+    /// keys.
     pub(super) fn spawn(home: Arc<ObjectHome>, who: Identity, keys: Option<u32>, reply: Responder) {
         let Ok(token) = getrandom::u64() else {
             return reply.fail(Code::Unavailable, "the system provides no random numbers");
@@ -229,7 +230,9 @@ impl DatabaseReader {
                 }
                 Err(RecvTimeoutError::Timeout) if left > POLL => None,
                 Err(RecvTimeoutError::Timeout) => return Err(abandoned("the client timed out")),
-                Err(RecvTimeoutError::Disconnected) => return Err(abandoned("the server stops")),
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(abandoned("the server is stopping"));
+                }
             };
             let log = self.home.files.check().map_err(abandoned)?;
             if log.bytes > log.limit / 4 * 3 {
@@ -254,7 +257,8 @@ impl Drop for DatabaseReader {
     }
 }
 
-/// Checks the current rules for one object. Fencing marks have no values and are not checked.
+/// Checks the current access rules for one object. High-water marks have no values and are not
+/// checked.
 fn authorize(
     home: &ObjectHome,
     who: &Identity,
@@ -265,7 +269,7 @@ fn authorize(
         return Ok(());
     }
     let mut name = [home.node.as_bytes(), b":", key].concat();
-    // After a rename, the name may exceed the limit that rules have.
+    // After a rename, the name may exceed the length limit for names in access rules.
     name.truncate(KEY_BYTES_MAX);
     let name = ResourceKey::new(&name).map_err(abandoned)?;
     let allowed = home.check(who, action, Target::Resource(OBJECT_TYPE, &name));

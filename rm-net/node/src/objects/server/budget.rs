@@ -133,7 +133,7 @@ mod tests {
         };
         let half = u32::try_from(SESSIONS_MAX).expect("it fits");
         let first = connect(1, half).expect("half is allowed");
-        assert!(connect(1, 1).is_none(), "the identity's share is used up");
+        assert!(connect(1, 1).is_none(), "the identity's share is exhausted");
         let _second = connect(2, half).expect("the other half is free");
         assert!(connect(3, 1).is_none(), "the server is full");
         drop(first);

@@ -1,5 +1,5 @@
-//! The thread of a home: it gives inputs to the machine, writes what they write in one go, and then carries out what they want
-//! done.
+//! The driver thread of an object server. It feeds inputs to the state machine, commits the
+//! resulting writes as one batch, and then executes the state machine's effects.
 //!
 //! All inputs that arrive while the disk is busy form one batch and one synced write. Nothing is
 //! sent before that write is on disk. After a failed write, the state machine is rebuilt from the
@@ -37,32 +37,33 @@ mod operator;
 
 const LOG_TARGET: &str = "rm_net::objects::home::driver";
 
-/// What was not answered is said again after so long; the pause doubles each time.
+/// The initial delay before an unanswered message is resent. The delay doubles after each retry.
 const REMIND: Duration = Duration::from_millis(500);
 const REMIND_MAX: Duration = Duration::from_secs(30);
-/// A disk that failed is tried again after so long.
+/// The delay before a failed disk is tried again.
 const RECOVER: Duration = Duration::from_secs(1);
 
-/// Something for the thread.
+/// An event for the driver thread.
 #[derive(Debug)]
 pub(super) enum HomeEvent {
     Input(Input),
     Asked(Question, Responder),
-    /// The homes that a transaction waits for are there; or why they are not.
+    /// The object servers that a transaction was waiting for are now connected, or an error
+    /// explains why they are not.
     Reached(TransactionId, Result<(), String>),
-    /// Another home is at another place than before.
+    /// The address of another object server has changed.
     Place(HomeId, HomeAddress),
-    /// Another home has called, or was reached.
+    /// A connection to or from another object server has been established.
     IsBack,
     /// Queue capacity that is freed when the driver has handled all earlier events.
     Release(tokio::sync::OwnedSemaphorePermit),
     /// An event about the database as a whole.
     Upkeep(maintenance::Upkeep),
-    /// End.
+    /// Stops the driver.
     Stop(oneshot::Sender<()>),
 }
 
-/// A question of a client or an operator.
+/// A request from a client or an operator.
 #[derive(Debug)]
 pub(super) enum Question {
     Run(Submission),
@@ -77,7 +78,7 @@ pub(super) enum Question {
     Settle(pb::Settlement),
 }
 
-/// A transaction, with the names of its homes.
+/// A submitted transaction, with its parts by object server name.
 #[derive(Debug)]
 pub(super) struct Submission {
     pub(super) id: TransactionId,
@@ -87,51 +88,51 @@ pub(super) struct Submission {
     pub(super) until: tokio::time::Instant,
 }
 
-/// A transaction that waits for homes which cannot be reached now.
+/// A transaction that is waiting for object servers that are currently unreachable.
 struct Awaiting {
     run: Submission,
     absent: Vec<String>,
     _calling: AbortOnDrop<()>,
 }
 
-/// A disk that cannot be written.
+/// The failure state of a disk that cannot be written.
 struct Broken {
     why: String,
-    /// When it is tried again.
+    /// The time of the next recovery attempt.
     until: Instant,
-    /// Whether the machine knows what is on disk, so that it can be asked.
+    /// Whether the state machine matches the disk and can therefore answer queries.
     is_readable: bool,
 }
 
-/// Something that is due at a time.
+/// A timer of the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum HomeTimer {
     Remind(Reminder, Duration),
     Expire(TransactionId),
-    /// A read has waited long enough.
+    /// The timeout of a read.
     Unread(u64),
-    /// A client has had long enough to confirm this attempt.
+    /// The timeout for a client to confirm this attempt.
     Unconfirmed(TransactionId, Attempt),
 }
 
-/// The machine, its disk, and all who wait for it.
+/// The state machine, its database, and the requests that are waiting for it.
 pub(super) struct HomeDriver {
     home: Home,
     log: Log,
     face: Weak<ObjectHome>,
-    /// Those who wait for the end of a transaction.
+    /// The clients that are waiting for the outcome of each transaction.
     clients: HashMap<TransactionId, Vec<Responder>>,
-    /// The machine has yet to hear of these.
+    /// Transactions that have not been passed to the state machine yet.
     awaiting: BTreeMap<TransactionId, Awaiting>,
     reads: HashMap<u64, Responder>,
     next_read: u64,
     alarms: BinaryHeap<Reverse<(Instant, HomeTimer)>>,
     effects: Vec<Effect>,
-    /// Answers that wait for the disk, as effects do.
+    /// Responses that are held back until the current batch is on disk, like effects.
     answers: Vec<(Responder, pb::response::Answer)>,
-    /// The parts whose changes participants are making.
+    /// The parts whose changes application participants are currently applying.
     applying: HashSet<PartId>,
-    /// While the disk cannot be written.
+    /// Set while the disk cannot be written.
     broken: Option<Broken>,
     maintenance: maintenance::MaintenanceState,
     /// The key from which the tickets of confirmations are derived.
@@ -167,11 +168,12 @@ impl HomeDriver {
         })
     }
 
-    /// Lets participants make the changes that they had yet to make when the home stopped, or its disk failed.
+    /// Restarts the application participants' jobs that were unfinished when the server stopped or
+    /// its disk failed.
     fn finish_jobs(&mut self) {
         let jobs = self.log.unfinished_jobs();
         let jobs =
-            jobs.inspect_err(|error| tracing::error!(target: LOG_TARGET, %error, "cannot read what is to be applied"));
+            jobs.inspect_err(|error| tracing::error!(target: LOG_TARGET, %error, "cannot read the unapplied changes"));
         jobs.into_iter()
             .flatten()
             .for_each(|job| self.start_job(job));
@@ -243,7 +245,7 @@ impl HomeDriver {
                 return self.input(Input::Read { token, keys });
             }
             Question::Withdraw(id) => {
-                let text = "its client gave it up";
+                let text = "the client withdrew the transaction";
                 self.withdraw(id, pb::failure::Code::Withdrawn, text);
                 Answer::Settled(true)
             }
@@ -272,25 +274,27 @@ impl HomeDriver {
         self.answers.push((reply, answer));
     }
 
-    /// Returns what became of a transaction. Where this home has never heard of it, nothing becomes of it from now on: whoever asked may
-    /// rely on that.
+    /// Returns the outcome of a transaction. If this server has never seen the transaction, it
+    /// records a refusal, so the caller can rely on the transaction never committing here.
     fn outcome(&mut self, id: TransactionId) -> pb::response::Answer {
         use pb::response::Answer;
         let failure = |code, text: &str| Answer::Failure(wire::failure(code, text));
-        let running = || failure(pb::failure::Code::Running, "the transaction is under way");
+        let running = || failure(pb::failure::Code::Running, "the transaction is in progress");
         if self.awaiting.contains_key(&id) {
             return running();
         }
         if let Some(coordinator) = self.home.coordinator_of(id) {
             let names = self.face.upgrade().map(|face| face.places.names());
             let node = names.and_then(|mut names| names.remove(&coordinator));
-            let text = "it is locked here, and only its coordinator knows how it ends";
+            let text =
+                "the transaction is prepared here, and only its coordinator knows the outcome";
             return Answer::Failure(pb::Failure {
                 node: node.unwrap_or_default(),
                 ..wire::failure(pb::failure::Code::Forgotten, text)
             });
         }
-        // First: where it had a part here, that says more than what this home knows as a coordinator.
+        // Check this first. If this server was a participant, that record takes precedence over its
+        // records as a coordinator.
         if let Some(version) = self.log.participated(id) {
             return Answer::Committed(version);
         }
@@ -306,13 +310,14 @@ impl HomeDriver {
             Standing::Unknown => {
                 self.log.refuse(id);
                 self.input(Input::Withdraw(id));
-                let text = "this home has not carried out such a transaction";
+                let text = "this object server has not committed such a transaction";
                 failure(pb::failure::Code::Nothing, text)
             }
         }
     }
 
-    /// Refuses a transaction, unless it is decided. The reason is told where it still waits for homes.
+    /// Aborts a transaction unless it is already decided. If it was still waiting for object
+    /// servers, its clients receive `code` and `why`.
     fn withdraw(&mut self, id: TransactionId, code: pb::failure::Code, why: &str) {
         self.input(Input::Withdraw(id));
         if self.awaiting.remove(&id).is_some() {
@@ -321,7 +326,7 @@ impl HomeDriver {
         }
     }
 
-    /// Gives a transaction to the machine, when all of its homes are there.
+    /// Passes a transaction to the state machine once all of its object servers are connected.
     fn begin(&mut self, run: Submission) {
         let Some(face) = self.face.upgrade() else {
             return;
@@ -334,7 +339,10 @@ impl HomeDriver {
         for (node, part) in &run.parts {
             match face.home_named(node) {
                 Some(home) if parts.insert(home, Arc::clone(part)).is_some() => {
-                    let text = format!("'{node}' and another name mean one home: name it once");
+                    let text = format!(
+                        "'{node}' and another name refer to the same object server: use only one \
+                     of the names"
+                    );
                     self.input(Input::Withdraw(run.id));
                     let replies = self.clients.remove(&run.id).unwrap_or_default();
                     let code = pb::failure::Code::Invalid;
@@ -344,7 +352,7 @@ impl HomeDriver {
                 None => absent.push(node.clone()),
             }
         }
-        // What is decided already is told without them.
+        // The outcome of a known transaction can be reported without the unreachable servers.
         if !absent.is_empty() && self.home.standing(run.id, &self.log) == Standing::Unknown {
             if self.awaiting.len() >= Limits::default().pending_max {
                 self.input(Input::Withdraw(run.id));
@@ -379,7 +387,7 @@ impl HomeDriver {
         self.alarms.push(Reverse((Instant::now() + after, alarm)));
     }
 
-    /// Does what is due by now.
+    /// Handles all timers that have expired.
     fn ring(&mut self) {
         if self.broken.is_some() {
             return;
@@ -401,7 +409,8 @@ impl HomeDriver {
                 HomeTimer::Unconfirmed(id, attempt) => self.input(Input::Unconfirmed(id, attempt)),
                 HomeTimer::Unread(token) => {
                     if let Some(reply) = self.reads.remove(&token) {
-                        let text = "there was no time left: a transaction has one of the objects";
+                        let text =
+                            "the read timed out: a transaction has locked one of the objects";
                         reply.fail(pb::failure::Code::Withdrawn, text);
                         self.input(Input::Unread(token));
                     }
@@ -410,7 +419,8 @@ impl HomeDriver {
         }
     }
 
-    /// The time of a transaction is over. Its client hears who has not answered.
+    /// Aborts a transaction that has timed out, and reports any unresponsive servers to its
+    /// clients.
     fn expire(&mut self, id: TransactionId) {
         let names = self.face.upgrade().map(|face| face.places.names());
         let names = names.unwrap_or_default();
@@ -421,7 +431,7 @@ impl HomeDriver {
         if silent.is_empty() {
             return;
         }
-        let text = format!("there was no time left: {silent} did not answer");
+        let text = format!("the transaction timed out: {silent} did not answer");
         let failure = wire::failure(pb::failure::Code::Unavailable, text);
         let answer = pb::response::Answer::Failure(failure);
         for reply in self.clients.remove(&id).unwrap_or_default() {
@@ -429,7 +439,8 @@ impl HomeDriver {
         }
     }
 
-    /// Says again what was said in vain while a home was away, however long the pause has become.
+    /// Makes all retransmission timers expire now and resets their backoff. Called when an object
+    /// server reconnects.
     fn hurry(&mut self) {
         let now = Instant::now();
         let alarms = std::mem::take(&mut self.alarms).into_iter();
@@ -442,7 +453,7 @@ impl HomeDriver {
         self.alarms = hurried.collect();
     }
 
-    /// Says and tells what waited for the disk.
+    /// Sends the messages and responses that were waiting for the batch to reach the disk.
     fn carry_out(&mut self) {
         let Some(face) = self.face.upgrade() else {
             return;
@@ -524,9 +535,10 @@ impl HomeDriver {
                 Answer::Failure(failure)
             }
             Outcome::Forgotten => {
-                let text = "it is so old that this home does not know what became of it";
+                let text =
+                    "the transaction is too old: this object server no longer knows its outcome";
                 Answer::Failure(pb::Failure {
-                    // What the client's clock should say.
+                    // The server's current time, which lets the client correct its timestamps.
                     number: stamp_now().as_nanos(),
                     ..wire::failure(pb::failure::Code::Forgotten, text)
                 })
@@ -535,16 +547,17 @@ impl HomeDriver {
     }
 }
 
-/// The connections over which a batch says something.
+/// The connections on which a batch has queued messages. Dropping this value flushes them.
 ///
-/// A few are written by the home's thread, since that is quicker than to wake their tasks. Of many each is written by its task,
-/// beside the next write to the disk.
+/// The driver thread writes the first few connections itself, because that is faster than waking
+/// their tasks. Any further connections are written by their own tasks, concurrently with the next
+/// disk write.
 #[derive(Default)]
 struct Spoken {
     few: Vec<Outlet>,
 }
 
-/// So many are few.
+/// Maximum number of connections that the driver thread writes itself after a batch.
 const FEW: usize = 2;
 
 impl Extend<Outlet> for Spoken {

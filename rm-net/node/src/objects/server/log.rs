@@ -1,24 +1,24 @@
-//! The database of a home: its objects, and the records of its transactions, in one SQLite file. Only this
-//! module knows SQLite.
+//! The database of an object server. One SQLite file holds the objects and the transaction records.
+//! Only this module uses SQLite.
 //!
-//! All that is written between [`Log::begin`] and [`Log::commit`] is one synced write: it is there whole after a crash, or not
-//! at all. The first error of the disk is kept, and `commit` reports it; until then the methods of [`Storage`] go on with what
-//! they have, and nothing of that counts.
+//! All changes between [`Log::begin`] and [`Log::commit`] form one atomic, synced write. The first
+//! disk error is saved, and `commit` reports it. Until then, the [`Storage`] methods continue with
+//! default values, and their results are discarded.
 //!
 //! SQLite appends a commit to its write-ahead log and then syncs the log. If that fails, this
 //! process keeps seeing the old state, but the next start may recover the commit. The next
 //! successful write overwrites the failed one, and until then its outcome is unknown ([`InDoubt`]).
 //!
-//! | table | has |
+//! | Table | Contents |
 //! |---|---|
-//! | `meta` | format, identity, run, the highest version, the horizon below which outcomes were forgotten |
-//! | `objects` | key, version, value; of a lock's mark, the token as its version |
-//! | `parts` | the parts of others' transactions, until all attempts up to theirs are over |
-//! | `commits` | this home's transactions that are committed, while a participant owes an answer |
-//! | `outcomes` | the last million transactions that were committed |
-//! | `over` | for each coordinator, the attempt below which all are over |
-//! | `places` | where other homes were seen last |
-//! | `owners` | which database each other server name has |
+//! | `meta` | format, identity, incarnation, highest version, and the horizon below which outcomes were discarded |
+//! | `objects` | key, version and value; a lock's high-water mark stores its token as the version |
+//! | `parts` | parts of transactions that other servers coordinate, until all attempts up to theirs have ended |
+//! | `commits` | committed transactions of this server that a participant has not acknowledged yet |
+//! | `outcomes` | the last million committed transactions |
+//! | `over` | for each coordinator, the attempt below which all attempts have ended |
+//! | `places` | the last known addresses of other object servers |
+//! | `owners` | the database that belongs to each other server name |
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -45,10 +45,10 @@ use super::participants::{Job, Participants};
 use crate::data_dir::LockedDir;
 use crate::objects::wire::{self, pb};
 
-/// The file in the data directory.
+/// The name of the database file in the data directory.
 pub(crate) const FILE: &str = "objects.db";
 const FORMAT: i64 = 1;
-/// From 1970 to 2020.
+/// The time from the Unix epoch to 2020-01-01.
 const TO_2020: Duration = Duration::from_secs(1_577_836_800);
 
 const SCHEMA: &str = "
@@ -69,13 +69,13 @@ const SCHEMA: &str = "
         node TEXT PRIMARY KEY, home BLOB NOT NULL, generation INTEGER NOT NULL, version INTEGER NOT NULL) WITHOUT ROWID;
 ";
 
-/// The version of a transaction that was refused: no committed one has it.
+/// The version that is stored for a refused transaction. No committed transaction has this version.
 const REFUSED: Version = 0;
 
-/// States of parts on disk.
+/// The first of the values for the `state` column of the `parts` table.
 const PREPARED: i64 = 0;
 const DONE: i64 = 1;
-/// Whoever keeps the objects has yet to make the changes.
+/// The state of a part whose changes an application participant has not applied yet.
 const APPLYING: i64 = 2;
 
 /// The open database.
@@ -87,9 +87,9 @@ pub(crate) struct Log {
     lineage: Lineage,
     id: HomeId,
     run: u64,
-    /// The highest stamp of the outcomes that were forgotten.
+    /// The highest timestamp among the discarded outcomes.
     horizon: u64,
-    /// The number of those that are kept.
+    /// The number of stored outcomes.
     outcomes: i64,
     /// An upper bound for the versions of all deletions.
     last_deletion: Version,
@@ -99,7 +99,7 @@ pub(crate) struct Log {
     failed: RefCell<Option<rusqlite::Error>>,
     is_writing: bool,
     participants: Participants,
-    /// What they are to do once this write is on disk.
+    /// Jobs for application participants, to be started once the current write is on disk.
     jobs: Vec<Job>,
     /// The transactions that this write commits.
     decided: Vec<TransactionId>,
@@ -117,14 +117,14 @@ impl Drop for Log {
     }
 }
 
-/// The place where another home was seen last.
+/// The name and last known address of another object server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HomeAddress {
     pub(crate) node: String,
     pub(crate) address: String,
 }
 
-// SQLite has signed numbers of 64 bits, and so have these columns: the bits are kept.
+// SQLite integers are signed 64-bit values, so a `u64` is stored with the same bit pattern.
 const fn out(number: u64) -> i64 {
     number.cast_signed()
 }
@@ -134,7 +134,7 @@ fn number(row: &Row<'_>, column: usize) -> rusqlite::Result<u64> {
 }
 
 fn home(bytes: &[u8]) -> HomeId {
-    // What is no identity is that of nobody.
+    // A malformed identity maps to 0, which matches no server.
     HomeId(bytes.try_into().map_or(0, u128::from_be_bytes))
 }
 
@@ -153,7 +153,7 @@ fn attempt(row: &Row<'_>, column: usize) -> rusqlite::Result<Attempt> {
 }
 
 impl Log {
-    /// Opens the database in that directory, or makes it. Every opening begins another run.
+    /// Opens or creates the database in `dir`. Each call starts a new incarnation.
     pub(crate) fn open(
         dir: &Path,
         fresh: HomeId,
@@ -195,7 +195,10 @@ impl Log {
         self.database.execute_batch(SCHEMA)?;
         let format = self.meta::<i64>("format")?;
         if let Some(later) = format.filter(|format| *format > FORMAT) {
-            let what = format!("it has format {later}, of a later version of rmd: start that one");
+            let what = format!(
+                "it has format {later}, which belongs to a later version of rmd: start that \
+             version instead"
+            );
             return Err(failure(SQLITE_CANTOPEN, what));
         }
         if !has_log {
@@ -208,7 +211,8 @@ impl Log {
         Ok(())
     }
 
-    /// Begins another run, on disk. Repairs the write-ahead log first, if necessary.
+    /// Starts a new incarnation and records it on disk. Repairs the write-ahead log first, if
+    /// necessary.
     pub(crate) fn next_run(&mut self) -> rusqlite::Result<()> {
         let result = self.write_next_run();
         self.files.note_write(&result);
@@ -222,7 +226,8 @@ impl Log {
         }
         let was_repaired = self.repair_files()?;
         let former = self.meta::<i64>("run")?.unwrap_or(0);
-        // By the clock too: where an older copy of the database was restored, the runs that it does not know of are not used again.
+        // Also use the clock, so that a restored older copy of the database does not reuse
+        // incarnation numbers.
         let clock = i64::try_from(since_2020().as_millis()).unwrap_or(0);
         let run = clock.max(former + 1);
         self.set_meta("run", run)?;
@@ -285,7 +290,7 @@ impl Log {
         result
     }
 
-    /// Returns what a home needs to know when it starts.
+    /// Returns the records that the state machine needs at startup.
     pub(crate) fn records(&self) -> rusqlite::Result<Records> {
         let mut parts = self
             .database
@@ -330,18 +335,18 @@ impl Log {
         })
     }
 
-    /// Begins a write. It costs nothing where nothing is written.
+    /// Begins a batch. A batch that writes nothing causes no disk write.
     pub(crate) fn begin(&mut self) {
         self.loaded.set(0);
         self.failed.take();
     }
 
-    /// Returns what participants are to do now that the last write is on disk.
+    /// Takes the jobs that application participants must run now that the last write is on disk.
     pub(super) fn take_jobs(&mut self) -> Vec<Job> {
         std::mem::take(&mut self.jobs)
     }
 
-    /// Returns what they had yet to do when the home stopped.
+    /// Returns the jobs that application participants had not finished when the server stopped.
     pub(super) fn unfinished_jobs(&self) -> rusqlite::Result<Vec<Job>> {
         let sql = "SELECT coordinator, stamp, client, version, part FROM parts WHERE state = ?";
         let mut jobs = self.database.prepare(sql)?;
@@ -371,7 +376,7 @@ impl Log {
             self.jobs.clear();
         }
         if result.is_err() && !self.database.is_autocommit() {
-            // Where even that fails, the next opening of a write does.
+            // If the rollback fails too, the next write repeats it.
             let _ = self.database.execute_batch("ROLLBACK");
         }
         result
@@ -422,7 +427,7 @@ impl Log {
         self.note(found)
     }
 
-    /// Returns where other homes were seen last.
+    /// Returns the last known addresses of other object servers.
     pub(crate) fn places(&self) -> rusqlite::Result<Vec<(HomeId, HomeAddress)>> {
         let mut places = self
             .database
@@ -437,7 +442,7 @@ impl Log {
         places.collect()
     }
 
-    /// Notes where another home is.
+    /// Records the address of another object server.
     pub(crate) fn note_place(&mut self, home: HomeId, place: &HomeAddress) {
         self.write(
             "INSERT OR REPLACE INTO places VALUES (?, ?, ?)",
@@ -460,7 +465,7 @@ fn is_out_of_space(error: &rusqlite::Error) -> bool {
     })
 }
 
-/// Returns an error that is handled like one of SQLite with that code.
+/// Creates an error that is handled like an SQLite error with `code`.
 fn failure(code: std::ffi::c_int, text: impl ToString) -> rusqlite::Error {
     rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(code), Some(text.to_string()))
 }

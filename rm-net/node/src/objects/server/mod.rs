@@ -1,9 +1,10 @@
-//! A home: a node that keeps objects, and takes part in transactions.
+//! An object server, which is a node that stores objects and takes part in object transactions.
 //!
 //! ```text
-//! connections   tasks: check who may do what, and bring inputs          places
-//! driver        one thread: the machine of `rm-txn`, in batches         driver
-//! log           the database: one synced write for each batch           log
+//! layer         role                                                    module
+//! connections   tasks that authorize requests and deliver inputs        requests, peers
+//! driver        one thread that runs the `rm-txn` machine in batches    driver
+//! log           the database, with one synced write per batch           log
 //! ```
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -60,25 +61,25 @@ const LOG_TARGET: &str = "rm_net::objects::home";
 /// How often the driver checks its files and the age of its transactions.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The settings of a home.
+/// The settings of an object server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HomeSettings {
-    /// Where others reach it.
+    /// The address at which other nodes reach this server.
     pub(crate) address: String,
-    /// Other homes, by name, and where they are.
+    /// The names and addresses of other object servers.
     pub(crate) homes: Vec<(String, String)>,
     pub(crate) participants: Participants,
-    /// The name under which the data directory may have kept objects before.
+    /// The previous server name, under which the data directory may have stored objects.
     pub(crate) renamed_from: Option<String>,
     /// Whether the server's name is the host name.
     pub(crate) has_default_name: bool,
     /// Whether the server learns its peers from a cluster.
     pub(crate) is_member: bool,
-    /// Whether the node has not locked the data directory.
+    /// Whether the object server must lock the data directory, because the node has not.
     pub(crate) must_lock: bool,
 }
 
-/// The face of a home to its connections.
+/// The state of an object server that its connections share, and their interface to the driver.
 #[derive(Debug)]
 pub(crate) struct ObjectHome {
     id: HomeId,
@@ -87,9 +88,10 @@ pub(crate) struct ObjectHome {
     events: mpsc::Sender<HomeEvent>,
     places: Places,
     callers: ObjectCallers,
-    /// How many transactions are under way.
+    /// The number of transactions in flight.
     pending: AtomicUsize,
-    /// The stamp of the oldest of them at the last tick, or `u64::MAX`.
+    /// The timestamp of the oldest transaction in flight at the last tick, or `u64::MAX` if there
+    /// was none.
     oldest_stamp: AtomicU64,
     /// Whether the driver has yet to handle the last tick.
     is_tick_queued: AtomicBool,
@@ -100,7 +102,7 @@ pub(crate) struct ObjectHome {
     participants: Participants,
     executor: Executor,
     rules: Arc<AccessRules>,
-    /// The node has stopped: no connection goes on.
+    /// Canceled when the node stops, which ends the connections.
     ended: CancellationToken,
     context: std::sync::Weak<NodeContext>,
 }
@@ -129,7 +131,7 @@ impl ObjectService for ObjectHome {
 
     #[cfg(feature = "metrics")]
     fn pending(&self) -> (usize, Duration) {
-        // Relaxed: both numbers are only reported.
+        // `Relaxed` is enough, because both numbers are only reported.
         let oldest = self.oldest_stamp.load(Ordering::Relaxed);
         let age = crate::sys::clock::stamp_now()
             .as_nanos()
@@ -184,7 +186,7 @@ fn open_log(dir: &FixedPath, name: &str, settings: &HomeSettings) -> Result<Log,
 }
 
 impl ObjectHome {
-    /// Opens the database in that directory, and starts the thread of the home.
+    /// Opens the database in `dir` and starts the driver thread.
     pub(crate) fn open(
         context: &Arc<NodeContext>,
         transport: Transport,
@@ -238,7 +240,8 @@ impl ObjectHome {
 
     async fn tick_until_stopped(self: Arc<Self>) {
         while timeout(TICK, self.ended.cancelled()).await.is_err() {
-            // Relaxed: the flag only keeps ticks from piling up while the disk hangs.
+            // `Relaxed` is enough, because the flag only keeps ticks from piling up while the disk
+            // hangs.
             if !self.is_tick_queued.swap(true, Ordering::Relaxed) {
                 self.tell(HomeEvent::Upkeep(Upkeep::Tick));
             }
@@ -255,11 +258,12 @@ impl ObjectHome {
     }
 
     fn note_pending(&self, count: usize) {
-        // Relaxed: as in `pending`.
+        // `Relaxed` is enough, because the count is only reported.
         self.pending.store(count, Ordering::Relaxed);
     }
 
-    /// Passes an event to the driver. Backups bypass the driver, which waits while one pauses it.
+    /// Passes an event to the driver. Backup requests bypass the driver, because it is blocked
+    /// while a backup pauses commits.
     fn tell(&self, event: HomeEvent) {
         use pb::maintenance::Request;
         let HomeEvent::Asked(Question::Maintenance(request, who), reply) = event else {
@@ -300,7 +304,7 @@ impl ObjectHome {
         true
     }
 
-    /// Another home says who it is. Returns that.
+    /// Handles the introduction of another object server, and returns that server's identity.
     fn on_introduction(
         &self,
         introduction: &pb::Introduction,
@@ -339,7 +343,8 @@ impl ObjectHome {
         Ok(home)
     }
 
-    /// The home of that name, if it is this one, or there is a connection to it.
+    /// Returns the identity of the object server `node`, if it is this server or is connected to
+    /// it.
     fn home_named(&self, node: &str) -> Option<HomeId> {
         if node == self.node {
             return Some(self.id);
@@ -347,7 +352,8 @@ impl ObjectHome {
         self.places.present(node)
     }
 
-    /// Calls homes that a transaction needs, and tells the driver how that went. It ends with the handle.
+    /// Spawns a task that connects to the object servers that a transaction needs, and reports the
+    /// result to the driver. Dropping the handle aborts the task.
     fn call_for(
         self: &Arc<Self>,
         transaction: TransactionId,

@@ -1,8 +1,9 @@
-//! Remembers which database each server name has, and tells the other servers.
+//! Tracks which database belongs to each server name, and shares these records with the other
+//! servers.
 //!
-//! A server on a blank or outdated data directory cannot know that by itself. It learns it from
-//! the introductions of its peers, and then suspends its objects. So that this happens before the
-//! first write, a server with an empty database contacts all known peers when it starts.
+//! A server cannot detect by itself that its data directory is blank or outdated. It learns this
+//! from the introductions of its peers, and then suspends its objects. To find out before the first
+//! write, a server with an empty database contacts all known peers when it starts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -53,7 +54,7 @@ impl DatabaseOwners {
         self.0.lock().unpoisoned()
     }
 
-    /// Returns why this server's objects are suspended, and what to do.
+    /// Returns the reason why this server's objects are suspended, including the remedy.
     pub(super) fn suspension(&self) -> Option<String> {
         self.table().suspension.clone()
     }
@@ -140,7 +141,7 @@ impl DatabaseOwners {
 }
 
 impl ObjectHome {
-    /// Exchanges introductions with the peers that this database has never met.
+    /// Exchanges introductions with the peers that this database has no record of.
     pub(super) async fn meet_peers(self: Arc<Self>, is_member: bool) {
         while is_member && !self.learn_members() {
             if self.ended.is_cancelled() {

@@ -1,7 +1,9 @@
-//! Participants: storage of a program's own that takes part in transactions.
+//! Application participants, which let an application's own storage take part in object
+//! transactions.
 //!
-//! The home keeps the changes until they are made, and their objects locked. So a participant needs no two-phase commit of its
-//! own: fenced writes that may be repeated are enough.
+//! The object server stores the changes and keeps their objects locked until the participant has
+//! applied them. A participant therefore needs no two-phase commit of its own, only idempotent,
+//! version-fenced writes.
 
 use std::io;
 use std::sync::{Arc, mpsc};
@@ -16,46 +18,82 @@ use crate::sys::executor::Executor;
 
 const LOG_TARGET: &str = "rm_net::objects::home::participants";
 
-/// Changes that could not be made are tried again after so long; the pause doubles each time.
+/// The initial delay before a failed `apply` is retried. The delay doubles after each retry.
 const AGAIN: Duration = Duration::from_millis(100);
 const AGAIN_MAX: Duration = Duration::from_secs(30);
 
-/// One change to an object of a participant.
+/// A change to one object that a [`Participant`] stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Change<'a> {
-    /// The key of the object, as clients name it behind the node's name.
+    /// The object's key, which is the `KEY` in `NODE:KEY`.
     pub key: &'a [u8],
-    /// Its new value; `None`: it is deleted.
+    /// The new value, or `None` if the object is deleted.
     pub value: Option<&'a [u8]>,
-    /// The version that it gets: larger than all that it had. 0 while it is only checked.
+    /// The object's new version, which is higher than all of its earlier versions. It is 0 in
+    /// [`Participant::check`].
     pub version: Version,
 }
 
-/// The refusal of a participant, which the client hears.
+/// The reason why a [`Participant`] rejects a transaction. The message is returned to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct Rejected(pub String);
 
-/// The store of the objects whose keys begin with a certain prefix: a table, files, another service.
+/// Application-defined storage for the objects whose keys start with a given prefix, such as a
+/// database table, files or another service.
 ///
-/// Its methods may block: each call has a thread of its own.
+/// The methods may block, because each call runs on a thread for blocking work.
+///
+/// # Examples
+///
+/// ```
+/// use std::io;
+///
+/// use rm_net::objects::{Change, Participant, Rejected};
+///
+/// struct Volumes;
+///
+/// impl Participant for Volumes {
+///     fn check(&self, changes: &[Change<'_>]) -> Result<(), Rejected> {
+///         if changes.iter().any(|change| change.value.is_none()) {
+///             return Err(Rejected("volumes cannot be deleted".into()));
+///         }
+///         Ok(())
+///     }
+///
+///     fn apply(&self, changes: &[Change<'_>]) -> io::Result<()> {
+///         for change in changes {
+///             // Store the value durably, unless the stored version is already this high.
+///             println!("{:?} now has version {}", change.key, change.version);
+///         }
+///         Ok(())
+///     }
+/// }
+/// ```
 pub trait Participant: Send + Sync + 'static {
-    /// May this be done? The objects are locked, and nothing changes yet.
+    /// Checks whether `changes` may be applied. The objects are locked, and this method must not
+    /// change anything.
     ///
     /// # Errors
-    /// Whatever refuses the transaction: then nothing of it happens anywhere.
+    ///
+    /// Return an error to reject the changes. The whole transaction then aborts at all servers.
     fn check(&self, changes: &[Change<'_>]) -> Result<(), Rejected>;
 
-    /// Does it; it is on disk when this returns. It is called again after a crash or an error, until it succeeds: a change whose version
-    /// is not above the one that is kept with the data has been made already.
+    /// Applies `changes`, which must be durable when this method returns.
+    ///
+    /// After a crash or an error, the method is called again until it succeeds, so it must be
+    /// idempotent. Store each object's version with its data, and skip a change whose version is
+    /// not higher than the stored one.
     ///
     /// # Errors
-    /// Whatever keeps it from being done now. The objects stay locked, and it is tried again.
+    ///
+    /// Return an error if the changes cannot be applied now. The objects stay locked, and the call
+    /// is retried.
     fn apply(&self, changes: &[Change<'_>]) -> io::Result<()>;
 }
 
-/// The participants of a home, by their prefixes.
+/// The application participants of an object server, by key prefix.
 #[derive(Clone, Default)]
 pub(crate) struct Participants(Vec<(Vec<u8>, Arc<dyn Participant>)>);
 
@@ -67,7 +105,7 @@ impl core::fmt::Debug for Participants {
     }
 }
 
-/// Something that a participant is to do.
+/// A pending call to the application participants.
 #[derive(Debug)]
 pub(super) enum Job {
     Check(PartId, Attempt, Arc<Part>),
@@ -77,27 +115,27 @@ pub(super) enum Job {
 impl Participants {
     pub(crate) fn add(&mut self, prefix: &[u8], participant: Arc<dyn Participant>) {
         self.0.push((prefix.into(), participant));
-        // The longest one that fits comes first.
+        // Sort by descending length, so that the longest matching prefix is found first.
         self.0
             .sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
     }
 
     fn of(&self, key: &[u8]) -> Option<usize> {
         let mut all = self.0.iter();
-        // A fencing mark is not an object, even for a participant with an empty prefix.
+        // A high-water mark is not an object, even for a participant with an empty prefix.
         all.position(|(prefix, _)| {
             key.starts_with(prefix) && !key.starts_with(crate::objects::MARK)
         })
     }
 
-    /// Returns whether one of them has to do with that part.
+    /// Returns `true` if `part` writes an object that belongs to a participant.
     pub(super) fn are_in(&self, part: &Part) -> bool {
         let mut steps = part.steps.iter();
         !self.0.is_empty()
             && steps.any(|step| step.operation.is_write() && self.of(step.key.as_bytes()).is_some())
     }
 
-    /// Hands each its changes.
+    /// Calls `f` for each affected participant with that participant's changes.
     fn each<E>(
         &self,
         part: &Part,
@@ -131,7 +169,7 @@ impl Participants {
         Ok(())
     }
 
-    /// Lets them do it, and tells the home when that is done.
+    /// Runs `job` in the background, and sends the result to the driver.
     pub(super) fn start(&self, job: Job, executor: &Executor, events: mpsc::Sender<HomeEvent>) {
         let (all, executor) = (self.clone(), executor.clone());
         executor.clone().spawn(async move {
@@ -140,7 +178,7 @@ impl Participants {
                     let check = move || {
                         all.each(&part, 0, |participant, changes| participant.check(changes))
                     };
-                    // Who panics has not said that it can be done.
+                    // A panic counts as a rejection.
                     let verdict = executor.spawn_blocking(check).await;
                     let verdict = verdict.unwrap_or_else(|error| Err(Rejected(error.to_string())));
                     let verdict = verdict.map_err(|Rejected(why)| why.into());
@@ -162,12 +200,12 @@ impl Participants {
                         let Err(error) = applied else {
                             break Input::Applied(id);
                         };
-                        tracing::error!(target: LOG_TARGET, transaction = %id.transaction, %error, "a participant cannot make its changes: their objects stay locked");
+                        tracing::error!(target: LOG_TARGET, transaction = %id.transaction, %error, "a participant cannot apply its changes: their objects stay locked");
                         tokio::time::sleep(backoff.next_exact_pause()).await;
                     }
                 }
             };
-            // The home may have stopped: then it goes on at the next start.
+            // If the server has stopped, it resumes the transaction at the next start.
             let _ = events.send(HomeEvent::Input(input));
         });
     }

@@ -1,4 +1,4 @@
-//! The places of other homes, and the connections to them.
+//! The addresses of other object servers, and the connections to them.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -16,33 +16,36 @@ use crate::objects::send_queue::{OUTLET_MAX, Outlet, outlet};
 use crate::objects::wire::{self, Said, pb};
 use crate::sys::backoff::Backoff;
 
-/// A home that refuses this one is not called again for so long.
+/// How long to wait before reconnecting to an object server after a connection was refused.
 const REFUSED: Duration = Duration::from_secs(5);
-/// A home that cannot be reached is called again after so long, while somebody waits for it; the pause doubles.
+/// The initial delay before reconnecting to an unreachable object server that a transaction is
+/// waiting for. The delay doubles after each retry.
 const AGAIN: Duration = Duration::from_millis(100);
 const AGAIN_MAX: Duration = Duration::from_secs(1);
 
-/// The homes that this one knows.
+/// The object servers that this server knows.
 #[derive(Debug, Default)]
 pub(super) struct Places {
     table: Mutex<HomeTable>,
-    /// A home has introduced itself.
+    /// Notified when an object server introduces itself.
     arrived: Notify,
 }
 
 #[derive(Debug, Default)]
 struct HomeTable {
-    /// Where each home was seen last; without an address: another one has its name by now.
+    /// The last known address of each object server. An empty address means that another server has
+    /// taken over its name.
     seen: HashMap<HomeId, HomeAddress>,
-    /// The connections that there are.
+    /// The send queue of the connection to each object server.
     outlets: HashMap<HomeId, Outlet>,
-    /// Which home has that name now, as far as there is a connection to it.
+    /// The identity of the connected object server that currently has each name.
     present: HashMap<String, HomeId>,
-    /// Where each name is, as the operator or the cluster says.
+    /// The address of each server name, from the configuration or the cluster view.
     told: BTreeMap<String, String>,
-    /// The homes that refuse this one, and why.
+    /// The time and reason of the last refused connection to each server.
     refusals: HashMap<String, (Instant, String)>,
-    /// The names that are being called, and how that went: which home answers there.
+    /// The connection attempts in progress, by server name. Each receiver yields the identity of
+    /// the server that responded.
     calls: HashMap<String, watch::Receiver<Option<HomeId>>>,
 }
 
@@ -55,7 +58,7 @@ impl Places {
         self.table().seen.extend(places);
     }
 
-    /// Says where these nodes are.
+    /// Records the addresses of `nodes` from the configuration or the cluster view.
     pub(super) fn tell(&self, nodes: impl IntoIterator<Item = (String, String)>) {
         self.table().told.extend(nodes);
     }
@@ -71,7 +74,7 @@ impl Places {
         table.told.remove(node).is_some() || !seen.is_empty()
     }
 
-    /// All names, and where they are.
+    /// Returns all known server names with their addresses.
     pub(super) fn all(&self) -> BTreeMap<String, String> {
         let table = self.table();
         let seen = table.seen.values();
@@ -104,7 +107,7 @@ impl Places {
             .collect()
     }
 
-    /// The home of that name, if there is a connection to it.
+    /// Returns the identity of the object server `node` if there is an open connection to it.
     pub(super) fn present(&self, node: &str) -> Option<HomeId> {
         let table = self.table();
         let home = table.present.get(node)?;
@@ -122,10 +125,13 @@ impl Places {
         table.refusals.insert(node, (Instant::now(), why));
     }
 
-    /// A home introduced itself. Returns what is news for the disk.
+    /// Records the introduction of an object server. Returns the address records that changed and
+    /// must be saved.
     ///
     /// # Errors
-    /// Where another one is there with the same identity: both run on copies of one data directory.
+    ///
+    /// Fails if another connected server has the same name or the same identity. Servers share an
+    /// identity if they run on copies of one data directory.
     pub(super) fn introduce(
         &self,
         home: HomeId,
@@ -140,7 +146,8 @@ impl Places {
         let rival = rival.and_then(|rival| table.outlets.get(rival));
         if rival.is_some_and(|rival| !rival.is_closed()) {
             return Err(format!(
-                "two homes are called '{}', and one of them is at {}: give each a name of its own with --name",
+                "two object servers are named '{}', and one of them is at {}: give each a \
+                 unique name with --name",
                 place.node, place.address
             ));
         }
@@ -150,14 +157,15 @@ impl Places {
         if let Some(former) = former.filter(|former| known.is_some() && *former != place.node) {
             return Err(same_identity(&former, &place.node));
         }
-        // The newest: what is there may be a call that ends nowhere.
+        // Prefer the newest connection, because the existing entry may be an attempt that never
+        // connects.
         table.outlets.insert(home, outlet.clone());
-        // It may have had another name before.
+        // The server may have had a different name before.
         table.present.retain(|_, other| *other != home);
         table.present.insert(place.node.clone(), home);
         let mut news = Vec::new();
         self.arrived.notify_waiters();
-        // Whoever had the name before is gone, and is not to be looked for here.
+        // The server that had this name before is gone, so stop dialing its address.
         for (former, known) in &mut table.seen {
             if *former != home && known.node == place.node && !known.address.is_empty() {
                 known.address.clear();
@@ -171,29 +179,32 @@ impl Places {
     }
 }
 
-/// Returns what is wrong where two homes have one identity.
+/// Returns the error message for two object servers that have the same identity.
 pub(super) fn same_identity(one: &str, other: &str) -> String {
     format!(
-        "the homes '{one}' and '{other}' run on copies of one data directory, so nobody can tell them apart: stop one of them, and start it on an empty directory"
+        "the object servers '{one}' and '{other}' run on copies of one data directory and \
+         cannot be told apart: stop one of them, and start it on an empty directory"
     )
 }
 
 impl ObjectHome {
-    /// Says something to another home. It may get lost.
+    /// Sends a message to another object server. Delivery is not guaranteed.
     pub(super) fn say_to(self: &Arc<Self>, to: HomeId, said: Said) {
         if let Some(outlet) = self.put_to(to, said) {
             outlet.write();
         }
     }
 
-    /// Queues something for another home, and returns what is to be written.
+    /// Queues a message for another object server, and returns the send queue that the caller must
+    /// flush.
     pub(super) fn put_to(self: &Arc<Self>, to: HomeId, said: Said) -> Option<Outlet> {
         let outlet = self.outlet_to(to)?;
-        // Where there is no room, it is said again later.
+        // If the queue is full, the message is resent later.
         outlet.put(said).then_some(outlet)
     }
 
-    /// Says to all homes that were ever seen that this one is back: so they need not find out by asking it again.
+    /// Announces to all previously seen object servers that this server is back, so that they need
+    /// not wait for their next retry.
     pub(super) fn greet(self: &Arc<Self>) {
         let known: Vec<_> = self.places.names().into_keys().collect();
         for home in known.into_iter().filter(|home| *home != self.id) {
@@ -201,7 +212,8 @@ impl ObjectHome {
         }
     }
 
-    /// The way to another home, which is called if there is no connection to it. `None`: it was never seen.
+    /// Returns the send queue for another object server, and dials the server if there is no
+    /// connection. Returns `None` if its address is unknown.
     fn outlet_to(self: &Arc<Self>, to: HomeId) -> Option<Outlet> {
         let open = |table: &HomeTable| {
             let outlet = table.outlets.get(&to);
@@ -210,7 +222,7 @@ impl ObjectHome {
         if let Some(outlet) = open(&self.places.table()) {
             return Some(outlet);
         }
-        // It may be a member that has another address by now.
+        // The server may be a cluster member whose address has changed.
         self.learn_members();
         let mut table = self.places.table();
         if let Some(outlet) = open(&table) {
@@ -235,10 +247,12 @@ impl ObjectHome {
         Some(outlet)
     }
 
-    /// Sees to it that there is a connection to each home of these names: calls those that have none, until `deadline`.
+    /// Ensures that there is a connection to each server in `nodes`, dialing them as needed until
+    /// `deadline`.
     ///
     /// # Errors
-    /// With the name that cannot be reached, or is known to nobody.
+    ///
+    /// Returns a message that names the server that is unknown, unreachable or refused.
     pub(super) async fn reach(
         self: &Arc<Self>,
         nodes: Vec<String>,
@@ -266,12 +280,13 @@ impl ObjectHome {
             let Some(address) = self.places.address_of(node) else {
                 let known: Vec<_> = self.places.all().into_keys().collect();
                 let known = if known.is_empty() {
-                    "no other home is".into()
+                    "none".into()
                 } else {
                     known.join(", ")
                 };
                 return Err(format!(
-                    "the home '{node}' is not known to '{}': name it with --homes {node}=HOST:PORT (known: {known})",
+                    "the object server '{node}' is not known to '{}': add it with --homes \
+                     {node}=HOST:PORT (known: {known})",
                     self.node
                 ));
             };
@@ -284,19 +299,24 @@ impl ObjectHome {
                 Ok(Ok(Some(home))) => {
                     let other = self.places.name_of(home).unwrap_or_default();
                     return Err(format!(
-                        "at {address} is the home '{other}', and not '{node}'"
+                        "the object server at {address} is '{other}', not '{node}'"
                     ));
                 }
                 Ok(Err(_)) if Instant::now() + AGAIN < deadline => {
                     let pause = backoff.next_exact_pause();
                     let _ = timeout_at(deadline.min(Instant::now() + pause), arrived).await;
                 }
-                _ => return Err(format!("the home '{node}' at {address} cannot be reached")),
+                _ => {
+                    return Err(format!(
+                        "the object server '{node}' at {address} cannot be reached"
+                    ));
+                }
             }
         }
     }
 
-    /// Calls that name, unless somebody else does already: of many who want it one calls.
+    /// Dials the server `node`, unless an attempt is already in progress. Concurrent callers share
+    /// one attempt.
     pub(super) fn call_once(
         self: &Arc<Self>,
         node: &str,
@@ -317,13 +337,13 @@ impl ObjectHome {
                 true
             })
             .await;
-            // Where nobody answered.
+            // Also remove the entry if the server never responded.
             end();
         });
         told
     }
 
-    /// Returns what this home says of itself, and of others.
+    /// Returns this server's introduction, which describes the server and its known peers.
     pub(super) fn introduction(&self) -> pb::Introduction {
         let places = self.places.all().into_iter();
         let (generation, owners) = self.owners.announce();

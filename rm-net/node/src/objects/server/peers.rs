@@ -1,7 +1,8 @@
-//! Connections between object servers: who may send messages, and how many may be queued.
+//! Connections between object servers, including their authorization and flow control.
 //!
-//! The other server needs the right `member`, whichever side dialed, for as long as the connection
-//! lasts. It introduces itself once, and all of its messages must carry the introduced identity.
+//! The other server needs the `member` right for as long as the connection lasts, regardless of
+//! which side dialed. It introduces itself once, and all of its messages must carry the identity
+//! from that introduction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +88,7 @@ impl<'a> PeerLink<'a> {
             Ok(Some((to, message))) if to == home.id => {
                 home.tell(HomeEvent::Input(Input::Message { from, message }));
             }
-            // A message of a later version, or for a former server at this address.
+            // The message is from a later version, or is meant for a former server at this address.
             Ok(_) => {}
             // A later version may ask for an unknown operation. Only that transaction fails.
             Err(error) => {
@@ -153,9 +154,11 @@ impl ObjectHome {
         let opened = match tokio::time::timeout(DIAL_TIMEOUT, dialing).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => {
-                return tracing::debug!(target: LOG_TARGET, address, %error, "cannot reach a home");
+                return tracing::debug!(target: LOG_TARGET, address, %error, "cannot reach an object server");
             }
-            Err(_) => return tracing::debug!(target: LOG_TARGET, address, "a home does not answer"),
+            Err(_) => {
+                return tracing::debug!(target: LOG_TARGET, address, "an object server is not responding");
+            }
         };
         let who = opened.stream.server_identity();
         if let Err(why) = self.check_dialed(&who) {
@@ -178,13 +181,13 @@ impl ObjectHome {
             let link = PeerLink::new(self, outlet);
             tokio::select! {
                 biased;
-                () = self.ended.cancelled() => Err("this home has stopped".into()),
+                () = self.ended.cancelled() => Err("this object server has stopped".into()),
                 why = self.until_revoked(&who, || self.check_dialed(&who)) => Err(why),
                 ended = self.read_dialed(reader, link, &who, is_expected) => ended,
             }
         });
         let why = why.await;
-        tracing::debug!(target: LOG_TARGET, address, why, "connection to a home is over");
+        tracing::debug!(target: LOG_TARGET, address, why, "connection to an object server ended");
     }
 
     async fn read_dialed(
@@ -205,7 +208,7 @@ impl ObjectHome {
                     let id = link.on_introduction(&introduction).await?;
                     node = introduction.node;
                     if is_expected.take().is_some_and(|expects| !expects(id)) {
-                        return Err("another home is there by now".into());
+                        return Err("a different object server now has this address".into());
                     }
                 }
                 ObjectFrame::Said(Said::Message(message)) => link.on_message(message).await?,
@@ -216,7 +219,7 @@ impl ObjectHome {
                     let why = wire::cut(&refusal.text, TEXT_BYTES_MAX);
                     tracing::warn!(target: LOG_TARGET, why, "another object server refuses this server");
                     self.places.note_refusal(node, why.into());
-                    return Err("it refuses this home".into());
+                    return Err("the peer refuses this object server".into());
                 }
                 _ => {}
             }

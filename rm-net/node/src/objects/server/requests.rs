@@ -113,7 +113,7 @@ impl ObjectHome {
             generation: 0,
         };
         let revoked = self.until_revoked(&identity, || {
-            // Relaxed: this task also sets the flag.
+            // `Relaxed` is enough, because the same task sets the flag.
             match is_peer.load(Ordering::Relaxed) {
                 true => self.check(&identity, Action::Member, Target::Node),
                 false => self.check_admission(&identity),
@@ -128,7 +128,7 @@ impl ObjectHome {
             }
         });
         let why = why.await;
-        tracing::debug!(target: LOG_TARGET, %identity, why, "connection for objects is over");
+        tracing::debug!(target: LOG_TARGET, %identity, why, "object connection ended");
     }
 }
 
@@ -187,13 +187,13 @@ impl RequestReader<'_> {
         }
         let (home, identity) = (self.home, &self.caller.identity);
         let Err(why) = home.check(identity, Action::Member, Target::Node) else {
-            // Relaxed: this task also reads the flag.
+            // `Relaxed` is enough, because the same task reads the flag.
             self.is_peer.store(true, Ordering::Relaxed);
             return self.peer.on_introduction(introduction).await.map(drop);
         };
         let node = wire::cut(&introduction.node, KEY_BYTES_MAX).escape_debug();
         let text = format!(
-            "'{}' does not take '{node}' for another home: {why}",
+            "'{}' does not accept '{node}' as an object server: {why}",
             home.node
         );
         home.audit(identity, &text);
@@ -202,7 +202,8 @@ impl RequestReader<'_> {
         Ok(())
     }
 
-    /// Refuses a request that has no capacity of its own.
+    /// Refuses a request that holds no lane capacity, using a slot of the control lane for the
+    /// response.
     async fn refuse(&self, number: u64, (code, text): Denial) {
         let slot = acquire(self.lanes.of(RequestLane::Control), 1).await;
         Responder::new(&self.caller, number, slot).fail(code, text);
@@ -210,7 +211,7 @@ impl RequestReader<'_> {
 
     async fn on_request(&mut self, pb::Request { number, question }: pb::Request) {
         let Some(question) = question else {
-            let text = "this version of rmd does not know the question".into();
+            let text = "this version of rmd does not support the request".into();
             return self.refuse(number, (Code::Invalid, text)).await;
         };
         let weight = RequestWeight::of(&question);
@@ -331,7 +332,8 @@ impl RequestReader<'_> {
             let text = format!("transaction {} belongs to another caller", run.id);
             (Code::NotAllowed, text)
         })?;
-        // Rules that changed since the first check have not seen this transaction in the table.
+        // If the rules changed after the first check, their enforcement may have missed this
+        // transaction, so check it again.
         if home.rules.generation() != self.generation {
             let checked = home.check_pending(&entry.transaction);
             checked.map_err(|why| (Code::NotAllowed, why))?;

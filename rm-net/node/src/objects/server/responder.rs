@@ -43,7 +43,7 @@ pub(super) struct Responder {
     pub(super) purpose: RequestPurpose,
 }
 
-/// The kind of a request, as far as it affects the answer.
+/// The kinds of request whose answers need different handling.
 #[derive(Debug)]
 pub(super) enum RequestPurpose {
     Run(OwnerEntry),
@@ -126,7 +126,8 @@ impl Responder {
     }
 
     /// Returns the answer that the caller may see under the current rules. Returns `None` if a
-    /// whole page of a `Find` is hidden: the caller would take an empty page for the end of the list.
+    /// whole page of a `Find` is hidden, because the caller would mistake an empty page for the end
+    /// of the list.
     fn apply_rules(&mut self, home: &ObjectHome, mut answer: Answer) -> Option<Answer> {
         let who = &self.caller.identity;
         match (&mut self.purpose, &mut answer) {

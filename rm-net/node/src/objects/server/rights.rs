@@ -1,15 +1,15 @@
 //! Applies the access rules to requests, to their answers, and to transactions that are pending.
 //!
-//! | request | needs |
+//! | Request | Required rights |
 //! |---|---|
 //! | run, read | `read` or `write` on each object, on arrival and until the answer is sent |
 //! | withdraw | ownership, or `operate` |
 //! | outcome | ownership, or `inspect` |
-//! | find | `inspect`; keys that the caller may not inspect or read are left out |
-//! | pending | `inspect`; keys that the caller may not inspect are left out |
+//! | find | `inspect`; keys that the caller may not inspect or read are omitted |
+//! | pending | `inspect`; keys that the caller may not inspect are omitted |
 //!
-//! A transaction without a known [owner](super::submitters) counts as the caller's own if the caller may
-//! use any object, since a restarted client must be able to ask for its outcome.
+//! A transaction without a known [owner](super::submitters) counts as the caller's own if the
+//! caller may use any object, since a restarted client must be able to ask for its outcome.
 
 use std::time::Duration;
 
@@ -126,7 +126,8 @@ impl ObjectHome {
         self.callers.rules_changed.send_replace(());
     }
 
-    /// Checks `action` on the object, or on the lock of the fencing mark, that has this key.
+    /// Checks `action` on the object with this key. For the key of a high-water mark, checks the
+    /// mark's lock instead.
     fn check_key(
         &self,
         who: &Identity,

@@ -16,13 +16,14 @@ use crate::objects::marks;
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 
-/// No transaction waits for longer: what others have done beside it is kept as long as it waits.
+/// Upper bound on a transaction's timeout. Records of concurrent transactions must be kept for as
+/// long as it waits.
 const WITHIN_MAX: Duration = Duration::from_secs(10 * 60);
-/// A transaction has so long to lock what it needs, where its client says nothing.
+/// The default time that a transaction has to lock its objects.
 pub(super) const WITHIN: Duration = Duration::from_secs(5);
 
 impl ObjectHome {
-    /// Returns whether somebody may do all that a part says, at the home of that name.
+    /// Checks that `who` may perform every step of `part` at the object server `node`.
     pub(super) fn check_part(&self, who: &Identity, node: &str, part: &Part) -> Result<(), String> {
         for step in &part.steps {
             let action = match step.operation.is_write() {
@@ -53,7 +54,7 @@ impl ObjectHome {
         Ok(())
     }
 
-    /// Returns `true` if `who` may inspect the lock whose fencing mark has this key.
+    /// Returns `true` if `who` may inspect the lock whose high-water mark has this key.
     pub(super) fn may_see_mark(&self, who: &Identity, key: &Key) -> bool {
         marks::lock_of(key.as_bytes()).is_some_and(|(type_id, name)| {
             ResourceKey::new(name).is_ok_and(|name| {
@@ -72,14 +73,14 @@ impl ObjectHome {
         let invalid = |error: wire::BadFrame| (Code::Invalid, error.to_string());
         if run.parts.is_empty() || run.parts.len() > wire::HOMES_MAX {
             let text = format!(
-                "a transaction has objects at 1 to {} homes",
+                "a transaction must involve 1 to {} object servers",
                 wire::HOMES_MAX
             );
             return Err((Code::Invalid, text));
         }
         if !run.home.is_empty() && wire::home_in(&run.home).map_err(invalid)? != self.id {
             let text = format!(
-                "'{}' is another home than it was: its disk was replaced",
+                "'{}' now has a different object database: its disk was replaced",
                 self.node
             );
             return Err((Code::Forgotten, text));
@@ -92,7 +93,10 @@ impl ObjectHome {
                 .map_err(|why| (Code::NotAllowed, why))?;
             check_marks(who, &body).map_err(|why| (Code::Invalid, why))?;
             if parts.insert(part.node, Arc::new(body)).is_some() {
-                return Err((Code::Invalid, "a transaction names a home twice".into()));
+                return Err((
+                    Code::Invalid,
+                    "the transaction lists an object server twice".into(),
+                ));
             }
         }
         let id = wire::some_id(run.id).map_err(invalid)?;
@@ -101,7 +105,8 @@ impl ObjectHome {
             && ahead > STAMP_AHEAD_MAX
         {
             let text = format!(
-                "the clock of this client is {ahead:?} ahead of that of '{}': let NTP set them",
+                "the clock of this client is {ahead:?} ahead of that of '{}': synchronize \
+                 the clocks with NTP",
                 self.node
             );
             return Err((Code::Invalid, text));

@@ -1,8 +1,9 @@
 //! The identities that own pending transactions.
 //!
-//! A transaction ID is no secret: a refusal names the transaction that blocks an object. The server
-//! therefore records who submitted each pending transaction. It also records who first used each
-//! client number (the second half of an ID), which protects IDs that the client has yet to send.
+//! A transaction ID is not secret, because a refusal names the transaction that blocks an object.
+//! The server therefore records the identity that submitted each pending transaction. It also
+//! records the identity that first used each client number (the second half of an ID), which
+//! protects IDs that the client has not sent yet.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -42,11 +43,11 @@ pub(super) struct OwnedTransaction {
     pub(super) owner: Identity,
     pub(super) parts: BTreeMap<String, Arc<Part>>,
     pub(super) until: Instant,
-    /// The transaction's memory.
+    /// The memory that is charged to the server's budget for this transaction.
     pub(super) charges: Mutex<Vec<PoolCharge>>,
 }
 
-/// A submission's place in the table. Dropping it removes the submission.
+/// A submission's entry in the table. Dropping it removes the submission.
 #[derive(Debug)]
 pub(super) struct OwnerEntry {
     owners: TransactionOwners,

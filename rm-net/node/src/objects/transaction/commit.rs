@@ -19,12 +19,13 @@ use crate::objects::wire::pb::request::Question;
 use crate::objects::wire::pb::response::Answer;
 use crate::objects::wire::{self, pb};
 
-/// Additional wait for the coordinator, which answers when the transaction's time is over.
+/// Additional time to wait for the coordinator, which responds when the transaction's timeout
+/// expires.
 const GRACE: Duration = Duration::from_secs(2);
 /// Pause before the next attempt to reach the coordinator.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs `transaction` until its outcome is known or its time is over.
+/// Runs `transaction` until its outcome is known or its timeout expires.
 pub(super) async fn commit(transaction: Transaction) -> Result<TransactionEnd, CommitError> {
     let mut commit = CommitProgress {
         node: transaction.coordinator_node(),
@@ -46,7 +47,7 @@ pub(super) async fn commit(transaction: Transaction) -> Result<TransactionEnd, C
     }
 }
 
-/// The final result, or the error of a try that is worth repeating.
+/// `Ok` with the final result, or `Err` with an error after which the attempt should be retried.
 type TryResult = Result<Result<TransactionEnd, CommitError>, CommitError>;
 
 /// The state of the requests that the client has sent.
@@ -78,7 +79,8 @@ impl CommitProgress<'_> {
     }
 
     async fn submit(&mut self, link: &HomeLink) -> TryResult {
-        // An old coordinator does not ask, so the latest possible check is before the request.
+        // An older coordinator does not request a confirmation, so check the holds just before
+        // submitting.
         if !link.confirms
             && let Err(error) = self.check_holds().await
         {
@@ -148,7 +150,8 @@ impl CommitProgress<'_> {
             },
             Answer::Values(values) => seen_in(values.values).map(TransactionEnd::Read),
             Answer::Failure(failure) => match failure.code() {
-                // The coordinator gives these answers only after it has looked for an earlier commit.
+                // The coordinator gives these answers only after it has checked for an earlier
+                // commit.
                 Code::Changed | Code::Fenced | Code::Busy | Code::Withdrawn | Code::Rejected => {
                     Err(CommitError::of(failure))
                 }
@@ -167,7 +170,7 @@ impl CommitProgress<'_> {
         self.unless_committed(link, error).await
     }
 
-    /// Reports `error`, but first looks up whether an earlier request has committed.
+    /// Reports `error`, unless a lookup shows that an earlier request has committed.
     ///
     /// The lookup also prevents a later commit.
     async fn unless_committed(&self, link: &HomeLink, error: CommitError) -> TryResult {

@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use super::{HomeDriver, HomeEvent};
 
-/// Inputs of one write.
+/// Maximum number of additional events that are taken from the queue for one batch.
 const BATCH_MAX: usize = 1_024;
 
 impl HomeDriver {
-    /// Works until it is told to stop, or nobody can tell it anything any more.
+    /// Runs until a `Stop` event arrives or all senders have been dropped.
     pub(in crate::objects::server) fn run(mut self, inbox: &Receiver<HomeEvent>) {
         self.carry_out();
         self.finish_jobs();
@@ -22,7 +22,7 @@ impl HomeDriver {
             };
             let mut stopped = None;
             self.log.begin();
-            // First, so that no read times out after it has been evaluated.
+            // Handle timers first, so that no read times out after it has been evaluated.
             self.ring();
             let rest = if self.home.has_backlog() {
                 0
@@ -43,7 +43,7 @@ impl HomeDriver {
                 Ok(()) => self.carry_out(),
                 Err(error) => self.on_failure(&error),
             }
-            // Only between batches: within one, the write that ends the failure would not be synced.
+            // Recover only between batches. Within a batch, the recovery write would not be synced.
             if (self.broken.as_ref()).is_some_and(|broken| broken.until <= Instant::now()) {
                 self.recover();
             }

@@ -29,7 +29,8 @@ impl HomeDriver {
         })
     }
 
-    /// Commits the confirmed attempt, or tells the client to submit the transaction again.
+    /// Commits the confirmed attempt. If the attempt has ended, responds with an error that makes
+    /// the client submit the transaction again.
     pub(super) fn confirm(&mut self, confirmation: &pb::Confirmation, reply: Responder) {
         let attempt = wire::attempt_in(confirmation.attempt);
         let id = confirmation.id.as_ref().map(wire::id_in).filter(|id| {

@@ -1,4 +1,5 @@
-//! A disk that fails: who hears what, and how the home begins anew.
+//! Handling of disk failures, including the responses to clients and peers and the recovery of the
+//! state machine.
 
 use std::time::Instant;
 
@@ -52,7 +53,7 @@ impl HomeDriver {
 
     /// Handles a failed write. None of the batch's messages and answers has been sent.
     pub(super) fn on_failure(&mut self, error: &rusqlite::Error) {
-        tracing::error!(target: LOG_TARGET, %error, "cannot write to the database of objects: transactions fail until the disk works again");
+        tracing::error!(target: LOG_TARGET, %error, "cannot write to the object database: transactions will fail until the disk works again");
         let why = self.cannot_write(error);
         for effect in std::mem::take(&mut self.effects) {
             match effect {
@@ -74,10 +75,11 @@ impl HomeDriver {
     pub(super) fn cannot_write(&self, error: &rusqlite::Error) -> String {
         let face = self.face.upgrade();
         let node = face.as_ref().map_or("", |face| &face.node);
-        format!("the home '{node}' cannot write to its disk: {error}")
+        format!("the object server '{node}' cannot write to its disk: {error}")
     }
 
-    /// Tells the coordinator of a part at once that it cannot be kept, rather than letting it wait in vain.
+    /// Immediately notifies the transaction coordinator that its part is refused, so that the
+    /// coordinator does not wait for a timeout.
     pub(super) fn refuse_lock(&self, coordinator: HomeId, message: Message, refusal: Refusal) {
         if let Some(face) = self.face.upgrade() {
             let say = Say::Refused(refusal);
@@ -87,9 +89,9 @@ impl HomeDriver {
         }
     }
 
-    /// Tells the clients of a transaction that it was refused, unless it was committed before the
-    /// disk failed. While its outcome is unknown the clients keep waiting, and a client that times
-    /// out reports an unknown outcome.
+    /// Notifies the clients of a transaction that it was refused, unless it was committed before
+    /// the disk failed. While its outcome is unknown, the clients keep waiting, and a client that
+    /// times out reports an unknown outcome.
     pub(super) fn fail(&mut self, id: TransactionId, replies: Vec<Responder>, why: &str) {
         use pb::response::Answer;
         if replies.is_empty() {
@@ -117,12 +119,12 @@ impl HomeDriver {
             .for_each(|reply| reply.send(answer.clone()));
     }
 
-    /// Begins anew with what is on disk. Until that can be written, it is only read.
+    /// Rebuilds the state machine from the disk. The server stays read-only until a write succeeds.
     pub(super) fn recover(&mut self) {
         let Some(why) = self.broken.as_ref().map(|broken| broken.why.clone()) else {
             return;
         };
-        // First, because this write settles the outcome of the failed one.
+        // Write first, because this write determines the outcome of the failed one.
         let begun = self.log.next_run();
         let clients = self.clients.iter_mut();
         let clients = clients.map(|(id, replies)| (*id, std::mem::take(replies)));
@@ -157,7 +159,7 @@ impl HomeDriver {
             Err(error) => Some(error),
         };
         if let Some(error) = failed {
-            // Nobody is told anything before what they answer can be kept.
+            // Send no messages while the replies to them could not be stored.
             self.effects.clear();
             self.broken = Some(Broken {
                 why: self.cannot_write(&error),

@@ -1,7 +1,8 @@
 //! Limits the number of remembered transactions whose IDs are ahead of the server's clock.
 //!
-//! A server forgets the outcomes with the lowest stamps, and refuses all lower stamps afterwards.
-//! If its tables held only future stamps, it would refuse every client with a correct clock.
+//! A server discards the outcomes with the lowest timestamps, and afterwards refuses all lower
+//! timestamps. If its tables held only future timestamps, it would refuse every client with a
+//! correct clock.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use rm_txn::TransactionId;
 
 /// Maximum number of future IDs. The smallest table of outcomes is four times as large.
 const FUTURE_IDS_MAX: usize = 65_536;
-/// Clock difference that is not counted, in nanoseconds.
+/// The clock skew that is tolerated, in nanoseconds.
 const TOLERANCE_NANOS: u64 = 100_000_000;
 
 /// The admitted IDs that are still in the future.

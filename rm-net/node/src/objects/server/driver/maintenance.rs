@@ -21,7 +21,8 @@ use crate::objects::wire::{self, pb};
 
 const LOG_TARGET: &str = "rm_net::objects::home::driver::maintenance";
 
-/// How often the versions that this server and its peers have reached are saved for witnesses.
+/// How often the versions of this server and its peers are saved. The saved versions serve as
+/// witnesses that detect an outdated database.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An event about the database as a whole.
@@ -29,7 +30,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 pub(in crate::objects::server) enum Upkeep {
     /// A second has passed.
     Tick,
-    /// The peers have answered the first call, or have timed out.
+    /// The peers have responded to the first connection attempt, or have timed out.
     PeersMet,
     /// A peer has introduced itself.
     Introduced {
@@ -67,7 +68,7 @@ impl MaintenanceState {
 }
 
 impl HomeDriver {
-    /// Suspends the objects, or ends the suspension if there is no reason.
+    /// Suspends the objects, or ends the suspension if `reason` is `None`.
     pub(in crate::objects::server) fn set_suspension(&mut self, reason: Option<&str>) {
         let Some(face) = self.face.upgrade() else {
             return;
@@ -232,7 +233,7 @@ impl HomeDriver {
                 Some(Request::Accept(accept)) => self.accept(&who, &accept.reason),
                 Some(Request::Forget(forget)) => self.forget_server(&face, &who, &forget),
                 _ => {
-                    let text = "this version of rmd does not know the question";
+                    let text = "this version of rmd does not support the request";
                     Err((Code::Invalid, text.into()))
                 }
             };
@@ -247,7 +248,8 @@ impl HomeDriver {
         let pending = self.home.pending().map(|view| view.transaction);
         let oldest = pending.chain(self.awaiting.keys().copied());
         let oldest = oldest.map(|id| id.stamp).min();
-        // Relaxed: the first value is only reported, and the second only limits the rate of ticks.
+        // `Relaxed` is enough. The first value is only reported, and the second only limits the
+        // rate of ticks.
         face.oldest_stamp
             .store(oldest.unwrap_or(u64::MAX), Ordering::Relaxed);
         face.is_tick_queued.store(false, Ordering::Relaxed);
@@ -291,7 +293,7 @@ impl HomeDriver {
         Ok(was_suspended)
     }
 
-    /// Deletes the records of a scrapped server. Returns `true` if there were any.
+    /// Deletes the records of a decommissioned server. Returns `true` if there were any.
     fn forget_server(
         &mut self,
         face: &ObjectHome,

@@ -1,4 +1,4 @@
-//! The answers of a home to operators, and the settling of transactions.
+//! Operator requests that list and settle an object server's transactions.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::{Awaiting, HomeDriver};
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 
-/// Transactions of one answer.
+/// Maximum number of transactions in one listing.
 const PENDING_SHOWN: usize = 1_000;
 
 impl HomeDriver {
@@ -29,12 +29,13 @@ impl HomeDriver {
         }
     }
 
-    /// An operator says what became of a transaction, where whoever knows it is gone for good.
+    /// Applies an operator's decision about a transaction whose coordinator or participant is
+    /// permanently lost.
     pub(super) fn settle(&mut self, settlement: pb::Settlement) -> pb::response::Answer {
         use pb::response::Answer;
         let nothing = |text: &str| Answer::Failure(wire::failure(pb::failure::Code::Nothing, text));
         let Some(transaction) = settlement.id.as_ref().map(wire::id_in) else {
-            return nothing("no transaction is named");
+            return nothing("the request has no transaction ID");
         };
         let (pending, reason) = (self.home.pending(), &*settlement.reason);
         let of_it: Vec<_> = pending
@@ -43,12 +44,14 @@ impl HomeDriver {
         let (from, view, say) = if let Ok(gone) = wire::home_in(&settlement.gone) {
             let view = of_it.iter().find(|view| view.waits_for.contains(&gone));
             let Some(view) = view.filter(|view| view.role == Role::Committed) else {
-                return nothing("that home owes this one no answer about it");
+                return nothing(
+                    "this server is not waiting for that server to acknowledge the transaction",
+                );
             };
             (gone, view, Say::Done)
         } else {
             let Some(view) = of_it.iter().find(|view| view.role == Role::Prepared) else {
-                return nothing("this home does not wait for the outcome of such a transaction");
+                return nothing("this server is not waiting for the outcome of that transaction");
             };
             let version = match settlement.version {
                 0 => self.home.version() + 1,
@@ -74,7 +77,7 @@ impl HomeDriver {
 }
 
 impl Awaiting {
-    /// As operators see it, at the home of that name.
+    /// Returns the transaction's entry in the listing for operators. `own` is this server's name.
     fn entry(&self, own: &str) -> pb::PendingEntry {
         let part = self.run.parts.get(own);
         let steps = part.into_iter().flat_map(|part| &part.steps);
@@ -93,7 +96,8 @@ impl Awaiting {
     }
 }
 
-/// For how long a transaction has been there, by the clocks of its client and of this home.
+/// Returns the age of a transaction in nanoseconds, including the offset between the client's clock
+/// and this server's.
 fn age(id: TransactionId) -> u64 {
     stamp_now().as_nanos().saturating_sub(id.stamp)
 }

@@ -74,7 +74,7 @@ pub(crate) struct DatabaseSnapshot {
 }
 
 impl DatabaseSnapshot {
-    /// Opens a snapshot of all that is committed now.
+    /// Opens a snapshot of all currently committed data.
     pub(crate) fn open(files: &DatabaseFiles) -> rusqlite::Result<Self> {
         let database = files.connect_reader()?;
         database.execute_batch("BEGIN")?;

@@ -31,7 +31,7 @@ const LOG_TARGET: &str = "rm_net::objects::home::log::files";
 
 /// The names of the database file, its write-ahead log, and the index of that log.
 pub(super) const FILES: [&str; 3] = [FILE, "objects.db-wal", "objects.db-shm"];
-/// The name of the needs-log marker in `meta`. The marker's value is the run that wrote it.
+/// The name of the needs-log marker in `meta`. The marker's value is the incarnation that wrote it.
 pub(super) const NEEDS_LOG: &str = "needs_log";
 /// The log is checkpointed whenever it has grown by this many bytes, and then shrinks to this size.
 const CHECKPOINT_BYTES: u64 = 4 << 20;
@@ -43,7 +43,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// A reason why the open files cannot take further writes.
 #[derive(Debug, Error)]
 pub(crate) enum FileFault {
-    #[error("the file {} is gone, or another one", .0.display())]
+    #[error("the file {} is gone or was replaced", .0.display())]
     Database(PathBuf),
     #[error("the file {} was deleted or replaced", .0.display())]
     Log(PathBuf),
@@ -186,7 +186,7 @@ impl DatabaseFiles {
     }
 }
 
-/// The progress of checkpoints.
+/// The checkpoint state of the write-ahead log.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
     /// The size of the log at the last checkpoint, or less if the log has shrunk since.
@@ -235,7 +235,8 @@ impl Log {
         }
     }
 
-    /// Keeps the log on disk at closing if the marker would otherwise become visible.
+    /// Keeps the log on disk when the database is closed, if the marker would otherwise become
+    /// visible.
     pub(super) fn prepare_to_close(&mut self) {
         self.delete_marker();
         if self.checkpoints.is_marked {
@@ -263,7 +264,7 @@ impl Log {
             return Err(fault.into());
         }
         if matches!(fault, FileFault::Log(_)) {
-            // Reads fail on the empty stand-in until a later call succeeds in connecting.
+            // Reads fail on this empty placeholder until a later call succeeds in connecting.
             self.database = Connection::open_in_memory()?;
             for name in &FILES[1..] {
                 let removed = found(fs::remove_file(self.files.path(name)));

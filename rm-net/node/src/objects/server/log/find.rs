@@ -6,12 +6,14 @@ use rusqlite::params;
 use super::{Log, number};
 use crate::objects::MARK;
 
-/// The objects of one list, and about the most bytes of their values.
+/// Maximum number of objects in one page. `FOUND_BYTES` is a soft limit on the total size of their
+/// values.
 const FOUND_MAX: i64 = 1_000;
 const FOUND_BYTES: usize = 4 << 20;
 
 impl Log {
-    /// The objects whose keys begin with `prefix` and come after `after`, in order; not all, if they are many or large.
+    /// Returns the next page of objects whose keys start with `prefix` and sort after `after`, in
+    /// key order.
     pub(crate) fn find(&self, prefix: &[u8], after: &[u8]) -> Vec<Seen> {
         let sql = "SELECT key, version, value FROM objects WHERE key >= ? AND key > ? ORDER BY key LIMIT ?";
         let found = self.database.prepare_cached(sql).and_then(|mut statement| {
@@ -23,7 +25,7 @@ impl Log {
                     break;
                 }
                 bytes += value.as_ref().map_or(0, Vec::len);
-                // The marks of locks have no values.
+                // Skip high-water marks, which have no value.
                 if let (Ok(key), Some(value)) = (Key::new(&key), value) {
                     all.push(Seen {
                         home: self.id,
@@ -39,7 +41,8 @@ impl Log {
         self.note(found)
     }
 
-    /// Returns the next fencing marks after the key `after`, each with its token as the version.
+    /// Returns the next page of high-water marks after the key `after`, each with its token as the
+    /// version.
     pub(crate) fn marks(&self, after: &[u8], is_visible: impl Fn(&Key) -> bool) -> Vec<Seen> {
         let sql = "SELECT key, version FROM objects WHERE key > max(?, ?) ORDER BY key";
         let found = self.database.prepare_cached(sql).and_then(|mut statement| {

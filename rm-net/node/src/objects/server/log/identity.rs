@@ -1,4 +1,4 @@
-//! The identity of the database, and the checks that it is the one that its server should have.
+//! The identity of the database, and the checks that a server has opened the right database.
 //!
 //! A database records the name of its server. Two kinds of witnesses remember which database a
 //! name had, as an [`OwnerRecord`]: the other object servers, and the file `objects.json` in the
@@ -26,7 +26,7 @@ use crate::sys::durable::{publish, stage_private};
 
 const LOG_TARGET: &str = "rm_net::objects::home::log::identity";
 
-/// The file that remembers the database of a data directory.
+/// The file that records which database a data directory had.
 const WITNESS: &str = "objects.json";
 /// How far versions skip if the clock is behind them.
 const VERSIONS_SKIPPED: Version = 1_000_000_000;
@@ -34,7 +34,7 @@ const VERSIONS_SKIPPED: Version = 1_000_000_000;
 const SKIPPED: &str = "skipped";
 /// Maximum number of ranges in [`SKIPPED`]. Each copy adds one, and the oldest is dropped.
 const SKIPPED_RANGES_MAX: usize = 16;
-/// How far a client's clock may be ahead for its lost transactions to be reported as unknown.
+/// How far a client's clock may be ahead while its lost transactions are still reported as unknown.
 const CLOCK_MARGIN: Duration = Duration::from_secs(10);
 
 /// The database that a witness last knew under a server name.
@@ -68,7 +68,7 @@ pub(crate) struct ServerName<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Lineage {
     generation: u64,
-    /// Transactions with an earlier stamp may have been committed by another database.
+    /// Transactions with an earlier timestamp may have been committed by another database.
     complete_since: u64,
     /// The record that this process last wrote to [`WITNESS`].
     witnessed: Option<OwnerRecord>,
@@ -113,7 +113,7 @@ impl Log {
         Ok(None)
     }
 
-    /// Records the server's name, and compares the database with what its directory remembers.
+    /// Records the server's name, and compares the database with the witness file in its directory.
     pub(crate) fn claim(&mut self, server: ServerName<'_>) -> rusqlite::Result<()> {
         let witnessed = self.read_witness();
         let file = self.file_identity();
@@ -154,7 +154,8 @@ impl Log {
         format!("{} {}", file.ino(), created.unwrap_or_default().as_nanos())
     }
 
-    /// Returns how the database contradicts what `witness` remembers, if it does.
+    /// Returns a description of the conflict if the database contradicts the record `known` from
+    /// `witness`.
     pub(crate) fn contradiction(
         &self,
         known: OwnerRecord,
@@ -185,9 +186,9 @@ impl Log {
 
     /// Records in the current write that this database acknowledges a commit with `version`.
     ///
-    /// The coordinator will remember that version, so it must not contradict the database. It
-    /// otherwise would if an operator has settled the part, or if the database was moved while
-    /// the part was prepared.
+    /// The coordinator will record that version as a witness, so the version must not contradict
+    /// the database. Without this record it would, if an operator has settled the part or the
+    /// database was moved while the part was prepared.
     pub(crate) fn note_acknowledged(&mut self, version: Version) {
         let sql = "INSERT OR REPLACE INTO meta VALUES (?, ?)";
         if version > self.note(self.meta_number("version")) {
@@ -227,7 +228,7 @@ impl Log {
         self.meta("suspended")
     }
 
-    /// Makes this database the one of its server name, whatever witnesses remember. The caller
+    /// Makes this database the valid one for its server name, overriding all witnesses. The caller
     /// must rebuild the state machine afterwards.
     pub(crate) fn accept(&mut self) -> rusqlite::Result<()> {
         let before = self.lineage.generation;
@@ -296,8 +297,8 @@ impl Log {
         })
     }
 
-    /// Updates [`WITNESS`] between two writes. A suspended database leaves the file alone, so that
-    /// the right database is recognized when it is put back.
+    /// Updates [`WITNESS`] between two batches. A suspended database leaves the file unchanged, so
+    /// that the right database is recognized when it is put back.
     pub(crate) fn write_witness(&mut self) {
         let (Ok(None), Ok(record)) = (self.suspension(), self.owner_record()) else {
             return;
@@ -356,7 +357,7 @@ impl Log {
         );
     }
 
-    /// Deletes all records of another server, between two writes.
+    /// Deletes all records of another server. Must be called between two batches.
     pub(crate) fn forget_server(&mut self, node: &str) -> rusqlite::Result<()> {
         self.atomically(|log| {
             let database = &log.database;

@@ -1,8 +1,8 @@
 //! Changes to the data directory of a stopped server: restoring a backup, and renaming.
 //!
-//! A restore builds the new database in a subdirectory and moves it into place when it is
-//! complete. The restored database gets a new identity, so that no server takes its answers for
-//! those of the lost one.
+//! A restore builds the new database in a subdirectory and moves it into place when it is complete.
+//! The restored database gets a new identity, so that other servers do not mistake it for the lost
+//! database.
 //!
 //! A backup has the state that all of its servers had on disk at one moment, as after a power
 //! failure. A prepared part is therefore committed exactly if its coordinator's copy has the
@@ -59,13 +59,15 @@ pub struct RestoreReport {
     pub committed: u64,
     /// The number of transactions that were in flight and are now aborted.
     pub aborted: u64,
-    /// The number of transactions that stay prepared because their coordinator is not in the backup.
+    /// The number of transactions that stay prepared because their coordinator is not in the
+    /// backup.
     pub undecided: u64,
     /// The other object servers that the restored database knows.
     pub peers: Vec<String>,
     /// The directory to which the previous database was moved.
     pub replaced: Option<PathBuf>,
-    /// The number of objects that differed in the previous database, and the first of their keys.
+    /// The number of objects that differed in the previous database, and the first few of their
+    /// keys.
     pub lost: Option<(u64, Vec<Vec<u8>>)>,
 }
 
@@ -158,7 +160,8 @@ impl Restore {
         Ok(())
     }
 
-    /// Takes the contents from a copy of `objects.db`, and from the log next to that copy.
+    /// Loads the contents from a copy of `objects.db`, and from the write-ahead log next to that
+    /// copy.
     ///
     /// # Errors
     /// Fails if the copy is damaged or cannot be read.
@@ -294,7 +297,7 @@ impl Restore {
         Ok((count, keys))
     }
 
-    /// Moves the previous database to a new subdirectory, and returns that.
+    /// Moves the previous database to a new subdirectory, and returns the subdirectory's path.
     ///
     /// Two files cannot be moved atomically, so the log is copied first. The database file then
     /// has its log on both sides of the rename.
@@ -414,7 +417,8 @@ pub fn rename(dir: &Path, from: &str, to: &str) -> Result<(), OfflineError> {
     renamed
 }
 
-/// Gives the files that root has created in a service's data directory to that service.
+/// When running as root, gives ownership of the database files and the lock file to the owner of
+/// the data directory.
 fn give_to_owner(dir: &Path) -> io::Result<()> {
     let owner = fs::metadata(dir)?;
     if !rustix::process::geteuid().is_root() || owner.uid() == 0 {

@@ -1,4 +1,5 @@
-//! The table of recent outcomes, and the horizon below which outcomes are forgotten.
+//! The table of recent transaction outcomes, and the horizon below which outcomes have been
+//! discarded.
 
 use prost::Message as _;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
@@ -11,16 +12,16 @@ use crate::sys::clock::stamp_now;
 
 const LOG_TARGET: &str = "rm_net::objects::home::log::outcomes";
 
-/// The outcomes that are kept.
+/// The number of outcomes to retain.
 const OUTCOMES_MAX: i64 = 1_000_000;
-/// So many are forgotten at once.
+/// The number of outcomes that are discarded in one batch.
 const FORGOTTEN_AT_ONCE: i64 = 1_024;
 
 impl Log {
     pub(super) fn load_outcomes(&mut self) -> rusqlite::Result<()> {
         self.horizon = self.meta::<i64>("horizon")?.unwrap_or(0).cast_unsigned();
         self.repair_horizon()?;
-        // Earlier versions name their columns, so they ignore this one.
+        // Earlier versions list columns by name in their queries, so they ignore this column.
         if !self.database.column_exists(None, "outcomes", "sums")? {
             self.database
                 .execute_batch("ALTER TABLE outcomes ADD COLUMN sums BLOB")?;
@@ -78,7 +79,8 @@ impl Log {
         self.forget_outcomes();
     }
 
-    /// Forgets the outcomes with the lowest stamps, and notes up to which stamp some were.
+    /// Counts a new outcome. If the table is full, discards the outcomes with the lowest timestamps
+    /// and advances the horizon.
     fn forget_outcomes(&mut self) {
         self.outcomes += 1;
         if self.outcomes < OUTCOMES_MAX + FORGOTTEN_AT_ONCE {
@@ -97,20 +99,23 @@ impl Log {
         );
     }
 
-    /// Returns what is known of a transaction that this home coordinated, also between writes.
+    /// Looks up the outcome of a transaction that this server coordinated. Reports errors directly,
+    /// so it can be called outside a batch.
     pub(crate) fn known(&self, id: TransactionId) -> rusqlite::Result<Known> {
         let known = self.outcome(id);
         self.failed.take().map_or(Ok(known), Err)
     }
 
-    /// Notes that a transaction is refused for good: also after the next start nothing becomes of it.
+    /// Records that a transaction is permanently refused, so that it cannot commit even after a
+    /// restart.
     pub(crate) fn refuse(&mut self, id: TransactionId) {
         if self.outcome(id) == Known::Nothing {
             self.record_outcome(id, REFUSED, &[]);
         }
     }
 
-    /// The version of another home's transaction that is done here, while that is remembered.
+    /// Returns the commit version of a transaction in which this server was a participant, if the
+    /// completed part is still on record.
     pub(crate) fn participated(&self, id: TransactionId) -> Option<Version> {
         let sql = "SELECT version FROM parts WHERE stamp = ? AND client = ? AND state = ?";
         let found = self.one(sql, params![out(id.stamp), out(id.client), DONE], |row| {

@@ -1,4 +1,4 @@
-//! The storage of the machine of transactions, in terms of the tables.
+//! The SQLite implementation of the transaction state machine's `Storage` trait.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -162,7 +162,8 @@ impl Storage for Log {
 }
 
 impl Log {
-    /// Returns `true` if the current batch has loaded so many bytes that it should end.
+    /// Returns `true` if the values that the current batch has loaded have reached the limit, so
+    /// the batch should end.
     pub(crate) fn is_batch_full(&self) -> bool {
         self.loaded.get() >= wire::READ_BYTES_MAX
     }

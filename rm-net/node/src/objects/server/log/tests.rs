@@ -1,4 +1,4 @@
-//! Tests of the database of a home: what is there after a crash, and after an error.
+//! Tests of the object database's contents after a restart and after an error.
 
 use rm_txn::{Key, Known, Operation, Storage};
 
@@ -21,7 +21,7 @@ fn put(value: &[u8]) -> Part {
 }
 
 #[test]
-fn what_was_written_is_there_at_the_next_opening_and_the_run_is_a_later_one() {
+fn writes_survive_reopening_and_incarnation_advances() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut log = Log::open(dir.path(), HomeId(7), Participants::default()).expect("opened");
     let part = PartId {
@@ -63,7 +63,7 @@ fn what_was_written_is_there_at_the_next_opening_and_the_run_is_a_later_one() {
 }
 
 #[test]
-fn after_an_error_nothing_of_the_write_is_there() {
+fn failed_batch_leaves_no_changes() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut log = Log::open(dir.path(), HomeId(7), Participants::default()).expect("opened");
     log.begin();
@@ -75,29 +75,29 @@ fn after_an_error_nothing_of_the_write_is_there() {
     assert_eq!(log.version(&key), 0);
     log.begin();
     log.change(&put(b"three"), 3);
-    log.commit().expect("the next one is written");
+    log.commit().expect("the next batch is written");
     assert_eq!(log.version(&key), 3);
 }
 
 #[test]
-fn a_restored_database_begins_no_run_again_that_it_does_not_know_of() {
+fn restored_database_does_not_reuse_incarnations() {
     let dir = tempfile::tempdir().expect("a directory");
     let open = || Log::open(dir.path(), HomeId(7), Participants::default()).expect("opened");
     let log = open();
     let former = log.run();
-    // As in a copy of long ago.
+    // Simulates an old copy of the database.
     log.set_meta("run", 1).expect("written");
     drop(log);
     assert!(open().run() >= former);
 }
 
 #[test]
-fn nothing_is_kept_in_a_file_that_is_gone() {
+fn commit_fails_if_the_database_file_was_deleted() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut log = Log::open(dir.path(), HomeId(7), Participants::default()).expect("opened");
-    std::fs::remove_file(dir.path().join(FILE)).expect("it is there");
+    std::fs::remove_file(dir.path().join(FILE)).expect("the file exists");
     log.begin();
     log.change(&put(b"lost"), 1);
-    let error = log.commit().expect_err("it would be lost");
+    let error = log.commit().expect_err("the write would be lost");
     assert!(error.to_string().contains("is gone"), "{error}");
 }

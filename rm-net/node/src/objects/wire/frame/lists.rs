@@ -1,4 +1,5 @@
-//! The limit of each list in `proto/objects.proto`, as a table for [`list_scan`](rm_wire::list_scan).
+//! The limit of each list in `proto/objects.proto`, as a table for
+//! [`list_scan`](rm_wire::list_scan).
 
 use rm_wire::list_scan::Field;
 
