@@ -1,8 +1,23 @@
-//! Nodes and clients: usage credit between processes.
+//! Cached distributed locks, with an async client and an embeddable server.
 //!
-//! A [`Node`] is the root of resources: in one process ([`Node::standalone`]), or as a server that others
-//! borrow from ([`Node::builder`]). A [`Client`] borrows from a server. Both give locks by name, and cache
-//! what they were lent: taking the same lock again costs no packet.
+//! - A [`Client`] connects to a server, such as the `rmd` daemon, and takes read-write locks,
+//!   semaphores and byte-range locks by name.
+//! - A [`Node`] manages locks itself, either within one process ([`Node::standalone`]) or as a
+//!   server, relay or cluster member ([`Node::builder`]). It offers the same lock methods as a
+//!   client.
+//! - An [`Operator`] sends administrative queries and commands to a server.
+//!
+//! The right to use a resource is called *credit*. A client borrows credit from the server and
+//! caches it until the server recalls it, so reacquiring a lock sends no message. Borrowed credit
+//! is covered by a lease that the client renews in the background. Each guard has a fencing token,
+//! which storage can use to reject writes from a holder whose lease has expired (see
+//! [`fenced_file`]).
+//!
+//! By default, connections are allowed only within one machine. See [`Transport`] for TLS.
+//!
+//! # Examples
+//!
+//! Start a server and take a write lock through a client:
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

@@ -1,13 +1,14 @@
-//! Addresses of servers: host and port, or a Unix socket. One form of text for flags, variables, views and messages.
+//! Server addresses: a host and port, or a Unix socket. Flags, environment variables, views and
+//! messages all use the same text form.
 //!
-//! | text | means |
+//! | Text | Meaning |
 //! |---|---|
 //! | `10.0.0.1:7600`, `[::1]:7600`, `locks.example.org:7600` | TCP |
-//! | `unix:/run/rm/agent.sock` | a Unix socket by its path |
-//! | `unix:@rm` | a Unix socket by an abstract name, which Linux alone has; it has no file and no mode |
+//! | `unix:/run/rm/agent.sock` | a Unix socket, identified by its path |
+//! | `unix:@rm` | an abstract Unix socket (Linux only), which has no file and no permissions |
 //!
-//! What has another form is refused where it is read, with what is known. Whether a host exists shows when it is
-//! connected to, and may change.
+//! Parsing rejects any other form, and the error lists the accepted forms. Host names are resolved
+//! only when connecting, because the result may change.
 
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
@@ -15,20 +16,23 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-/// What the text of a Unix socket starts with.
+/// Prefix of Unix socket addresses.
 const UNIX: &str = "unix:";
 
-/// The longest path of a Unix socket, in bytes: the kernel's field for it, less its last byte.
+/// Maximum length of a Unix socket path in bytes: the size of the kernel's path field, minus the
+/// terminating NUL.
 pub const UNIX_PATH_BYTES_MAX: usize = if cfg!(any(target_os = "linux", target_os = "android")) {
     107
 } else {
     103
 };
 
-/// The longest host, in bytes: that of a name in the DNS.
+/// Maximum length of a host in bytes, which is the limit for DNS names.
 const HOST_BYTES_MAX: usize = 253;
 
-/// The address at which a server is, or is to listen.
+/// The address of a server, used for connecting or listening.
+///
+/// # Examples
 ///
 /// ```
 /// use rm_net::Address;
@@ -42,24 +46,24 @@ const HOST_BYTES_MAX: usize = 253;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Address {
-    /// Host and port, as they were written.
+    /// A TCP host and port, exactly as written.
     Tcp(HostPort),
     /// A Unix socket with a path.
     Unix(PathBuf),
-    /// A Unix socket with an abstract name, which Linux alone has.
+    /// An abstract Unix socket (Linux only).
     Abstract(String),
 }
 
-/// Host and port.
+/// A TCP host and port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HostPort {
     text: String,
-    /// How much of the text is the host.
+    /// Length of the host part of `text`, in bytes.
     host: usize,
 }
 
 impl HostPort {
-    /// The host, without the brackets of an IPv6 address.
+    /// Returns the host, without the brackets of an IPv6 address.
     #[must_use]
     pub fn host(&self) -> &str {
         let host = &self.text[..self.host];
@@ -67,39 +71,41 @@ impl HostPort {
         bare.and_then(|bare| bare.strip_suffix(']')).unwrap_or(host)
     }
 
-    /// Both, as they were written.
+    /// Returns the host and port, exactly as written.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 }
 
-/// The reason why a text is no address.
+/// An error returned when parsing an [`Address`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum AddressError {
-    /// None of the known forms.
+    /// The text matches none of the supported forms.
     #[error(
-        "'{text}' is no address: write host and port, such as 10.0.0.1:7600, or unix: and a path, such as unix:/run/rm/agent.sock"
+        "'{text}' is not a valid address: use a host and port, such as 10.0.0.1:7600, or \
+         unix: and a path, such as unix:/run/rm/agent.sock"
     )]
     Unknown {
-        /// The value that was given.
+        /// The rejected text.
         text: String,
     },
-    /// The kernel takes no such path for a socket.
+    /// The socket path exceeds the kernel's length limit.
     #[error(
-        "the path of the socket '{path}' has {bytes} bytes, and a Unix socket has at most {UNIX_PATH_BYTES_MAX}: choose a shorter one"
+        "the socket path '{path}' is {bytes} bytes long, but the limit for a Unix socket is \
+         {UNIX_PATH_BYTES_MAX}: choose a shorter one"
     )]
     PathTooLong {
-        /// The value that was given.
+        /// The rejected path.
         path: String,
-        /// Its length.
+        /// The length of the path in bytes.
         bytes: usize,
     },
-    /// Only Linux has abstract names.
-    #[error("'{text}' has an abstract name, which only Linux has: give a path")]
+    /// Abstract socket names are supported only on Linux.
+    #[error("'{text}' is an abstract socket name, which only Linux supports: use a path")]
     NoAbstractNames {
-        /// The value that was given.
+        /// The rejected text.
         text: String,
     },
 }
@@ -154,7 +160,7 @@ fn host_port(text: &str) -> Result<Address, AddressError> {
 }
 
 fn unknown(text: &str) -> AddressError {
-    // It may be anything, of any length, and is going to be printed.
+    // Truncate and escape the text, because it is arbitrary input that will be printed.
     let text = text.chars().take(HOST_BYTES_MAX);
     let text = text.flat_map(|c| match c.is_control() {
         true => c.escape_default().collect::<Vec<_>>(),
@@ -182,7 +188,8 @@ impl Display for Address {
     }
 }
 
-/// Returns whether only this machine can be at a host and port, as far as that is known without a lookup.
+/// Returns `true` if the host of `address` is `localhost` or a loopback IP address. Does not
+/// perform a DNS lookup.
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let ip = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
@@ -194,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loopback_is_told_from_a_network() {
+    fn loopback_is_distinguished_from_network_addresses() {
         for here in [
             "127.0.0.1:1",
             "[::1]:1",
@@ -209,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_and_ports_are_known_by_their_last_colon() {
+    fn host_and_port_are_split_at_last_colon() {
         for (text, host) in [
             ("10.0.0.1:7600", "10.0.0.1"),
             ("localhost:0", "localhost"),
@@ -223,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_told_what_is_one() {
+    fn invalid_address_error_shows_valid_forms() {
         let long = format!("{}:1", "x".repeat(254));
         for text in [
             "",
@@ -249,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_as_long_as_the_kernel_takes_and_no_longer() {
+    fn socket_path_is_limited_to_kernel_maximum() {
         let fits = format!("unix:/{}", "x".repeat(UNIX_PATH_BYTES_MAX - 1));
         assert_eq!(
             fits.parse::<Address>().map(|a| a.to_string()),
@@ -263,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_comes_back_from_its_text() {
+    fn every_address_form_round_trips_through_text() {
         let forms = [
             "10.0.0.1:1",
             "[fe80::1]:2",

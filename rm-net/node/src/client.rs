@@ -1,4 +1,4 @@
-//! A client: it borrows from a server, and caches what it borrowed.
+//! The client, which borrows credit from a server and caches it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,30 +28,54 @@ use crate::transport::{Address, Transport};
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
-/// Connecting gives up after so long, unless configured.
+/// Default timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A question is answered within so long, or not at all.
+/// How long to wait for the response to a query.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A goodbye is waited for so long, and longer only while the server takes what goes before it.
+/// How long to wait for a disconnect to complete. The wait is extended only while the server is
+/// still receiving the messages that precede the `Bye`.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The address of a server where nobody says otherwise.
+/// The default server address.
 pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 
-/// A connection to a server, and the locks taken over it. Cheap to clone.
+/// A client of a lock server or cluster.
 ///
-/// It connects again by itself. When the connection breaks, what is held stays valid until the deadline of
-/// its lease ([`Guard::valid_for`](rm_rwlock::Guard::valid_for)) and is lost then; requests wait.
+/// The client borrows credit (the right to use a resource) from the server and caches it, so
+/// reacquiring a lock needs no network round trip until another node requests it. Clones are cheap
+/// and share one cache.
 ///
-/// It may be used from any thread, in any runtime and outside of one. Its sessions live on a thread of the library's
-/// own, which all clients of the process share: a program may work for as long as it likes, and its runtimes may
-/// end. See [`without_thread`](ClientBuilder::without_thread) for programs that want no further thread.
+/// # Examples
 ///
-/// Leases go by the clock of the machine. A test whose time `tokio` has paused (`start_paused`) stops none of them; but
-/// its `tokio::time::timeout` is over as soon as the test only waits, also for a lock. Use
-/// [`timeout`](rm_rwlock::Request::timeout) of the request there.
+/// ```no_run
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let client = rm_net::Client::connect("127.0.0.1:7600").await?;
+/// let lock = client.rw_lock("volumes/42");
+/// let guard = lock.write().await?; // released when the guard is dropped
+/// println!("fencing token: {}", guard.fence());
+/// # Ok(()) }
+/// ```
 ///
-/// When the last clone and the last lock of it are dropped, the client says goodbye, and the server takes
-/// back at once what it had.
+/// # Connection loss
+///
+/// The client reconnects automatically, and pending requests keep waiting. Held locks stay valid
+/// until the lease expires (see [`Guard::valid_for`](rm_rwlock::Guard::valid_for)). If the client
+/// has not reconnected by then, they are lost.
+///
+/// # Threads
+///
+/// A background thread, shared by all clients in the process, runs the sessions and renews their
+/// leases. You can therefore use a client from any thread, in any async runtime or from synchronous
+/// code. Blocking or shutting down your own runtime does not affect the leases. To run on your own
+/// runtime instead, see [`without_thread`](ClientBuilder::without_thread).
+///
+/// Leases use the system clock even when tokio's clock is paused (`start_paused`). In such tests,
+/// `tokio::time::timeout` expires as soon as the test is idle, even if it is waiting for a lock.
+/// Use [`Request::timeout`](rm_rwlock::Request::timeout) instead.
+///
+/// # Shutdown
+///
+/// Call [`close`](Self::close), or drop the last clone and the last lock handle. The client then
+/// disconnects, and the server reclaims its credit immediately.
 ///
 /// # Forking
 ///
@@ -80,7 +104,25 @@ impl Drop for Client {
     }
 }
 
-/// The settings of a client that is to connect.
+/// A builder that configures and connects a [`Client`].
+///
+/// Created by [`Client::builder`].
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn run() -> Result<(), rm_net::ConnectError> {
+/// use std::time::Duration;
+///
+/// let client = rm_net::Client::builder()
+///     .name("backup-worker")
+///     .endpoint("unix:/run/rm/agent.sock")
+///     .connect_timeout(Duration::from_secs(10))
+///     .connect()
+///     .await?;
+/// assert_eq!(client.name(), "backup-worker");
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
 pub struct ClientBuilder {
     name: Option<String>,
@@ -93,17 +135,19 @@ pub struct ClientBuilder {
 }
 
 impl Client {
-    /// Connects to the server at `endpoint`, such as `127.0.0.1:7600`, under a name made of host and process.
+    /// Connects to the server at `endpoint`, such as `127.0.0.1:7600`. The client's name consists
+    /// of the host name and the process ID.
     ///
-    /// Cancel safe: a connection that is not used ends.
+    /// This method is cancel safe. Dropping the future closes the connection.
     ///
     /// # Errors
-    /// Where no server answers within 5 s, or it refuses.
+    ///
+    /// Fails if no server responds within 5 s, or if the server refuses the connection.
     pub async fn connect(endpoint: &str) -> Result<Self, ConnectError> {
         Self::builder().endpoint(endpoint).connect().await
     }
 
-    /// A client with a name or several endpoints.
+    /// Returns a builder for setting the client's name, multiple endpoints and other options.
     #[must_use]
     pub fn builder() -> ClientBuilder {
         ClientBuilder {
@@ -124,16 +168,19 @@ impl Client {
  let locks = rm_net::Client::connect(&endpoint).await?;"
     );
 
-    /// The object of that name, `NODE:KEY`: it lives at that node.
+    /// Parses an object name of the form `NODE:KEY`, where `NODE` is the server that stores the
+    /// object.
     ///
     /// # Errors
-    /// Where the text names none.
+    ///
+    /// Fails if `name` is not a valid object name.
     #[cfg(feature = "txn")]
     pub fn object(&self, name: &str) -> Result<Object, BadObject> {
         name.parse()
     }
 
-    /// Changes objects at one or several nodes: all or none. See [`Transaction`].
+    /// Creates a transaction that atomically changes objects on one or more servers. See
+    /// [`Transaction`].
     #[cfg(feature = "txn")]
     pub fn transaction(&self) -> Transaction {
         Transaction::new(self.object_client()).confirmed_by(self)
@@ -169,7 +216,8 @@ impl Client {
         .await
     }
 
-    /// A named piece of work on entities that nobody else may work on meanwhile. See [`OperationRequest`].
+    /// Creates a request for a named operation, which has exclusive access to its entities while it
+    /// runs. See [`OperationRequest`].
     #[cfg(feature = "txn")]
     pub fn operation(&self, name: &str) -> OperationRequest {
         OperationRequest::new(self.clone(), name)
@@ -180,17 +228,18 @@ impl Client {
         &self.pending_begins
     }
 
-    /// The threads on which its sessions live.
+    /// Returns the executor that runs the client's sessions.
     #[cfg(feature = "txn")]
     pub(crate) fn executor(&self) -> &Executor {
         &self.context.executor
     }
 
-    /// Returns what became of a transaction, whichever home coordinated it: for whoever heard
-    /// [`CommitError::Unknown`].
+    /// Returns the outcome of a transaction, regardless of which object server coordinated it. Use
+    /// this after a commit fails with [`CommitError::Unknown`].
     ///
     /// # Errors
-    /// Where no home answers.
+    ///
+    /// Fails if no object server responds.
     #[cfg(feature = "txn")]
     pub async fn outcome(&self, id: TransactionId) -> Result<Fate, CommitError> {
         let objects = Arc::clone(&self.objects);
@@ -199,11 +248,13 @@ impl Client {
         asked.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
     }
 
-    /// Asks the home that coordinated a transaction for its outcome: [`CommitError::Unknown`] names that home. What it says counts,
-    /// whether or not others can be reached.
+    /// Asks the transaction coordinator `node` for the outcome of a transaction.
+    /// [`CommitError::Unknown`] contains the coordinator's name. Its answer is authoritative even
+    /// if other servers are unreachable.
     ///
     /// # Errors
-    /// Where there is no thread to ask from.
+    ///
+    /// Fails if no thread is available to run the query.
     #[cfg(feature = "txn")]
     pub async fn outcome_at(&self, node: &str, id: TransactionId) -> Result<Fate, CommitError> {
         let (objects, node) = (Arc::clone(&self.objects), node.to_owned());
@@ -212,30 +263,32 @@ impl Client {
         asked.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
     }
 
-    /// Reads objects as they are at one moment. See [`Snapshot`].
+    /// Creates a request that reads several objects at a single point in time. See [`Snapshot`].
     #[cfg(feature = "txn")]
     pub fn snapshot<'a>(&self, objects: impl IntoIterator<Item = &'a Object>) -> Snapshot {
         let objects = objects.into_iter().cloned().collect();
         Snapshot::new(Arc::clone(&self.objects), objects)
     }
 
-    /// The client's domain: its resources of all types.
+    /// Returns the client's domain, which contains its resources of all types.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain
     }
 
-    /// Sums over its resources: cached and asked acquires, and others.
+    /// Returns counters summed over the client's resources, such as how many acquisitions were
+    /// served from the cache and how many needed the server.
     #[must_use]
     pub fn totals(&self) -> Totals {
         self.domain.totals()
     }
 
-    /// Records what is counted anyway (requests that the cache served, recalls, losses) and how things stand (the oldest
-    /// holder): see [`telemetry`](crate::telemetry). To be called before metrics are read, such as at each scrape.
+    /// Publishes the client's counters (such as cache hits, recalls and lost locks) and gauges
+    /// (such as the age of the oldest holder). Call this before metrics are read, for example on
+    /// each scrape. See [`telemetry`](crate::telemetry).
     ///
-    /// It looks at each resource. A process that has several clients has the sums of their counters, and the gauges of the
-    /// one that published last.
+    /// This method visits every resource. If a process has several clients, their counters are
+    /// summed, and the gauges come from the client that published last.
     #[cfg(feature = "metrics")]
     pub fn publish_metrics(&self) {
         if self.is_inherited() {
@@ -244,17 +297,19 @@ impl Client {
         crate::telemetry::publish(&[self.context.counted(&self.domain)]);
     }
 
-    /// Asks the server something. Read-only. Cancel safe.
+    /// Sends a read-only query to the server. This method is cancel safe.
     ///
     /// # Errors
-    /// Where there is no connection, or no answer within 5 s.
+    ///
+    /// Fails if the client is not connected, or if the server does not respond within 5 s.
     pub async fn inspect(&self, query: Query) -> Result<Answer, InspectError> {
         let asked = self.context.executor.process().confine(self.ask(query));
         asked.await.unwrap_or(Err(InspectError::Inherited))
     }
 
     async fn ask(&self, query: Query) -> Result<Answer, InspectError> {
-        // Of a resource its root knows most; all else any member can tell.
+        // Send a query about a resource to its root, which has the most information. Any member can
+        // answer the other queries.
         let root = match &query {
             Query::Show { type_id, key } => {
                 let view = self.domain.view();
@@ -280,7 +335,7 @@ impl Client {
             .await
     }
 
-    /// Returns whether there is a session with the server at the moment.
+    /// Returns `true` if the client currently has a session with the server.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.lease().is_some()
@@ -294,7 +349,8 @@ impl Client {
         self.domain.is_inherited()
     }
 
-    /// The lease length of the server, once it said it.
+    /// Returns the lease duration that the server announced, or `None` if the client is not
+    /// connected.
     #[must_use]
     pub fn lease(&self) -> Option<Duration> {
         if self.is_inherited() {
@@ -306,23 +362,28 @@ impl Client {
         }
     }
 
-    /// The name under which the server knows it.
+    /// Returns the name by which the server identifies this client.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.context.name
     }
 
-    /// Winds up all its resources, before it is [closed](Self::close) or dropped: it refuses new requests, waits for its
-    /// own holders, and returns everything. Completes when the server has it all back, or after `within`, with
-    /// what was in the way. However the client ends after that, there is nothing for its lease to settle.
+    /// Gracefully shuts down all of the client's resources. Call this before the client is
+    /// [closed](Self::close) or dropped.
     ///
-    /// There is no way back. Cancel safe: the wind-up goes on.
+    /// The client rejects new requests, waits for local holders to release their locks, and returns
+    /// all credit. The future completes when the server has received all credit, or when `within`
+    /// elapses, in which case the report lists the blockers. After a complete shutdown, the server
+    /// does not have to wait for the lease to expire, even if the client crashes.
+    ///
+    /// The shutdown cannot be undone. This method is cancel safe: the shutdown continues if the
+    /// future is dropped.
     pub async fn wind_up(&self, within: Duration) -> WindUpReport {
         let started = Instant::now();
         let report = self.domain.wind_up(Scope::Everything, within).await;
         if report.is_complete {
-            // A question is sent after what was returned, so its answer tells that all of that has arrived. Where
-            // there is no connection any more, nothing is to be settled but by the lease.
+            // The query is sent after the returned credit, so its response confirms that all of the
+            // credit has arrived. Without a connection, only lease expiry can reclaim the credit.
             let left = within.saturating_sub(started.elapsed());
             let answered = self.inspect(Query::Status);
             drop(self.context.executor.within(left, answered).await);
@@ -330,12 +391,16 @@ impl Client {
         report
     }
 
-    /// Says goodbye and waits until the server has heard it: everything goes back at once, and the values that were written
-    /// here with it. Guards that are still there are lost. Cancel safe: the goodbye is said anyway.
+    /// Disconnects and waits for the server to acknowledge it.
     ///
-    /// That takes a second at most, unless something is still to go back. Then it goes on for as long as the server is at work
-    /// on it, up to a minute; where the connection is broken, it waits for another one, or for another member of the
-    /// cluster to take over: for half of the lease, 7.5 s by default.
+    /// All credit is returned immediately, together with any values that this client wrote.
+    /// Remaining guards are lost. This method is cancel safe: the client disconnects even if the
+    /// future is dropped.
+    ///
+    /// Closing takes at most one second unless there is still something to return. In that case it
+    /// continues while the server makes progress, for up to one minute. If the connection is
+    /// broken, the client waits up to half the lease (7.5 s by default) to reconnect or for another
+    /// cluster member to take over.
     pub async fn close(&self) {
         let closed = async {
             // The guard stops the client even if this future is dropped.
@@ -351,29 +416,32 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// The name under which the server and people know this client: 1 to 255 bytes. One that begins with `operator@` is that of an
-    /// [`Operator`](crate::Operator), which is lent nothing.
+    /// Sets the name that identifies this client to the server and to operators. It must be 1 to
+    /// 255 bytes long. Names that start with `operator@` are reserved for an
+    /// [`Operator`](crate::Operator), which cannot borrow credit.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// One more address of the server, such as `127.0.0.1:7600` or `unix:/run/rm/agent.sock`; they are tried in turn.
-    /// Without any: [`DEFAULT_ENDPOINT`]. See [`Address`].
+    /// Adds a server address, such as `127.0.0.1:7600` or `unix:/run/rm/agent.sock`. The client
+    /// tries its endpoints in turn. If none is added, it uses [`DEFAULT_ENDPOINT`]. See [`Address`]
+    /// for the format.
     ///
-    /// All must lead to one server, or to members of one cluster: from any of them the client learns of the others. Two
-    /// servers that stand alone know nothing of each other: each would lend the same lock.
+    /// All endpoints must belong to the same server or to members of the same cluster. The client
+    /// discovers the other members from any one of them. Do not list two standalone servers: they
+    /// do not coordinate, so both would grant the same lock.
     ///
-    /// A relative socket path is resolved once, by [`connect`](Self::connect). The client reconnects
-    /// to the same socket even if the working directory changes.
+    /// A relative socket path is resolved once, by [`connect`](Self::connect). The client
+    /// reconnects to the same socket even if the working directory changes.
     #[must_use]
     pub fn endpoint(mut self, endpoint: impl Into<String>) -> Self {
         self.endpoints.push(endpoint.into());
         self
     }
 
-    /// Speaks TLS with servers over TCP, and shows them a certificate if there is one.
+    /// Enables TLS for TCP connections. The client presents its certificate if `config` has one.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(mut self, config: TlsConfig) -> Self {
@@ -381,51 +449,57 @@ impl ClientBuilder {
         self
     }
 
-    /// Speaks plain text also with servers on other machines. See [`Transport::insecure`].
+    /// Allows plaintext connections to servers on other machines. See [`Transport::insecure`].
     #[must_use]
     pub fn insecure(mut self) -> Self {
         self.transport = self.transport.insecure();
         self
     }
 
-    /// Sets how connections are made, in one: for programs that make several kinds of them.
+    /// Replaces all connection settings with `transport`. Use this to share the settings between
+    /// clients, nodes and operators.
     #[must_use]
     pub fn transport(mut self, transport: Transport) -> Self {
         self.transport = transport;
         self
     }
 
-    /// Sets how long [`connect`](Self::connect) tries. 5 s by default.
+    /// Sets how long [`connect`](Self::connect) keeps trying. The default is 5 s.
     #[must_use]
     pub const fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// One more resource type, beside those that this project brings. The server must know it too: see
-    /// [`NodeBuilder::register`](crate::NodeBuilder::register) and `Daemon`.
+    /// Registers a resource type in addition to the built-in ones. The server must register the
+    /// same type: see [`NodeBuilder::register`](crate::NodeBuilder::register) and `Daemon`.
     ///
     /// # Panics
-    /// If a registered type has the same number.
+    ///
+    /// Panics if a type with the same ID is already registered.
     #[must_use]
     pub fn register<T: ResourceType>(mut self, resource_type: T) -> Self {
         self.types.register(resource_type);
         self
     }
 
-    /// The most bytes of a value: at most 65,536, and 1,024 by default. No more than the server allows, or it ends the
-    /// session when such a value gets there.
+    /// Sets the maximum size of a lock value in bytes. The default is 1,024, and the upper limit is
+    /// 65,536.
+    ///
+    /// Do not exceed the server's limit. The server terminates the session if it receives a larger
+    /// value.
     #[must_use]
     pub const fn value_bytes_max(mut self, bytes: usize) -> Self {
         self.value_bytes_max = Some(bytes);
         self
     }
 
-    /// Starts no thread: the client lives in the runtime of `tokio` in which [`connect`](Self::connect) is awaited.
+    /// Runs the client on the tokio runtime in which [`connect`](Self::connect) is awaited, instead
+    /// of on a background thread.
     ///
-    /// Then that runtime has to turn, or renewals are late and locks are lost: a task that works for long belongs into
-    /// `spawn_blocking`. When it ends, requests fail with [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown), and guards
-    /// are lost.
+    /// That runtime must not be blocked, or lease renewals are delayed and locks are lost. Move
+    /// long-running work to `spawn_blocking`. When the runtime shuts down, requests fail with
+    /// [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown) and guards are lost.
     ///
     /// A forked child must not run that runtime, because it would consume the parent's I/O events.
     #[must_use]
@@ -434,10 +508,13 @@ impl ClientBuilder {
         self
     }
 
-    /// Connects. Cancel safe: a connection that is not used ends.
+    /// Connects to the server. This method is cancel safe: dropping the future closes the
+    /// connection.
     ///
     /// # Errors
-    /// Where no server answers in time, or it refuses, or an endpoint is no address, or there is no thread for it.
+    ///
+    /// Fails if the name or an endpoint is invalid, the background thread cannot be started, no
+    /// server responds in time, or the server refuses the connection.
     pub async fn connect(mut self) -> Result<Client, ConnectError> {
         let default_name = || format!("{}/{}", host_name(), std::process::id());
         let name = self.name.unwrap_or_else(default_name);

@@ -1,7 +1,9 @@
-//! The context of a node, which ties its domain to its sessions: the clocks, and the way from a resource to a peer.
+//! The node context, which connects a node's domain to its sessions. It provides the clocks and
+//! routes messages from resources to peers.
 //!
-//! **One write for many.** While a thread works off a packet ([`NodeContext::gather`]), what its resources say to others is
-//! queued only; each of those is written to once, when the packet is worked off.
+//! **Write batching.** While a thread processes a packet (see [`NodeContext::gather`]), messages
+//! from resources to peers are only queued. Each affected peer is flushed once, after the packet
+//! has been processed.
 
 pub(crate) mod access_rules;
 pub(crate) mod domain;
@@ -54,15 +56,15 @@ use crate::telemetry::{NodePart, Telemetry};
 
 const LOG_TARGET: &str = "rm_net::context";
 
-/// What people read where a debtor's name died with the former life of the server.
+/// Placeholder shown for a debtor whose name was lost when the server restarted.
 pub(crate) const BEFORE_RESTART: &str = "(before the restart)";
 
-/// More steps than a runtime lets any task make in one turn.
+/// An upper bound on the cooperative scheduling budget that a runtime gives a task per poll.
 const BUDGET_MAX: usize = 1_024;
 
-/// The peers that are to be written to when this thread has worked off a packet.
+/// The peers to flush when this thread has finished processing a packet.
 struct DeferredFlushes {
-    /// The context whose packet it is: others may be flushed meanwhile, and those are at once.
+    /// The context that is processing the packet. Flushes for other contexts are not deferred.
     context: Party,
     peers: SmallVec<[PeerId; 8]>,
 }
@@ -71,50 +73,55 @@ thread_local! {
     static GATHERED: RefCell<Option<DeferredFlushes>> = const { RefCell::new(None) };
 }
 
-/// The host of one domain. Its tasks hold it, and the domain only weakly: a domain that nobody uses ends them.
+/// The host of one domain. Its tasks hold a strong reference to the context but only a weak one to
+/// the domain, so they stop when the domain is no longer used.
 pub(crate) struct NodeContext {
     pub(crate) name: String,
-    /// Where its tasks run.
+    /// Runs the context's tasks.
     pub(crate) executor: Executor,
     pub(crate) party: Party,
-    /// What proves to creditors that it is that run.
+    /// The secret that proves this process incarnation's identity to creditors.
     pub(crate) ticket: Ticket,
     pub(crate) standing: Arc<NodeStanding>,
     pub(crate) peers: PeerTable,
-    /// The earliest deadline came nearer, or the domain was dropped.
+    /// Notified when the earliest deadline moves closer or the domain is dropped.
     pub(crate) timer: Notify,
-    /// Requests of clients are for the server that comes in place of this one, so they are not denied when it winds up.
+    /// Whether another server will replace this one. If so, client requests are left for the
+    /// successor instead of being denied during graceful shutdown.
     has_successor: AtomicBool,
-    /// Told to stop, or nobody uses the domain any more: say goodbye.
+    /// Canceled when the node is asked to stop or the domain is no longer used. Sessions then
+    /// disconnect.
     pub(crate) stopping: CancellationToken,
-    /// Goodbye is being said to a creditor, and before it what is to go home.
+    /// Canceled when a session with a creditor starts disconnecting, which first returns any
+    /// outstanding credit and values.
     pub(crate) leaving: CancellationToken,
-    /// Goodbye was said: end all tasks.
+    /// Canceled when the sessions have disconnected. All tasks then stop.
     pub(crate) ended: CancellationToken,
-    /// What operators are told, and tell it.
+    /// Status reported to operators, and commands received from them.
     pub(crate) operators: Arc<OperatorState>,
-    /// Who may do what.
+    /// The access rules.
     pub(crate) rules: Arc<AccessRules>,
     pub(crate) self_connections: Arc<SelfConnections>,
-    /// The objects that this node keeps, if it does.
+    /// The node's object server, if it stores objects.
     #[cfg(feature = "objects")]
     pub(crate) objects: Arc<OnceLock<Arc<dyn ObjectService>>>,
-    /// Questions to peers.
+    /// Pending queries to peers.
     pub(crate) inquiries: Inquiries,
-    /// The wants of all debtors that wait.
+    /// Quota for the pending wants of all debtors.
     pub(crate) wants: Mutex<Quota>,
-    /// What is counted for metrics.
+    /// Counters for metrics.
     #[cfg(feature = "metrics")]
     pub(crate) telemetry: Arc<Telemetry>,
 }
 
 impl NodeContext {
-    /// The context of the node `name` in this run of the process.
+    /// Creates the context of the node `name` for this process incarnation.
     pub(crate) fn new(name: &str, executor: Executor) -> Arc<Self> {
         Self::build(name, executor).shared()
     }
 
-    /// The context of another part of the same node, which has the same rules and operators.
+    /// Creates a context for another part of the same node. The contexts share their access rules
+    /// and operator state.
     #[cfg(feature = "etcd")]
     pub(crate) fn beside(other: &Self) -> Arc<Self> {
         let context = Self {
@@ -135,9 +142,10 @@ impl NodeContext {
         context
     }
 
-    /// From now on requests of clients are left unanswered: they wait for the next server, as they do after a crash.
+    /// Stops denying client requests during shutdown. The requests then wait for the next server,
+    /// as they do after a crash.
     pub(crate) fn leave_clients_waiting(&self) {
-        // Relaxed: see where it is read.
+        // Relaxed: see the load in `queue`.
         self.has_successor.store(true, Ordering::Relaxed);
     }
 
@@ -172,18 +180,18 @@ impl NodeContext {
         }
     }
 
-    /// Tells the context which domain it serves. Once.
+    /// Attaches the domain that this context serves. Must be called only once.
     pub(crate) fn serve(&self, domain: &Domain) {
         let is_first = self.standing.domain.set(domain.downgrade()).is_ok();
         debug_assert!(is_first, "a context has one domain");
     }
 
-    /// The domain, while anybody uses it.
+    /// Returns the domain, or `None` if it is no longer in use.
     pub(crate) fn domain(&self) -> Option<Domain> {
         self.standing.domain()
     }
 
-    /// The domain, by a handle that counts as a use.
+    /// Returns a handle to the domain that counts as a user of it.
     pub(crate) fn domain_in_use(&self) -> Option<Domain> {
         self.standing.domain.get()?.upgrade_as_user()
     }
@@ -199,12 +207,14 @@ impl NodeContext {
         }
     }
 
-    /// Puts off what this thread flushes: each peer is written to once, when the result is dropped.
+    /// Defers this thread's flushes until the returned guard is dropped. Each peer is then flushed
+    /// once.
     pub(crate) fn gather(&self) -> Gathering<'_> {
         Gathering::start(self)
     }
 
-    /// Notes whom this thread is to write to later. Returns whether it did.
+    /// Records that this thread must flush `to` later. Returns `false` if flushes are not being
+    /// deferred for this context.
     fn note_for_later(&self, to: PeerId) -> bool {
         let noted = GATHERED.try_with(|gathered| {
             let mut gathered = gathered.borrow_mut();
@@ -218,7 +228,8 @@ impl NodeContext {
             }
             true
         });
-        // A thread that is being torn down gathers nothing: there may be guards among what it still drops.
+        // A thread that is exiting defers nothing. It can still get here, because it may drop
+        // guards after this thread-local is destroyed.
         noted.unwrap_or(false)
     }
 
@@ -228,8 +239,9 @@ impl NodeContext {
         }
     }
 
-    /// Says goodbye to its creditors without a task that could: the runtime may be about to end. Where there are debtors
-    /// it says none, since they go first; but the values that it has sent home leave here, too.
+    /// Disconnects from all creditors synchronously, because the runtime may be about to shut down.
+    /// If the node still has debtors, it sends no `Bye`, since the debtors must disconnect first.
+    /// Values that were already returned are flushed in either case.
     pub(crate) fn leave(&self) {
         let (debtors, creditors): (Vec<_>, Vec<_>) = self
             .peers
@@ -244,7 +256,8 @@ impl NodeContext {
         }
     }
 
-    /// Waits until goodbye was said: for so long, and longer only where one to a creditor is under way. Cancel safe.
+    /// Waits up to `within` for the sessions to disconnect. Waits longer only if a disconnect from
+    /// a creditor is in progress. Cancel safe.
     pub(crate) async fn see_off(&self, within: Duration) {
         let ended = self.executor.within(within, self.ended.cancelled());
         if ended.await.is_none() && self.leaving.is_cancelled() {
@@ -253,24 +266,26 @@ impl NodeContext {
         }
     }
 
-    /// Returns whether each creditor that it has a session with has heard what is claimed of it.
+    /// Returns `true` if this node has sent its claims to every creditor with which it has a
+    /// session.
     pub(crate) fn has_claimed(&self) -> bool {
         let is_claiming = self.domain().is_some_and(|domain| domain.is_claiming());
         let mut peers = self.peers.all().into_iter();
         !is_claiming && !peers.any(|peer| peer.has_claims_to_say())
     }
 
-    /// Returns whether there is a session, with a connection or without.
+    /// Returns `true` if a session exists, whether or not it is currently connected.
     pub(crate) fn has_session(&self) -> bool {
         self.peers.all().iter().any(|peer| peer.can_resume())
     }
 }
 
-/// A thread that works off a packet. It ends also where that panics.
+/// A guard that defers flushes while a thread processes a packet. It flushes on drop, even after a
+/// panic.
 #[must_use]
 pub(crate) struct Gathering<'a> {
     context: &'a NodeContext,
-    /// What the thread was gathering for another context.
+    /// The flushes that this thread was already deferring for another context.
     former: Option<DeferredFlushes>,
 }
 
@@ -300,11 +315,13 @@ impl Drop for Gathering<'_> {
 }
 
 thread_local! {
-    /// The last request of this thread that asked whether it may go on has let others have their turn: the next one goes on.
+    /// Set when this thread's last `poll_proceed` call yielded. The next call then proceeds.
     static YIELDED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns whether this thread polls a task, and not what may block: only tasks have a budget. Asking uses it up, so the task yields soon.
+/// Returns `true` if this thread is polling a task, as opposed to running code that may block. Only
+/// tasks have a cooperative scheduling budget. The check exhausts that budget, so the task yields
+/// soon afterwards.
 fn is_in_task() -> bool {
     let mut cx = Context::from_waker(Waker::noop());
     let mut step = || tokio::task::coop::poll_proceed(&mut cx).map(|step| step.made_progress());
@@ -316,7 +333,8 @@ impl Host for NodeContext {
         look_at_clock()
     }
 
-    /// At most as old as the last look of the [watch for suspension](crate::sys::suspend).
+    /// Returns a cached time that is no older than the last check by the [suspend
+    /// detector](crate::sys::suspend).
     fn recent(&self) -> Time {
         recent()
     }
@@ -328,14 +346,14 @@ impl Host for NodeContext {
     fn queue(&self, to: PeerId, item: Item) {
         if let Some(peer) = self.peers.get(to) {
             if matches!(item.message, Message::Grant(_) | Message::Deny { .. }) {
-                // One of its wants is answered.
+                // This message answers one of the peer's wants.
                 for wants in [&peer.wants, &self.wants] {
                     let mut wants = wants.lock().unpoisoned();
                     wants.give_back();
                 }
             }
             if let Message::Deny { why: Refusal::ShuttingDown, .. } = item.message
-                // Relaxed: whoever is denied a moment before asks again.
+                // Relaxed: a client that is denied just before the flag becomes visible retries.
                 && self.has_successor.load(Ordering::Relaxed)
             {
                 return;
@@ -377,7 +395,7 @@ impl Host for NodeContext {
         if !self.rules.has_any() {
             return Allowance::Everything;
         }
-        // Of one that is gone nothing is left to be allowed.
+        // The peer is gone, so there is nothing left to restrict.
         let Some(peer) = self.peers.get(debtor) else {
             return Allowance::Everything;
         };
@@ -407,7 +425,8 @@ impl Host for NodeContext {
     fn poll_proceed(&self, cx: &mut Context<'_>) -> Poll<()> {
         let step = tokio::task::coop::poll_proceed(cx).map(|step| step.made_progress());
         if step.is_pending() && !YIELDED.replace(true) {
-            // The runtime wakes a task only when that has let go of its thread, which one that blocks never does.
+            // Wake the task directly. The runtime defers its own wakeup until the task yields its
+            // thread, which a blocking caller never does.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -423,14 +442,15 @@ impl Host for NodeContext {
             return true;
         };
         if self.executor.is_on(&present) {
-            // It would wait for an answer that this very runtime is to read.
+            // Blocking would wait for a response that this same runtime has to read.
             return false;
         }
         // Relaxed: the flag guards no data.
         if !IS_TOLD.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 target: LOG_TARGET,
-                "`blocking` was called in a task, and holds up every other task of its thread: await the request, or call it in `spawn_blocking`"
+                "`blocking` was called in an async task and blocks every other task on its \
+                 thread: await the request, or call it in `spawn_blocking`"
             );
         }
         true

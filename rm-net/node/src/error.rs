@@ -1,4 +1,5 @@
-//! The errors between processes, in sentences that say what to do.
+//! Errors from starting a node, connecting to a server and querying it. The messages include a
+//! remedy.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,56 +14,60 @@ use crate::address::AddressError;
 #[cfg(feature = "etcd")]
 pub(crate) mod etcd;
 
-/// The message of errors about a client, node or operator that a forked child has inherited.
+/// The error message for a client, node or operator that a forked child has inherited.
 pub(crate) const INHERITED: &str = "the connection was inherited through fork and belongs to the parent process: connect again in this process";
 
-/// The reason why a node did not start.
+/// An error returned when a node fails to start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The node's name cannot be one.
+    /// The node's name is invalid.
     #[error("the node's name cannot be used: {0}")]
     BadName(#[from] BadName),
-    /// The lease length is outside of what is allowed.
+    /// The lease duration is outside the allowed range.
     #[error("a lease of {given:?} cannot be used: choose one between {least:?} and {most:?}")]
     BadLease {
-        /// The lease that was asked for.
+        /// The requested lease duration.
         given: Duration,
-        /// The shortest.
+        /// The minimum lease duration.
         least: Duration,
-        /// The longest.
+        /// The maximum lease duration.
         most: Duration,
     },
-    /// The text that was given as an address cannot be one.
+    /// An address is invalid.
     #[error(transparent)]
     BadAddress(#[from] AddressError),
-    /// Others could reach it, and nobody would have to prove who it is.
+    /// The node would be reachable from other machines without authentication.
     #[error(
-        "{address} can be reached from other machines, and whoever reaches it could take any lock: listen on 127.0.0.1, [::1] or a Unix socket; or configure TLS with a certificate and the authorities of clients (--tls-cert, --tls-key, --tls-client-ca); or add --insecure where the network itself is trusted"
+        "{address} can be reached from other machines, so anyone who connects could take any \
+         lock: listen on 127.0.0.1, [::1] or a Unix socket; or configure TLS with a \
+         certificate and a client CA (--tls-cert, --tls-key, --tls-client-ca); or add \
+         --insecure if the network itself is trusted"
     )]
     Insecure {
-        /// The address on which strangers could listen.
+        /// The address that untrusted peers could reach.
         address: String,
     },
-    /// Too many to listen on.
-    #[error("a server listens on at most {most} addresses: give fewer")]
+    /// Too many listen addresses were configured.
+    #[error("a server listens on at most {most} addresses: specify fewer")]
     TooManyListeners {
-        /// The largest number of addresses.
+        /// The maximum number of addresses.
         most: usize,
     },
-    /// The address cannot be listened on.
+    /// The node cannot listen on an address.
     #[error(
         "cannot listen on {address}: {source}; is another server running there? choose another with --listen"
     )]
     Listen {
-        /// The address that was to be listened on.
+        /// The listen address.
         address: String,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A node that listens needs a directory, and none was given or found.
+    /// A listening node needs a data directory, but none was configured or found.
     #[error(
-        "a server needs a directory for its epoch, so that a restart is safe: give one with --data-dir"
+        "a server needs a directory to store its epoch, so that it can restart safely: \
+         specify one with --data-dir"
     )]
     NoDataDir,
     /// The data directory cannot be used.
@@ -70,48 +75,53 @@ pub enum StartError {
     DataDir {
         /// The path of the directory.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another server has the data directory.
+    /// Another server is using the data directory.
     #[error("the data directory {path} is in use by another server: stop that one, or choose another with --data-dir", path = path.display())]
     DataDirInUse {
         /// The path of the directory.
         path: PathBuf,
     },
-    /// The data directory is that of a server that stood alone, and clients may still trust what it lent.
-    #[error("the data directory {path} is that of a server that stood alone, and clients may still have its locks: stop that server cleanly first (it says so), or wait until their leases are over and give the member a directory of its own", path = path.display())]
+    /// The data directory belongs to a standalone server whose clients may still hold valid leases.
+    #[error("the data directory {path} belongs to a standalone server whose clients may still hold \
+     locks: stop that server cleanly first (it reports a clean stop), or wait until the \
+     leases expire and give the member its own directory", path = path.display())]
     DataDirStandsAlone {
         /// The path of the directory.
         path: PathBuf,
     },
-    /// The coordinator cannot be used like that.
+    /// The cluster coordinator is misconfigured or unusable.
     #[cfg(feature = "etcd")]
     #[error(transparent)]
     Coordinator(#[from] etcd::CoordinatorError),
-    /// The facts that others are to be told of this node cannot be.
-    #[error("this node cannot be a member like that: {0}")]
+    /// The information that this node would publish to other members is invalid.
+    #[error("this node cannot be a cluster member with these settings: {0}")]
     Member(#[from] rm_core::view::BadView),
-    /// The file in the data directory is not ours, or damaged.
-    #[error("the file {path} in the data directory is damaged: {what}; do not restore an old copy, which would repeat fencing tokens: wait until the leases of all clients are over, then start on an empty directory", path = path.display())]
+    /// A file in the data directory is damaged or was not written by this server.
+    #[error("the file {path} in the data directory is damaged: {what}; do not restore an old copy, \
+     which would repeat fencing tokens: wait until all client leases have expired, then \
+     start on an empty directory", path = path.display())]
     DataDamaged {
         /// The damaged file.
         path: PathBuf,
-        /// The damage.
+        /// A description of the damage.
         what: String,
     },
-    /// The database of objects cannot be read.
-    #[error("the database of objects {path} is damaged: {what}; restore a backup with 'rmctl restore', or move the file away to start without its objects", path = path.display())]
+    /// The object database cannot be read.
+    #[error("the object database {path} is damaged: {what}; restore a backup with 'rmctl restore', \
+     or move the file away to start without its objects", path = path.display())]
     ObjectsDamaged {
-        /// The file.
+        /// The database file.
         path: PathBuf,
-        /// The damage.
+        /// A description of the damage.
         what: String,
     },
-    /// There is no thread for its sessions.
-    #[error("there is no thread for the node's sessions: {0}")]
+    /// No thread is available to run the node's sessions.
+    #[error("no thread is available for the node's sessions: {0}")]
     NoThread(io::Error),
-    /// Something else of the system.
+    /// Another operating system error occurred.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
 }
@@ -125,50 +135,54 @@ fn remedy(source: &io::Error) -> &'static str {
     }
 }
 
-/// The reason why a client did not connect.
+/// An error returned when a client fails to connect.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The client's name cannot be one.
+    /// The client's name is invalid.
     #[error("the client's name cannot be used: {0}")]
     BadName(#[from] BadName),
-    /// An endpoint is no address.
+    /// An endpoint is not a valid address.
     #[error(transparent)]
     BadEndpoint(#[from] AddressError),
-    /// The server is on another machine, and there is no TLS.
+    /// The server is on another machine, and TLS is not configured.
     #[error(
-        "{endpoint} is on another machine, and plain text is neither encrypted nor authenticated: configure TLS (--tls-ca), or say that the network itself is trusted (--insecure)"
+        "{endpoint} is on another machine, and plain text is neither encrypted nor \
+         authenticated: configure TLS (--tls-ca), or add --insecure if the network itself is \
+         trusted"
     )]
     Insecure {
-        /// The server.
+        /// The server's address.
         endpoint: String,
     },
-    /// One side does not accept the other's certificate, or does not speak TLS.
+    /// One side rejected the other's certificate or does not use TLS.
     #[error("no secure connection to {endpoint}: {why}")]
     Tls {
-        /// The server.
+        /// The server's address.
         endpoint: String,
-        /// The fault, and what to do.
+        /// The cause and the remedy.
         why: String,
     },
-    /// The system does not let this user connect to a Unix socket.
+    /// The operating system denied this user access to a Unix socket.
     #[error(
-        "this user may not open {endpoint} ({why}): the server's --socket-mode says who may, and all folders above it have to let this user through"
+        "this user may not open {endpoint} ({why}): check the server's --socket-mode, and \
+         that this user can traverse all parent directories"
     )]
     SocketDenied {
-        /// The socket.
+        /// The socket's address.
         endpoint: String,
-        /// The words of the system.
+        /// The error message from the operating system.
         why: String,
     },
-    /// The system does not let this process connect to an address of the network.
+    /// The operating system did not allow this process to connect to a network address.
     #[error(
-        "this process may not connect to {endpoint} ({why}): a firewall of this machine forbids it, or the limits of its container or unit"
+        "this process may not connect to {endpoint} ({why}): check this machine's firewall \
+         and the restrictions of the container or systemd unit"
     )]
     NetworkDenied {
-        /// Which server.
+        /// The server's address.
         endpoint: String,
-        /// The words of the system.
+        /// The error message from the operating system.
         why: String,
     },
     /// No endpoint could be reached in time.
@@ -176,33 +190,35 @@ pub enum ConnectError {
     Unreachable {
         /// The endpoints that were tried.
         endpoints: String,
-        /// The error of the last one.
+        /// The error from the last attempt.
         last: String,
     },
-    /// The server refused.
+    /// The server refused the connection.
     #[error("the server at {endpoint} refuses: {text}")]
     Refused {
-        /// The server.
+        /// The server's address.
         endpoint: String,
-        /// The kind of reason.
+        /// The machine-readable reason.
         code: RefuseCode,
-        /// The reason.
+        /// The human-readable reason.
         text: String,
     },
-    /// Two endpoints lead to different clusters, each of which would lend the same lock.
+    /// Two endpoints belong to different clusters, which would both grant the same lock.
     #[error(
-        "{endpoint} and {other} are different clusters, and each would lend the same lock: name the servers of one cluster only (servers with another --cluster are another one)"
+        "{endpoint} and {other} are different clusters, and both would grant the same lock: \
+         list the servers of one cluster only (servers with different --cluster names form \
+         different clusters)"
     )]
     SeveralClusters {
         /// One of the endpoints.
         endpoint: String,
-        /// Another.
+        /// An endpoint of a different cluster.
         other: String,
     },
-    /// There is no thread for its sessions.
-    #[error("there is no thread for the client's sessions: {why}")]
+    /// No thread is available to run the client's sessions.
+    #[error("no thread is available for the client's sessions: {why}")]
     NoThread {
-        /// The error of the system, and what to do.
+        /// The operating system error and the remedy.
         why: String,
     },
     /// The client was closed.
@@ -211,12 +227,13 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
-    /// Returns whether the next attempt may succeed, though this one was turned away.
+    /// Returns `true` if this rejection is temporary, so the next attempt may succeed.
     pub(crate) const fn may_pass(&self) -> bool {
         match self {
-            // A socket has its mode a moment after it is there.
+            // A socket's permissions are set shortly after it is created.
             Self::SocketDenied { .. } => true,
-            // Another server comes in its place, as after a crash; or it is joining its cluster.
+            // Either a successor will replace the server, as after a crash, or the server is still
+            // joining its cluster.
             Self::Refused { code, .. } => matches!(code, RefuseCode::Stopping),
             Self::BadName(_)
             | Self::BadEndpoint(_)
@@ -231,20 +248,21 @@ impl ConnectError {
     }
 }
 
-/// The reason why a question to a server was not answered.
+/// An error returned when a query to a server fails.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum InspectError {
-    /// A rule of the server forbids it.
+    /// The server's access rules forbid the query.
     #[error("not allowed: {text}")]
     NotAllowed {
-        /// The rule that forbids it, and whom it took this side for.
+        /// The rule that forbids the query, and the identity that the server assigned to the
+        /// caller.
         text: String,
     },
-    /// There is no connection to the server at the moment.
+    /// The server is not currently connected.
     #[error("no connection to the server: is it running, and is the address right?")]
     Unavailable,
-    /// No answer came in time.
+    /// The server did not respond in time.
     #[error("the server did not answer within {0:?}")]
     Timeout(Duration),
     /// The client or operator was inherited through `fork` and belongs to the parent process.

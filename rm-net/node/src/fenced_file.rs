@@ -1,31 +1,36 @@
-//! A file that refuses writers who come too late: the rule of [`rm_rwlock::fencing`] for files.
+//! A file that rejects writes with stale fencing tokens. It applies the rule of
+//! [`rm_rwlock::fencing`] to files.
 //!
-//! Three names stand beside each other in one directory:
+//! A fenced file consists of three files in one directory:
 //!
-//! * `NAME`: the content. Whole at any time, and any program may read it.
-//! * `NAME.fence`: the [`Mark`], the highest token that wrote.
-//! * `NAME.lock`: locked (`flock`) while a writer compares and replaces. Never replaced itself: a lock on a file that
-//!   was renamed away keeps nobody out.
+//! * `NAME` holds the content. It is always complete, and any program may read it.
+//! * `NAME.fence` holds the high-water [`Mark`], which is the highest token that has written.
+//! * `NAME.lock` is locked with `flock` while a writer checks its token and replaces the content.
+//!   It is never replaced, because a lock on a replaced file would not exclude other writers.
 //!
-//! A write goes in this order, and each step is on disk before the next:
+//! A write takes the following steps, and syncs each one to disk before starting the next:
 //!
-//! 1. lock; read the mark, and compare;
-//! 2. the new content, under a name of its own;
-//! 3. the new mark, renamed to `NAME.fence`. An unchanged mark is written too, because an earlier
-//!    write may have failed to sync it;
-//! 4. the new content, renamed to `NAME`.
+//! 1. Take the lock, read the mark, and compare the token with it.
+//! 2. Write the new content to a temporary file.
+//! 3. Write the new mark and rename it to `NAME.fence`. An unchanged mark is written too, because
+//!    an earlier write may have failed to sync it.
+//! 4. Rename the new content to `NAME`.
 //!
-//! A process that dies after 1 or 2 has changed nothing. After 3 the mark is raised and the content is the old one:
-//! older holds are refused, the same hold and later ones are not. What it leaves behind under other names, the next
-//! writer overwrites. The mark rises *before* the content, so no content was ever written under a token above the mark.
+//! A crash after step 1 or 2 changes nothing. A crash after step 3 leaves the new mark and the old
+//! content, so older tokens are rejected while the same token and later ones are accepted. The next
+//! writer overwrites any leftover temporary files. The mark is raised *before* the content is
+//! replaced, so the content's token never exceeds the mark.
 //!
-//! That is also why a reader needs no lock: it reads the content, then the mark. If the mark admits it, so would the
-//! one have that belongs to the content.
+//! For the same reason, a reader needs no lock. It reads the content first and the mark second. If
+//! that mark admits the reader's token, the mark that belonged to the content would have admitted
+//! it too.
 //!
-//! Nobody waits. Who finds the file locked gets [`FencedFileError::Busy`]: live holders are kept apart by the lock that
-//! the token comes from, so the other one is a holder that was lost, and it may have been stopped for hours.
+//! Writers never wait. If the file is locked, the write fails with [`FencedFileError::Busy`]. The
+//! distributed lock that issued the token already excludes other valid holders, so the competing
+//! writer must have lost its lock, and it may stay paused for hours.
 //!
-//! The content is a new file each time, with the permissions of one. It is for local file systems. Over a network, a server may drop the `flock` of a client that it lost sight of.
+//! Each write creates a new file with default permissions. Use fenced files only on local file
+//! systems, because a network file server may drop the `flock` of a client that it cannot reach.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -38,12 +43,14 @@ use thiserror::Error;
 
 use crate::sys::durable::{ExclusiveFlock, found, publish, stage};
 
-/// The longest mark: twenty digits and the end of the line.
+/// Maximum size of the mark file: twenty digits and a newline.
 const MARK_BYTES_MAX: u64 = 21;
 
-/// A file that is written under fencing tokens, and replaced as a whole.
+/// A file that is replaced atomically and rejects writes with stale fencing tokens.
 ///
-/// Its calls are for threads that may wait for the disk; in a task, use `tokio::task::spawn_blocking`.
+/// The methods block on disk I/O. In async code, call them through `tokio::task::spawn_blocking`.
+///
+/// # Examples
 ///
 /// ```
 /// # let dir = tempfile::tempdir()?;
@@ -65,7 +72,7 @@ pub struct FencedFile {
     _dir: FixedPath,
 }
 
-/// The progress of a write. Each step is on disk.
+/// The completed steps of a write. Each step has been synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriteStep {
     Admitted,
@@ -75,16 +82,19 @@ enum WriteStep {
     Replaced,
 }
 
-/// A hook that is told of each step; an error ends the write there, as if the process had died.
+/// A hook that is called after each step. An error aborts the write at that point, which simulates
+/// a crash.
 type Hook<'a> = &'a mut dyn FnMut(WriteStep) -> io::Result<()>;
 
 impl FencedFile {
-    /// The file at that path, which need not exist yet; its directory must. Touches nothing.
+    /// Creates a handle to the file at `path` without modifying anything on disk. The file does not
+    /// have to exist, but its directory must.
     ///
     /// A relative path is resolved now, so a later change of the working directory has no effect.
     ///
     /// # Errors
-    /// [`FencedFileError::NoName`] if the path ends in no file name.
+    ///
+    /// Returns [`FencedFileError::NoName`] if the path does not end in a file name.
     pub fn new(path: impl AsRef<Path>) -> Result<Self, FencedFileError> {
         let path = path.as_ref();
         let no_name = || FencedFileError::NoName { path: path.into() };
@@ -103,46 +113,57 @@ impl FencedFile {
         })
     }
 
-    /// The content, unless a later hold has written; `None` if nobody has written any. The mark stays as it is.
+    /// Returns the content, or `None` if the file has never been written. Does not change the
+    /// high-water mark.
     ///
     /// # Errors
-    /// [`FencedFileError`].
+    ///
+    /// Returns a [`FencedFileError`] if a holder with a later token has written, or if the content
+    /// or the mark cannot be read.
     pub fn read(&self, token: u64) -> Result<Option<Vec<u8>>, FencedFileError> {
-        // In this order: see above.
+        // Read the content before the mark. See the module documentation.
         let content = found(fs::read(&self.content)).map_err(at(&self.content))?;
         let admitted = self.mark()?.admit_read(token);
         admitted.map_err(|refused| self.refused(refused))?;
         Ok(content)
     }
 
-    /// Replaces the content under a writer's token. On disk when it returns.
+    /// Replaces the content if `token` is not stale. The new content is on disk when this method
+    /// returns.
     ///
     /// # Errors
-    /// [`FencedFileError`]. After [`Io`](FencedFileError::Io) the content is the old or the new one, and never a mixture; to
-    /// write it again under the same token is right.
+    ///
+    /// Returns a [`FencedFileError`] if the token is rejected, another writer has locked the file,
+    /// the mark is damaged, or I/O fails. After an [`Io`](FencedFileError::Io) error, the file has
+    /// either the old or the new content, never a mixture. It is safe to retry with the same token.
     pub fn write(&self, token: u64, content: &[u8]) -> Result<(), FencedFileError> {
         self.replace(token, Some(content), &mut |_| Ok(()))
     }
 
-    /// Raises the mark and leaves the content: from here on, no older hold writes. For a holder that reads first, and
-    /// acts on what it reads. On disk when it returns.
+    /// Raises the high-water mark to `token` without changing the content, so that older holders
+    /// can no longer write. Call this before reading if you will act on what you read. The new mark
+    /// is on disk when this method returns.
     ///
     /// # Errors
-    /// [`FencedFileError`].
+    ///
+    /// Returns a [`FencedFileError`] if the token is rejected, another writer has locked the file,
+    /// the mark is damaged, or I/O fails.
     pub fn raise_mark(&self, token: u64) -> Result<(), FencedFileError> {
         self.replace(token, None, &mut |_| Ok(()))
     }
 
-    /// The highest token that wrote.
+    /// Returns the high-water mark, which is the highest token that has written.
     ///
     /// # Errors
-    /// [`FencedFileError::Io`], [`FencedFileError::Damaged`].
+    ///
+    /// Returns [`FencedFileError::Io`] if the mark cannot be read, or [`FencedFileError::Damaged`]
+    /// if it is invalid.
     pub fn mark(&self) -> Result<Mark, FencedFileError> {
         let Some(file) = found(File::open(&self.mark)).map_err(at(&self.mark))? else {
             return Ok(Mark::NONE);
         };
         let mut text = String::new();
-        // One more than is right, to see that there is more.
+        // Read one extra byte to detect an oversized file.
         match file.take(MARK_BYTES_MAX + 1).read_to_string(&mut text) {
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(self.damaged()),
@@ -166,7 +187,7 @@ impl FencedFile {
             .map_err(at(&self.content))
     }
 
-    /// Steps 2 to 4. The caller has compared, and holds the lock.
+    /// Performs steps 2 to 4. The caller holds the lock and has checked the token.
     fn replace_locked(
         &self,
         mark: Mark,
@@ -223,50 +244,50 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> FencedFileError {
     }
 }
 
-/// The reason why a fenced file was not read or written.
+/// An error returned when reading or writing a fenced file.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum FencedFileError {
-    /// Another process compares and replaces at this moment, or was stopped while it did. Nothing was written.
+    /// Another process is writing the file, or was paused during a write. Nothing was written.
     #[error(
-        "{} is being written by another process, or one that was stopped while it wrote: try again, or see who has \
-         {} open and end it", path.display(), lock.display()
+        "{} is being written by another process, which may have been paused during the \
+         write: try again, or find the process that has {} open and stop it", path.display(), lock.display()
     )]
     Busy {
-        /// The file.
+        /// The path of the fenced file.
         path: PathBuf,
-        /// The file that is locked.
+        /// The path of the lock file.
         lock: PathBuf,
     },
-    /// The mark is unreadable, and without it nobody knows who wrote last. Nothing was written.
+    /// The mark file is invalid, so the last writer's token is unknown. Nothing was written.
     #[error(
-        "{} is damaged: write into it, as one line, an odd number above the tokens of all holds so far, such as that of \
-         a guard taken now to write", path.display()
+        "{} is damaged: replace its content with one line containing an odd number higher \
+         than every token issued so far, such as the token of a newly acquired write guard", path.display()
     )]
     Damaged {
-        /// The file with the mark.
+        /// The path of the mark file.
         path: PathBuf,
     },
-    /// The disk or the directory does not allow it.
+    /// An I/O operation on the file or its directory failed.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The file.
+        /// The path of the affected file.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The path does not name a file.
-    #[error("{} names no file: give the path of one, in a directory that exists", path.display())]
+    #[error("{} does not name a file: specify the path of a file in an existing directory", path.display())]
     NoName {
-        /// The path.
+        /// The rejected path.
         path: PathBuf,
     },
-    /// The token does not allow it. Nothing was written.
+    /// The fencing token was rejected. Nothing was written.
     #[error("{}: {why}", path.display())]
     Refused {
-        /// The file.
+        /// The path of the fenced file.
         path: PathBuf,
-        /// The reason.
+        /// The reason for the rejection.
         why: Refused,
     },
 }

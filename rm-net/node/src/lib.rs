@@ -17,7 +17,7 @@
 //! | `context` | The state that all sessions of a node share |
 //! | `etcd` | Cluster membership through etcd |
 //! | `server` | The lending side: admission, access control, queries and commands |
-//! | `upstream` | The borrowing side: sessions with the servers above |
+//! | `upstream` | The borrowing side: sessions with upstream servers |
 //! | `operator`, `client`, `objects` | Operator connections; clients; objects and their transactions |
 //! | `node` | Standalone servers, relays and cluster members |
 //! | `fenced_file`, `tower`, `testing`, `internal` | Integrations, test support, and the interface for `rm-cli` |
@@ -25,7 +25,8 @@
 //! # Log targets
 //!
 //! Users' log filters name targets such as `rm_net::server`. Each file that logs therefore declares
-//! its target as `LOG_TARGET`. A target starts with `rm_net` and does not change when its file moves.
+//! its target as `LOG_TARGET`. A target starts with `rm_net` and does not change when its file
+//! moves.
 
 pub mod client;
 pub mod error;

@@ -1,5 +1,4 @@
-//! A node: the root of resources, in this process alone or as a server for others; or a server in the middle of a
-//! tree, that borrows what it lends.
+//! The [`Node`] type: an in-process lock manager, a standalone server, a cluster member or a relay.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,18 +30,29 @@ pub use self::builder::NodeBuilder;
 
 const LOG_TARGET: &str = "rm_net::node";
 
-/// A `try` waits for peers at most this long, and at most an eighth of the lease.
+/// Maximum time that a `try` request waits for peers. Servers also cap it at an eighth of the
+/// lease.
 const TRY_LIMIT: Duration = Duration::from_secs(1);
-/// A stopping node waits so long for goodbyes to leave.
+/// How long a stopping node waits for its disconnect messages to be sent.
 const STOPPING: Duration = Duration::from_secs(1);
 
-/// A node. Cheap to clone; it stops when told to, or when nobody uses it or a lock of it any more.
+/// A lock manager that runs in this process and can serve clients over the network.
 ///
-/// It is the root of all its resources, unless it was given a [creditor](NodeBuilder::creditor).
+/// Use [`Node::standalone`] for locks within one process, or [`Node::builder`] to start a server, a
+/// cluster member or a relay. Clones are cheap. The node runs until you call [`stop`](Self::stop),
+/// or drop the last clone and the last lock handle.
 ///
-/// It may be used from any thread, in any runtime and outside of one: it lives on threads of the library's own. So the
-/// program may block its own threads, and end its runtimes. See [`without_thread`](NodeBuilder::without_thread) for
-/// programs that want no further threads; what is said of paused time and `fork` at [`Client`](crate::Client) is true here, too.
+/// A node is the root of its resources, which means that it owns all of their credit. A relay
+/// instead borrows the credit from a [creditor](NodeBuilder::creditor).
+///
+/// # Threads
+///
+/// The node runs on background threads, so you can use it from any thread, in any async runtime or
+/// from synchronous code. Blocking or shutting down your own runtime does not affect it. To run on
+/// your own runtime instead, see [`without_thread`](NodeBuilder::without_thread). The notes on
+/// paused time and `fork` in the documentation of [`Client`](crate::Client) also apply to nodes.
+///
+/// # Examples
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -60,9 +70,9 @@ pub struct Node {
     server: Option<Arc<Server>>,
     address: Option<SocketAddr>,
     addresses: Vec<Address>,
-    /// How it stands with its creditors, if it has any.
+    /// The state of the sessions with the node's creditors, if it has any.
     phase: Option<watch::Receiver<ClientPhase>>,
-    /// What it is in its cluster, if it is a member of one. Then the domain is its borrower's.
+    /// The node's cluster membership, if any. For a member, `domain` is the borrower's domain.
     #[cfg(feature = "etcd")]
     member: Option<Arc<ClusterMember>>,
 }
@@ -76,20 +86,22 @@ impl Drop for Node {
     }
 }
 
-/// The report of how a node stopped.
+/// The result of stopping a node, returned by [`Node::stop`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StopReport {
-    /// Whether all credit had come back: every session had ended, or the node was [wound up](Node::wind_up). Then
-    /// the next start need not wait for leases.
+    /// Whether all credit had been returned, because every session had ended or a [graceful
+    /// shutdown](Node::wind_up) had completed. If so, the next start does not have to wait for
+    /// leases to expire.
     pub is_clean: bool,
-    /// Loans that were still out.
+    /// The number of loans that were still outstanding.
     pub loans: u64,
 }
 
 impl Node {
-    /// A node of this process alone: no network, no files, no lease. Its fencing tokens are comparable
-    /// within the process only. It needs no runtime, and may be in a `static`:
+    /// Creates a node for use within this process only. It uses no network, files or leases, and
+    /// its fencing tokens are comparable only within the process. It needs no async runtime, so you
+    /// can store it in a `static`:
     ///
     /// ```
     /// use std::sync::LazyLock;
@@ -101,8 +113,8 @@ impl Node {
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// ```
     ///
-    /// Where the system gives no thread for it, and there is no runtime either, that is logged, and all requests fail with
-    /// [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown).
+    /// If the background thread cannot be started and no tokio runtime is available, the error is
+    /// logged and all requests fail with [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown).
     #[must_use]
     pub fn standalone() -> Self {
         Self::builder().standalone()
@@ -138,7 +150,7 @@ impl Node {
         }
     }
 
-    /// A node with a name that listens for others.
+    /// Returns a builder for configuring and starting a server.
     #[must_use]
     pub fn builder() -> NodeBuilder {
         NodeBuilder::default()
@@ -146,7 +158,7 @@ impl Node {
 
     lock_constructors!(" let locks = rm_net::Node::standalone();");
 
-    /// The node's domain: its resources of all types.
+    /// Returns the node's domain, which contains its resources of all types.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain
@@ -160,13 +172,13 @@ impl Node {
         self.domain.is_inherited()
     }
 
-    /// Sums over its resources.
+    /// Returns counters summed over the node's resources.
     #[must_use]
     pub fn totals(&self) -> Totals {
         self.domain.totals()
     }
 
-    /// Returns how long debtors waited here for what they were granted.
+    /// Returns the histogram of the times that debtors waited for this node's grants.
     pub(crate) fn waits(&self) -> Waits {
         #[cfg(feature = "etcd")]
         if let Some(registration) = self
@@ -179,13 +191,13 @@ impl Node {
         self.domain.waits()
     }
 
-    /// All that it listens on.
+    /// Returns all addresses that the node listens on.
     #[must_use]
     pub fn addresses(&self) -> &[Address] {
         &self.addresses
     }
 
-    /// Records what is counted anyway, and how things stand: as
+    /// Publishes the node's counters and gauges, like
     /// [`Client::publish_metrics`](crate::Client::publish_metrics).
     #[cfg(feature = "metrics")]
     pub fn publish_metrics(&self) {
@@ -209,13 +221,14 @@ impl Node {
         crate::telemetry::publish(&[own]);
     }
 
-    /// The first address at which it listens by TCP, if it does.
+    /// Returns the first TCP address that the node listens on, if any.
     #[must_use]
     pub const fn local_addr(&self) -> Option<SocketAddr> {
         self.address
     }
 
-    /// Returns whether the node can lend: a root can always, a node in the middle while it has a session with its creditor.
+    /// Returns `true` if the node can grant locks. A standalone node always can. A relay or cluster
+    /// member can while it has a session with a creditor.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         if self.is_inherited() {
@@ -225,25 +238,30 @@ impl Node {
         phase.is_none_or(|phase| matches!(*phase.borrow(), ClientPhase::Connected { .. }))
     }
 
-    /// From now on requests of clients are left unanswered: they wait, as long as they may, for the server that is started in place
-    /// of this one, as they do after a crash.
+    /// Stops denying client requests during shutdown. Until they time out, the requests wait for
+    /// the server that replaces this one, as they do after a crash.
     pub(crate) fn leave_clients_waiting(&self) {
         self.context.leave_clients_waiting();
     }
 
-    /// Tells everybody from now on that it is leaving, whoever wants that.
+    /// Makes the node report that it is draining, even if no operator requested it.
     pub(crate) fn announce_end(&self, within: Duration) {
         self.context.operators.order_drain(within);
     }
 
-    /// Winds up all its resources, before it [stops](Self::stop): it refuses every request, of its own process and of
-    /// clients, waits for its own holders, and calls home what clients have. What clients hold comes when they
-    /// release it. Completes when everything is home, or after `within`, with what was in the way.
+    /// Gracefully shuts down all of the node's resources. Call this before [`stop`](Self::stop).
     ///
-    /// After a complete one the stop is clean, also with sessions open. There is no way back: clients whose requests
-    /// are refused ask again when the node has been started anew.
+    /// The node rejects all new requests, both local and from clients, waits for local holders, and
+    /// recalls all credit from its clients. Clients return held locks when they release them. The
+    /// future completes when all credit has been returned, or when `within` elapses, in which case
+    /// the report lists the blockers.
     ///
-    /// Cancel safe: the wind-up goes on; but a stop is then clean only without sessions.
+    /// After a complete shutdown, the stop is clean even if sessions are still open. The shutdown
+    /// cannot be undone. Clients whose requests were rejected retry after the node has been
+    /// restarted.
+    ///
+    /// This method is cancel safe: the shutdown continues if the future is dropped. In that case,
+    /// however, the stop is clean only if no sessions remain.
     pub async fn wind_up(&self, within: Duration) -> WindUpReport {
         let report = self.domain.wind_up(Scope::Everything, within).await;
         if let Some(server) = self.server.as_ref().filter(|_| report.is_complete) {
@@ -253,20 +271,24 @@ impl Node {
         report
     }
 
-    /// Stops: no new sessions, goodbye to all, and a note in the data directory if nobody has anything any more.
+    /// Stops the node. The node accepts no new sessions and disconnects all peers. If no credit is
+    /// outstanding, it records a clean stop in its data directory.
     ///
-    /// A standalone server saves its counters and lock values in the data directory, and so does the
-    /// last member of a cluster. Other members hand theirs over in [`drain`](Self::drain).
+    /// A standalone server saves its counters and lock values in the data directory, and so does
+    /// the last member of a cluster. Other members hand theirs over in [`drain`](Self::drain).
     ///
-    /// Holds of this process are lost at once, its requests denied. Debtors trust what they hold until their
-    /// leases end; the next start waits for that. Cancel safe: the node stops anyway.
+    /// Locks held by this process are lost immediately, and its requests fail. Clients keep their
+    /// locks until their leases expire, and the next start waits for that. This method is cancel
+    /// safe: the node stops even if the future is dropped.
     ///
-    /// A node with a [creditor](NodeBuilder::creditor) first sends home the values that were written through it. It says
-    /// goodbye as soon as no debtor trusts anything any more, if that is within a second or its threads go on; else what
-    /// it had comes back with its lease. Values that its clients have written and still cache are doubtful then:
-    /// [`wind_up`](Self::wind_up) calls them home before.
+    /// A relay (a node with a [creditor](NodeBuilder::creditor)) first returns the values that were
+    /// written through it. It disconnects from its creditor as soon as none of its clients has a
+    /// valid lease, provided that this happens within one second or that its threads keep running.
+    /// Otherwise the creditor reclaims the credit when the relay's lease expires. Values that the
+    /// relay's clients have written and still cache are then marked as possibly stale. To avoid
+    /// that, call [`wind_up`](Self::wind_up) first, which recalls them.
     ///
-    /// In a forked child this does nothing, and reports a stop that is not clean.
+    /// In a forked child, this method does nothing and reports an unclean stop.
     pub async fn stop(&self) -> StopReport {
         let stopped = self.context.executor.process().confine(self.stop_here());
         stopped.await.unwrap_or_default()
@@ -278,14 +300,15 @@ impl Node {
             return self.stop_member(Arc::clone(member)).await;
         }
         if self.phase.is_some() {
-            // Before it is shut: from then on nothing goes home any more.
+            // Do this before the domain shuts down, because it cannot return anything afterwards.
             self.domain.return_values();
             self.context.stopping.cancel();
         }
         let loans = self.totals().loans;
-        // Before the directory is free for a successor, which would grant beside it.
+        // Shut down before unlocking the directory, or this node and its successor could both grant
+        // locks.
         self.domain.shut_down();
-        // Before the sessions end, because the ledgers name their debtors.
+        // Save before the sessions end, because the ledgers refer to their debtors.
         let ledgers = self.server.as_ref().and_then(|server| server.save());
         self.context.stopping.cancel();
         let Some(server) = &self.server else {
@@ -310,17 +333,18 @@ impl Node {
         }
     }
 
-    /// Other rules from now on, without a restart.
+    /// Replaces the access rules without a restart.
     ///
-    /// What is asked from here on goes by them. What was asked before and still waits is denied if they forbid it, and credit
-    /// that was lent is taken back if its debtor may not have it any more: cached credit silently, holds are
-    /// [lost](rm_core::error::LostReason::Revoked). Exclusion holds all the while. The session of an identity that may not do
-    /// anything any more ends.
+    /// The new rules apply to all later requests. Waiting requests that they forbid are denied.
+    /// Credit that a debtor is no longer allowed to have is revoked: cached credit is reclaimed
+    /// without notice, and held locks are [lost](rm_core::error::LostReason::Revoked). Mutual
+    /// exclusion is preserved throughout. If an identity has no permissions left, its sessions are
+    /// terminated.
     ///
-    /// Who does not give back what it may not have any more loses its session after two leases, and with it, one lease later,
-    /// what it had.
+    /// If a debtor does not return revoked credit, its session is terminated after two lease
+    /// periods, and the credit is reclaimed one lease period later.
     ///
-    /// It looks at every resource before it returns.
+    /// This method visits every resource before it returns.
     pub fn set_rules(&self, rules: Rules) {
         if self.is_inherited() {
             return;
@@ -343,20 +367,25 @@ impl Node {
         }
     }
 
-    /// Returns where its sessions live.
+    /// Returns the executor that runs the node's sessions.
     pub(crate) fn executor(&self) -> &Executor {
         &self.context.executor
     }
 
-    /// Returns whether there are any rules.
+    /// Returns `true` if access rules are configured.
     pub(crate) fn has_rules(&self) -> bool {
         self.context.rules.has_any()
     }
 
-    /// Hands over what it is the root of, and leaves its cluster, within that time. Returns whether the others have
-    /// taken all of it over: then nobody has to wait for anything. A node that is no member has nothing to hand over.
+    /// Hands this member's resources over to the other members and leaves the cluster, waiting at
+    /// most `within`.
     ///
-    /// What this process holds it keeps; there is no way back but to start anew. Cancel safe: it goes on leaving.
+    /// Returns `true` if the other members took over everything, in which case no request has to
+    /// wait for a lease to expire. A node that is not a cluster member has nothing to hand over and
+    /// returns `true`.
+    ///
+    /// This process keeps the locks that it holds. To rejoin the cluster, restart the node. This
+    /// method is cancel safe: the node continues to leave if the future is dropped.
     pub async fn drain(&self, within: Duration) -> bool {
         #[cfg(feature = "etcd")]
         if let Some(member) = self.member.clone() {
@@ -367,7 +396,8 @@ impl Node {
         true
     }
 
-    /// A member that stops: the others learn of it at once, and its own holds go back.
+    /// Stops a cluster member. The other members are notified immediately, and the member's own
+    /// locks are returned.
     #[cfg(feature = "etcd")]
     async fn stop_member(&self, member: Arc<ClusterMember>) -> StopReport {
         let loans = member
@@ -392,7 +422,8 @@ impl Node {
         }
     }
 
-    /// Closes the database of objects, before the directory is free for a successor.
+    /// Closes the object database. This must happen before the directory is unlocked for a
+    /// successor.
     async fn close_objects(&self) {
         #[cfg(feature = "objects")]
         if let Some(objects) = self.context.objects.get() {

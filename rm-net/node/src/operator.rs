@@ -1,7 +1,8 @@
-//! An operator's connection to one server: questions about its cluster and its machine, and orders.
+//! An operator's connection to one server, for querying its status and sending commands.
 //!
-//! It is a session in which nothing is borrowed, with one server and no other: who wants to know how each member of a
-//! cluster sees it asks each. Orders change something for others, so each says who gives it, and why.
+//! The connection is a session that borrows nothing and talks to exactly one server. To compare how
+//! the members see their cluster, connect to each of them. Commands affect other clients, so each
+//! command records who issued it and why.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,12 +25,16 @@ use crate::sys::clock::BootClock;
 use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::{self, Stream, Transport};
 
-/// An answer comes within so long, or not at all.
+/// How long to wait for a response.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Nothing is borrowed, so nothing is ever said in sequence.
+/// An operator borrows nothing, so it never sends sequenced messages.
 const WINDOW: Window = Window { items: 1, bytes: 1 };
 
-/// A connection to one server.
+/// An administrative connection to one server, for sending queries and commands.
+///
+/// An operator cannot take locks. Use a [`Client`](crate::Client) for that.
+///
+/// # Examples
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -57,13 +62,13 @@ pub struct Operator {
     session: DebtorSession,
     welcome: Option<Welcome>,
     next_id: u64,
-    /// To be said outside the sequence.
+    /// Packets waiting to be sent outside the session's message sequence.
     aside: VecDeque<Body>,
-    /// The epoch in the last packet of the server.
+    /// The epoch in the most recent packet from the server.
     epoch: u32,
 }
 
-/// The subject of a packet that the server sent.
+/// The kind of packet that the server sent.
 enum ServerReply {
     Answer(u64, Answer),
     Outcome(u64, Outcome),
@@ -71,18 +76,22 @@ enum ServerReply {
 }
 
 impl Operator {
-    /// Connects to the server at `address`, such as `127.0.0.1:7600`. Cancel safe.
+    /// Connects to the server at `address`, such as `127.0.0.1:7600`. This method is cancel safe.
     ///
     /// # Errors
-    /// Where it does not answer in time, or refuses.
+    ///
+    /// Fails if the server does not respond in time or refuses the connection.
     pub async fn connect(address: &str, patience: Duration) -> Result<Self, ConnectError> {
         Self::connect_over(&Transport::default(), address, patience).await
     }
 
-    /// Connects to the server at `address` by TLS, or where plain text is allowed beyond this machine. Cancel safe.
+    /// Connects to the server at `address` using `transport`, which can enable TLS or allow
+    /// plaintext to other machines. This method is cancel safe.
     ///
     /// # Errors
-    /// Where it does not answer in time, or refuses, or what is known of it does not suffice.
+    ///
+    /// Fails if the server does not respond in time, refuses the connection, or cannot be
+    /// authenticated with the given transport.
     pub async fn connect_over(
         transport: &Transport,
         address: &str,
@@ -105,7 +114,7 @@ impl Operator {
         timed.unwrap_or_else(|_| Err(unreachable(format!("no answer within {patience:?}"))))
     }
 
-    /// Returns whom the server's certificate names, and until when it is good; if it showed one.
+    /// Returns the name and the expiry time of the server's certificate, if it presented one.
     pub(crate) fn certificate(&self) -> Option<(String, SystemTime)> {
         self.stream.certificate()
     }
@@ -152,7 +161,8 @@ impl Operator {
                     text: text.clone(),
                 });
             }
-            // No error here passes by trying again: what cannot be read stays in front of all that follows.
+            // Retrying cannot fix any of these errors, because undecodable input stays at the front
+            // of the buffer.
             if let Some(error) = failed {
                 return Err(ConnectError::Unreachable {
                     endpoints: self.address.clone(),
@@ -163,32 +173,36 @@ impl Operator {
         Ok(())
     }
 
-    /// The address that it is connected to.
+    /// Returns the address of the server.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// The words with which the server introduced itself at the beginning.
+    /// Returns the welcome message that the server sent when the connection was established.
     ///
     /// # Panics
-    /// Never: whoever has a connection was welcomed.
+    ///
+    /// Does not panic in practice, because connecting succeeds only after the welcome has arrived.
     #[must_use]
     pub const fn welcome(&self) -> &Welcome {
         self.welcome
             .as_ref()
-            .expect("whoever has a connection was welcomed")
+            .expect("a connected operator has received a welcome")
     }
 
-    /// The epoch that the server is in, as its last packet said.
+    /// Returns the server's epoch, as of its most recent packet.
     #[must_use]
     pub const fn epoch(&self) -> u32 {
         self.epoch
     }
 
-    /// Asks the server something. Read-only. Cancel safe: an answer that comes later is dropped.
+    /// Sends a read-only query to the server. This method is cancel safe: a late response is
+    /// discarded.
     ///
     /// # Errors
-    /// Where a rule forbids it, the connection ended, or no answer came within 5 s.
+    ///
+    /// Fails if the access rules forbid the query, the connection is closed, or the server does not
+    /// respond within 5 s.
     pub async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
         if self.stream.is_inherited() {
             return Err(InspectError::Inherited);
@@ -211,11 +225,14 @@ impl Operator {
         timed.unwrap_or(Err(InspectError::Timeout(PATIENCE)))
     }
 
-    /// Orders the server to do something, and waits for what became of it. A future that is dropped does not take
-    /// the order back.
+    /// Sends a command to the server and waits for its outcome. Dropping the future does not cancel
+    /// the command.
     ///
     /// # Errors
-    /// Where a rule forbids it; or the connection ended, or no answer came within 5 s: then it may have been carried out or not.
+    ///
+    /// Fails if the access rules forbid the command. Also fails if the connection is closed or the
+    /// server does not respond within 5 s, in which case the command may or may not have been
+    /// executed.
     pub async fn order(&mut self, command: Command) -> Result<Outcome, InspectError> {
         if self.stream.is_inherited() {
             return Err(InspectError::Inherited);
@@ -238,7 +255,7 @@ impl Operator {
         timed.unwrap_or(Err(InspectError::Timeout(PATIENCE)))
     }
 
-    /// Says goodbye, if the server still listens.
+    /// Closes the connection, notifying the server if it is still reachable.
     pub async fn close(mut self) {
         if self.stream.is_inherited() {
             return;
@@ -260,7 +277,8 @@ impl Operator {
         id
     }
 
-    /// Says what there is to say, then waits for a packet, or until time has something to do. Cancel safe.
+    /// Sends any pending output, then waits for a packet or for the session's next timer. Cancel
+    /// safe.
     async fn step(&mut self) -> io::Result<ServerReply> {
         self.write().await?;
         if !self.session.is_open() {
@@ -344,7 +362,8 @@ impl Operator {
 }
 
 impl Drop for Operator {
-    /// A goodbye, if the socket takes it at once: without one the server would keep the session for a lease.
+    /// Sends a `Bye` if the socket accepts it without blocking. Otherwise the server keeps the
+    /// session until its lease expires.
     fn drop(&mut self) {
         let mut fx = SessionEffects::new();
         let now = BootClock::new().now();

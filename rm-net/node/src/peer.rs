@@ -1,27 +1,33 @@
-//! One session of this node, over one connection after the other: bytes in, bytes out.
+//! The I/O driver for one session of this node, across its successive connections.
 //!
-//! Two parties write to a connection: whoever has just queued something, at once and without a change of
-//! task while the socket takes it; and a writer task for the rest, and for all where many items are under way or about
-//! to be queued, and few writes are worth more than an early one. One task reads. What a read brings is worked
-//! off before the answers are written, all in one go.
+//! **Reading and writing.** A thread that has just queued a message writes it directly, without a
+//! task switch, as long as the socket accepts it. A writer task sends the remainder. The writer
+//! task also takes over when many items are in flight or about to be queued, because batching then
+//! matters more than latency. One task reads. It processes all packets from one read, and then
+//! writes the responses together.
 //!
-//! **Connections.** One task runs the session from its first connection to its end. Where the connection breaks it
-//! waits for another, which whoever accepts or makes connections hands over ([`Peer::offer`]); the newest replaces the
-//! one that there is. What was taken out of the session for a connection that broke is sent again over the next.
+//! **Connections.** One task runs the session from its first connection until it ends. If the
+//! connection breaks, the task waits for the accepting or dialing code to hand over another
+//! ([`Peer::offer`]). The newest connection replaces the current one. Unacknowledged messages from
+//! a broken connection are resent over the next one.
 //!
-//! **Locks.** A resource's lock may be held while `queue` takes the session's; the output's lock while the session's
-//! is taken. Nobody takes a resource's lock while holding one of these, and none is held across `.await`.
+//! **Locks.** `queue` may take the session lock while a resource lock is held. The session lock may
+//! also be taken while the output lock is held. A resource lock is never taken while either of
+//! those is held, and no lock is held across `.await`.
 //!
-//! **Order.** What a session brings is handed over by the one task that runs it. So nothing of a session comes
-//! after its end, nothing of a connection after something of the next, and whoever wants the session to end asks
-//! that task ([`Peer::supersede`]).
+//! **Ordering.** Only the session's own task delivers its messages and events. Nothing is therefore
+//! delivered after the session has ended, and nothing from one connection is delivered after
+//! something from the next. To end a session, other tasks ask the session's task
+//! ([`Peer::supersede`]).
 //!
-//! **Fairness.** A peer that sends without a pause is read for a while, then timers and other tasks have a turn.
+//! **Fairness.** If a peer sends continuously, the task yields to timers and other tasks after a
+//! bounded number of reads.
 //!
-//! **Bounds.** The session's window bounds what waits for a peer that does not read, or is not there; what waits
-//! merges. If that is not enough the session ends, and the lease settles the rest. Questions and answers outside the
-//! sequence have a small queue of their own, which does not outlive its connection. Of connections that are handed
-//! over, one waits at a time.
+//! **Bounds.** The session's window limits the data queued for a peer that is disconnected or not
+//! reading, and queued messages are merged. If the window still overflows, the session ends and its
+//! credit is reclaimed when the lease expires. Out-of-band queries and responses have their own
+//! small queue, which is cleared when the connection changes. At most one offered connection is
+//! pending at a time.
 
 use std::collections::VecDeque;
 use std::io;
@@ -57,71 +63,75 @@ mod writer;
 
 pub(crate) use self::session_task::PARTING_MAX;
 
-/// What may wait for a peer's acknowledgement. More means that it takes nothing, and that what waits does not merge. There is
-/// room for all wants of one session that may wait, granted at once with their values.
+/// Limit on the data that may await a peer's acknowledgment. Exceeding it means that the peer is
+/// not reading and that the queued messages cannot be merged. The window is large enough to grant
+/// all of a session's waiting wants together, including their values.
 pub(crate) const WINDOW: Window = Window {
     items: 1 << 20,
     bytes: 512 << 20,
 };
 
-/// Questions and answers that wait to be written.
+/// Maximum number of out-of-band queries and responses waiting to be written.
 const ASIDE_MAX: usize = 64;
 
-/// Questions of one peer that are being answered; more are dropped, and their asker gives up by itself.
+/// Maximum number of queries from one peer that are processed concurrently. Further queries are
+/// dropped and time out at the sender.
 const QUESTIONS_MAX: usize = 16;
 
-/// The state of a session, and which of its connections it uses.
+/// The state of a session, including which connection it currently uses.
 struct SessionState {
     session: Session,
-    /// The number of the present or last connection; 0 before the first.
+    /// The number of the current or most recent connection, or 0 before the first.
     connection: u64,
-    /// Whether the other side had not heard everything when this side said goodbye.
+    /// Whether messages were still unacknowledged when this side sent its `Bye`.
     is_bye_early: bool,
 }
 
 /// The connection that a session uses next.
 enum NextConnection {
-    /// The newest that was handed over, if it was not taken yet.
+    /// The most recently offered connection, if the session has not taken it yet.
     Open(Option<Box<PendingConnection>>),
-    /// The session is over.
+    /// The session has ended.
     Closed,
 }
 
-/// One session, and the connection that it has at the moment.
+/// A session and its current connection.
 pub(crate) struct Peer {
     standing: Arc<NodeStanding>,
     pub(crate) id: PeerId,
-    /// The other side's run, as far as it said.
+    /// The process incarnation that the peer announced.
     pub(crate) party: Party,
-    /// What the other side calls itself.
+    /// The name that the peer announced.
     pub(crate) name: String,
-    /// Who the other side is, as far as that was proved. All connections of the session are those of one.
+    /// The peer's authenticated identity. All connections of a session have the same identity.
     pub(crate) identity: Identity,
     state: Mutex<SessionState>,
     connection: RwLock<Option<Arc<Connection>>>,
     next: Mutex<NextConnection>,
-    /// A connection was handed over, or somebody else ended the session or wants it to end.
+    /// Notified when a connection is offered, or when another task ends the session or asks for it
+    /// to end.
     changed: Notify,
-    /// Said outside the sequence, and by the driver alone.
+    /// Out-of-band packets, which the driver sends without involving the session's state machine.
     aside: Mutex<VecDeque<Body>>,
-    /// The reader is at work, and writes when it is done.
+    /// Set while the reader is processing input. The reader flushes when it has finished.
     is_reading: AtomicBool,
-    /// The last grants that came were a batch, and no renewal was answered since.
+    /// Set if the most recent grants arrived as a batch and no renewal has been answered since.
     had_batch: AtomicBool,
     lease: OnceLock<Arc<LeaseDeadline>>,
-    /// The window was full: something could not be said, so the session is of no more use.
+    /// Set if the window overflowed. A message was then dropped, so the session is unusable.
     overrun: OnceLock<WindowFull>,
     is_superseded: AtomicBool,
     is_dismissed: AtomicBool,
-    /// It has ended, and what was lent over it is back.
+    /// Canceled when the session has ended and its loans have been reclaimed.
     pub(crate) over: CancellationToken,
-    /// Its wants that wait, as its creditor counts them.
+    /// The creditor's count of this peer's waiting wants.
     pub(crate) wants: Mutex<Quota>,
-    /// The permit for its one command that may be carried out at a time.
+    /// A single permit, which limits the peer to one command at a time.
     pub(crate) commands: Arc<Semaphore>,
-    /// One permit for each of its questions that may be answered at once.
+    /// One permit for each query from the peer that may be processed concurrently.
     pub(crate) questions: Arc<Semaphore>,
-    /// One permit for each hold check that may be sent to the peer, which drops excess questions.
+    /// One permit for each hold check that may be in flight to the peer, which drops excess
+    /// queries.
     pub(crate) hold_checks: Semaphore,
 }
 
@@ -171,7 +181,7 @@ impl Peer {
         connection.unpoisoned().clone()
     }
 
-    /// Puts a credit message at the end of what is to be said.
+    /// Appends a credit message to the send queue.
     pub(crate) fn queue(&self, item: Item) {
         if let Err(full) = self.state().session.push(item) {
             let _ = self.overrun.set(full);
@@ -179,8 +189,9 @@ impl Peer {
         }
     }
 
-    /// The same run of the debtor has a later session, so this one is to end. The session's own task ends it:
-    /// what another task did could come before messages that this one has taken out and not yet handed over.
+    /// Asks this session to end because the same debtor incarnation has opened a newer one. The
+    /// session's own task ends it. If another task did, the end could overtake messages that this
+    /// task has received but not yet delivered.
     pub(crate) fn supersede(&self) {
         // Release pairs with the acquire in `is_superseded`.
         self.is_superseded.store(true, Ordering::Release);
@@ -191,7 +202,8 @@ impl Peer {
         self.is_superseded.load(Ordering::Acquire)
     }
 
-    /// This node is to end it, as a creditor: its own task says goodbye, and waits for the debtor or its lease.
+    /// Asks this creditor session to end. The session's task sends a `Bye`, then waits for the
+    /// debtor to respond or for its lease to expire.
     pub(crate) fn dismiss(&self) {
         // Release pairs with the acquire in `is_dismissed`.
         self.is_dismissed.store(true, Ordering::Release);
@@ -202,12 +214,12 @@ impl Peer {
         self.is_dismissed.load(Ordering::Acquire)
     }
 
-    /// All claims by that view are queued.
+    /// Records that all claims for the view of `epoch` have been queued.
     pub(crate) fn say_claims(&self, epoch: u32) {
         self.state().session.say_claims(epoch);
     }
 
-    /// Returns whether many more messages can be queued at once.
+    /// Returns `true` if the window has capacity for many more messages.
     pub(crate) fn has_room(&self) -> bool {
         self.state().session.has_room()
     }
@@ -216,7 +228,7 @@ impl Peer {
         self.aside.lock().unpoisoned()
     }
 
-    /// Says something outside the sequence. Returns whether there was a connection, and room.
+    /// Sends an out-of-band packet. Returns `false` if there is no connection or the queue is full.
     pub(crate) fn say(&self, body: Body) -> bool {
         if self.connection().is_none() {
             return false;
@@ -231,9 +243,10 @@ impl Peer {
         has_room
     }
 
-    /// Works off all packets in `input`. Then writes the answers.
+    /// Processes all packets in `input`, then writes the responses.
     ///
-    /// A packet of a view that is still to be adopted is left in `held`, and all after it in `input`.
+    /// A packet from a view that has not been adopted yet is left in `held`, and all later packets
+    /// remain in `input`.
     fn on_input(
         &self,
         connection: &Arc<Connection>,
@@ -302,7 +315,7 @@ impl Peer {
         self.flush();
     }
 
-    /// Wakes the session's task, which looks at the clock.
+    /// Wakes the session's task so that it checks its deadlines.
     pub(crate) fn look_at_time(&self) {
         self.changed.notify_one();
     }
@@ -320,7 +333,7 @@ impl Peer {
             |_, fx| fx.drain().for_each(f),
             |session, now, fx| session.bye(now, reason, fx),
         );
-        // The session's own task may be waiting for a connection that is not needed any more.
+        // Wake the session's task, which may be waiting for a connection that is no longer needed.
         self.changed.notify_one();
     }
 
@@ -332,7 +345,7 @@ impl Peer {
         });
     }
 
-    /// An input of the driver's own, its effects, and what there is to say then.
+    /// Feeds a locally generated input to the session, handles its effects, and flushes the output.
     fn act(
         &self,
         on_effects: impl FnOnce(Time, &mut SessionEffects),
@@ -352,17 +365,19 @@ impl Peer {
     fn input(&self, f: impl FnOnce(&mut SessionState)) {
         let mut state = self.state();
         f(&mut state);
-        // Before anybody can write the last words, upon which the creditor lends again.
+        // End the lease before any thread can write the final packet, which allows the creditor to
+        // lend the credit again.
         if state.session.is_void()
             && let Some(lease) = self.lease.get()
-            // Asked first, so that a lease that ran out is remembered as that.
+            // Check first, so that an expired lease is recorded as expired.
             && lease.is_good(look_at_clock())
         {
             lease.end();
         }
     }
 
-    /// The creditor's answer pushes on until when what is borrowed over this session may be used.
+    /// Extends the lease on credit borrowed over this session to `deadline`, after the creditor has
+    /// answered a renewal.
     pub(crate) fn extend_lease(&self, deadline: Time) -> Extended {
         if let Some(lease) = self.lease.get() {
             return if lease.extend(deadline) {
@@ -382,12 +397,14 @@ impl Peer {
         self.lease.get()
     }
 
-    /// The lease is over: a user of what was borrowed found the deadline past before an answer came.
+    /// Ends the session because a user of the borrowed credit saw the lease expire before a renewal
+    /// was answered.
     pub(crate) fn lapse(&self, handler: &mut dyn Handler) {
         self.act(tell(handler), |session, _, fx| session.lapse(fx));
     }
 
-    /// As a creditor: when what was lent is taken back, if the debtor does not renew.
+    /// For a creditor session, returns when the loans will be reclaimed unless the debtor renews
+    /// its lease.
     pub(crate) fn take_back_at(&self) -> Option<Time> {
         self.state().session.take_back_at()
     }
@@ -396,17 +413,18 @@ impl Peer {
         self.state().session.is_void()
     }
 
-    /// Returns whether anything is queued, or was sent and not acknowledged.
+    /// Returns `true` if any message is queued or unacknowledged.
     pub(crate) fn has_unheard(&self) -> bool {
         self.state().session.has_unheard()
     }
 
-    /// Returns whether a creditor is still to hear from here that everything is claimed, or cannot be reached at the moment.
+    /// Returns `true` if the creditor has not yet been told that all claims were sent, or is
+    /// currently unreachable.
     pub(crate) fn has_claims_to_say(&self) -> bool {
         self.state().session.has_claims_to_say()
     }
 
-    /// Returns whether there is a session, with a connection or without.
+    /// Returns `true` if a session exists, whether or not it is currently connected.
     pub(crate) fn can_resume(&self) -> bool {
         self.state().session.can_resume()
     }
@@ -419,7 +437,7 @@ impl Peer {
         self.state().session.is_open()
     }
 
-    /// Returns whether this node lends over it.
+    /// Returns `true` if this node is the creditor in this session.
     pub(crate) fn is_creditor(&self) -> bool {
         matches!(self.state().session, Session::Creditor(_))
     }
@@ -434,47 +452,50 @@ impl std::fmt::Debug for Peer {
     }
 }
 
-/// The effect of an extension.
+/// The result of extending a lease.
 #[derive(Debug)]
 pub(crate) enum Extended {
-    /// It is the first: from now on, borrowed credit may be used.
+    /// The lease was established, so borrowed credit may now be used.
     First(Arc<LeaseDeadline>),
-    /// The deadline moved on.
+    /// The deadline was extended.
     Further,
-    /// The former deadline had been found past: what is lost stays lost.
+    /// The lease had already been observed to expire, and an expired lease cannot be revived.
     TooLate,
 }
 
-/// The conduct of a peer: as an error, the rule that it broke.
+/// The result of processing a peer's input. An error describes the protocol violation.
 pub(crate) type Conduct = Result<(), String>;
 
-/// The receiver of all that a session brings: a server, or the supervisor of a client.
+/// The receiver of a session's messages and events: a server, or a client's supervisor.
 pub(crate) trait Handler: Send {
-    /// The session has a connection, its first or a later one: [`Peer::say`] goes over it from here on.
+    /// Called when the session gets its first or a new connection. [`Peer::say`] then uses that
+    /// connection.
     fn on_connection(&mut self) {}
 
-    /// Takes in the epoch and the clocks of a packet, before its body is worked off.
+    /// Called with the epoch and the clock readings of a packet, before its body is processed.
     fn on_head(&mut self, now: Time, packet: &Packet);
 
-    /// Works off a packet that is [no input of the session](is_aside).
+    /// Processes an [out-of-band](is_aside) packet.
     fn on_aside(&mut self, body: Body) -> Conduct;
 
-    /// Takes all effects of one input out of `fx`, and works them off.
+    /// Drains and processes the effects of one input.
     fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> Conduct;
 
-    /// The connection broke, and not by an end in order.
+    /// Called when the connection breaks without an orderly close.
     fn on_broken(&mut self, error: &io::Error);
 
-    /// The peer broke the rules: what follows is the end of the connection.
+    /// Called when the peer violates the protocol. The connection is closed afterwards.
     fn on_offence(&mut self, _why: &str) {}
 }
 
-/// Hands over effects that no packet has caused, so that the peer can have broken no rule by them.
+/// Returns a callback that delivers effects not caused by a packet. Such effects cannot be protocol
+/// violations, so the result is ignored.
 fn tell(handler: &mut dyn Handler) -> impl FnOnce(Time, &mut SessionEffects) {
     move |now, fx| drop(handler.on_effects(now, fx))
 }
 
-/// Returns whether a packet is for the node, and no input of its session.
+/// Returns `true` if a packet is out-of-band, which means that it is for the node and bypasses the
+/// session's state machine.
 const fn is_aside(body: &Body) -> bool {
     matches!(
         body,
@@ -489,8 +510,9 @@ const fn is_aside(body: &Body) -> bool {
     )
 }
 
-/// Returns whether a packet is for whoever has not adopted its view yet: the view itself, or what comes before any. A debtor's
-/// goodbye is not: it says nothing of what the view has moved from here.
+/// Returns `true` if a packet can be processed before its view is adopted. This holds for the view
+/// itself and for packets that precede any view. It does not hold for a debtor's `Bye`, which does
+/// not cover resources that the new view has moved away from this node.
 const fn is_before_views(packet: &Packet, is_creditor: bool) -> bool {
     match packet.body {
         Body::View(_) | Body::Welcome(_) | Body::Gone { .. } | Body::Refuse { .. } => true,

@@ -1,4 +1,5 @@
-//! The creditor's end of connections: its sessions, from their start to their end.
+//! The server, which is the creditor's side of connections and manages the lifecycle of their
+//! sessions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -47,94 +48,101 @@ pub(crate) use self::accept::accept;
 pub(crate) use self::accept::{NoServer, why_no_member};
 pub(crate) use self::queries::totals_by_name;
 
-/// Whoever connects has so long to say hello.
+/// How long a new connection has to send its hello.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
-/// Sessions at once of one identity, those included that only wait for their lease. Of all there are twice as many.
+/// Maximum number of concurrent sessions per identity, including those that are only waiting for
+/// their lease to expire. The total limit is twice this number.
 pub(crate) const SESSIONS_MAX: usize = 16_384;
-/// Goodbyes are given so long to leave.
+/// How long to wait for `Bye` packets to be sent.
 const GOODBYE: Duration = Duration::from_millis(300);
 
-/// The place in the tree of a node that listens.
+/// The position of a listening node in the tree of creditors.
 #[derive(Debug)]
 pub(crate) enum TreePosition {
-    /// It is a member of a cluster, which has a root for each resource.
+    /// A member of a cluster, in which each resource has one root.
     #[cfg(feature = "etcd")]
     Member {
         lender: Box<Lender>,
         coordinator: String,
     },
-    /// It is the only member, and the root of everything: of what it lends, something is on disk.
+    /// A standalone server. It is the root of all resources and records on disk whether it has
+    /// loans outstanding.
     Root {
         store: Box<Store>,
         lender: Box<Lender>,
     },
-    /// In the middle. It borrows what it lends, so the lease of its own creditor covers it over any crash.
+    /// A relay. It borrows what it lends, so its own lease covers its loans if it crashes.
     Middle { creditor: String },
 }
 
-/// Limits of a server, where they are others than those by default.
+/// Overrides for a server's default limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ServerLimits {
-    /// Whoever connects has so long to say hello.
+    /// How long a new connection has to send its hello.
     pub(crate) hello_patience: Option<Duration>,
-    /// Wants of all sessions that wait at once.
+    /// Maximum number of waiting wants across all sessions.
     pub(crate) wants_max: Option<u64>,
-    /// The run of this very process, where it uses nothing of what it lends.
+    /// This process's own incarnation, if the process takes no locks itself.
     pub(crate) idle: Option<Party>,
 }
 
-/// The server's part of a node: what one that listens has beyond its context.
+/// The server part of a listening node: the state that it needs in addition to its context.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) context: Arc<NodeContext>,
     pub(crate) config: CreditorConfig,
     pub(crate) started: Time,
-    /// What it is the root of, and what it knows of that; `None` in the middle of a tree.
+    /// The lender, which tracks the resources that this node is the root of. `None` for a relay.
     lender: Option<Mutex<Lender>>,
-    /// The view that the lender has adopted: for those who do not wait for it.
+    /// A copy of the view that the lender has adopted, readable without waiting for the lender's
+    /// lock.
     adopted: Mutex<Option<Arc<View>>>,
     early_reports: Mutex<BTreeMap<RootId, Report>>,
-    /// The lender has something to do.
+    /// Notified when the lender has work to do.
     lender_changed: Notify,
-    /// Another member has heard of this one's borrowers, or there is another view.
+    /// Notified when another member acknowledges this member's borrowers, or when the view changes.
     listed: Notify,
     idle: Option<Party>,
     hello_patience: Duration,
-    /// Wants of all sessions that wait at once; more are refused.
+    /// Maximum number of waiting wants across all sessions. Further wants are refused.
     wants_max: u64,
-    /// Whom no handshake was made with.
+    /// Rate limiter for logging failed handshakes.
     refusals: RefusalLog,
-    /// Whom the rules do not admit: apart, so that those who are nobody cannot hide them.
+    /// Rate limiter for logging callers that the rules do not admit. It is separate so that
+    /// unauthenticated callers cannot crowd out these entries.
     unadmitted: RefusalLog,
-    /// Sessions that are refused later than that.
+    /// Rate limiter for logging sessions that are refused later during admission.
     denied: RefusalLog,
-    /// Clients for which too few files may be open.
+    /// Rate limiter for logging clients that are refused for lack of file descriptors.
     crowded: RefusalLog,
-    /// Orders that are refused. Those that are carried out are always logged.
+    /// Rate limiter for logging refused commands. Executed commands are always logged.
     unordered: RefusalLog,
-    /// What it is to the others.
+    /// The role that this node reports to others.
     role: NodeRole,
-    /// What coordinates the cluster, for people.
+    /// Human-readable description of the cluster coordinator.
     coordinator: String,
-    /// Of a node in the middle of a tree, where its creditor is.
+    /// For a relay, the address of its creditor.
     creditor: Option<String>,
-    /// Whoever admits a session, and whoever notes on disk that there is none, has this lock, so that the
-    /// note on disk is there before the first session and goes only when there is none. It may be held
-    /// while the disk is slow: so only blocking tasks take it, and before that of the sessions.
+    /// The on-disk record of outstanding loans. This lock is held both to admit a session and to
+    /// record that none is left, so the record exists before the first session and is cleared only
+    /// when there are no sessions. It may be held during slow disk I/O, so only blocking tasks take
+    /// it, and they take it before the `sessions` lock.
     notes: Mutex<LoanNotes>,
-    /// Held for moments only.
+    /// This lock is held only briefly.
     sessions: Mutex<CreditorSessions>,
-    /// All credit is home and none is lent any more: no session trusts anything, now or later.
+    /// Set when a graceful shutdown has completed. All credit has been returned, and no session
+    /// will borrow any again.
     pub(crate) is_wound_up: AtomicBool,
-    /// A blocking task looks after the server: where the disk hangs, one such task waits for it, not one more
-    /// every second.
+    /// Set while a blocking maintenance task is running. If the disk hangs, only one such task
+    /// waits for it, instead of one more every second.
     is_maintained: Arc<AtomicBool>,
-    /// Since when there has been no session.
+    /// Tracks how long there has been no session.
     quiet: Mutex<Quiet>,
     wrong_clocks: WrongClocks,
-    /// A permit for each question that goes over all resources and is being answered.
+    /// Limits the number of concurrent queries that visit all resources.
     long_questions: Semaphore,
-    /// The rules have changed: when sessions end that were asked to give back what these forbid, and have not.
+    /// After a rule change, the deadline at which sessions are terminated if they have not returned
+    /// forbidden credit.
     rules_settle_at: Mutex<Option<Time>>,
 }
 
@@ -213,18 +221,20 @@ impl Server {
         self.sessions.lock().unpoisoned()
     }
 
-    /// Accepts connections until told to stop; then says goodbye to all, and ends.
+    /// Accepts connections until the node is asked to stop, then disconnects all peers and ends the
+    /// node's tasks.
     pub(crate) async fn listen(self: Arc<Self>, listeners: Listeners) {
         let present = || Ok(Arc::clone(&self));
         accept(listeners, &self.context.stopping, present).await;
         if self.role == NodeRole::Relay {
-            // Whoever keeps the session with the creditor ends it after these, and then all tasks.
+            // In a relay, the upstream task disconnects the debtors, then the creditor, and then
+            // ends all tasks.
             return;
         }
         self.part().await;
     }
 
-    /// Says goodbye to all, and ends.
+    /// Disconnects all peers and ends the node's tasks.
     pub(crate) async fn part(&self) {
         for peer in self.context.peers.all() {
             peer.bye("the server is stopping", |_| {});
@@ -244,7 +254,7 @@ impl Server {
         self.context.ended.cancel();
     }
 
-    /// The session, over this connection and those that follow, until it is over for good.
+    /// Runs a session over this connection and any later ones, until the session is terminated.
     async fn run(self: Arc<Self>, mut pending: PendingConnection, hello: Hello, id: PeerId) {
         let session = CreditorSession::accept(self.context.now(), &self.config, &hello);
         let party = session.party();
@@ -262,7 +272,8 @@ impl Server {
         }
         self.context.peers.add(&peer);
         if self.check_access(&hello, &pending.identity).is_err() {
-            // The rules have changed since it was admitted, and it was not there when they were enforced.
+            // The rules changed after admission, and the peer was not yet in the table when they
+            // were enforced.
             peer.dismiss();
         }
         pending.hello = Some(hello);

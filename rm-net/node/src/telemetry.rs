@@ -1,13 +1,14 @@
-//! Metrics of clients and nodes by way of the facade `metrics`: whichever recorder the program installs has them. Feature
-//! `metrics`; the names are in [`names`].
+//! Client and node metrics, reported through the `metrics` facade to whichever recorder the
+//! application installs. Requires the `metrics` feature. See [`names`] for the list of metrics.
 //!
-//! Two kinds are told apart by what they cost. What becomes of a request that is not served from the cache, and how long a
-//! hold of its own lasted, is recorded when it happens. All else is counted where it happens anyway (requests that the cache
-//! served, recalls, losses) or seen by a look at each resource (the oldest holder): it is recorded when the program asks for it
-//! by `publish_metrics`, before a scrape. So a cached acquire costs the same with metrics and without.
+//! Metrics are recorded in two ways, depending on their cost. The outcome of an uncached request
+//! and the duration of its hold are recorded as they happen. All other metrics are recorded only
+//! when the application calls `publish_metrics`, typically before a scrape. They come from counters
+//! that are maintained anyway (cache hits, recalls, lost locks) or from visiting each resource (the
+//! oldest holder). A cached acquisition therefore costs the same with or without metrics.
 //!
-//! **Locks.** A recorder is foreign code. It is called while no lock of a resource is held; of those who publish at once, one
-//! waits for the other.
+//! **Locks.** The recorder is external code, so it is never called while a resource lock is held.
+//! Concurrent calls to `publish_metrics` are serialized.
 
 pub mod names;
 #[cfg(feature = "opentelemetry")]
@@ -28,7 +29,8 @@ use self::names::{Kind, MODE, OUTCOME, REASON, TYPE};
 #[cfg(feature = "opentelemetry")]
 pub use self::opentelemetry::{OpenTelemetry, trace_context};
 
-/// Tells the recorder what each metric means, and in which unit it is. Once, after the recorder was installed.
+/// Registers each metric's description and unit with the recorder. Call this once, after installing
+/// the recorder.
 pub fn describe() {
     for metric in names::ALL {
         let unit = if metric.name.ends_with("_seconds") {
@@ -44,13 +46,13 @@ pub fn describe() {
     }
 }
 
-/// The totals that a context has told the recorder.
+/// The totals that a context has already published to the recorder.
 #[derive(Debug, Default)]
 pub(crate) struct Telemetry {
     told: Mutex<PublishedCounts>,
 }
 
-/// Counts that the recorder knows: it is told what came to them since.
+/// The counts that were last published. The next publication reports only the increments.
 #[derive(Debug, Default)]
 struct PublishedCounts {
     cached: BTreeMap<&'static str, u64>,
@@ -85,7 +87,7 @@ impl Telemetry {
     }
 }
 
-/// The counts of one part of a node: its borrower, or its lender.
+/// The counts of one part of a node: its borrower or its lender.
 pub(crate) struct NodePart<'a> {
     pub(crate) telemetry: &'a Telemetry,
     pub(crate) domain: &'a Domain,
@@ -93,7 +95,7 @@ pub(crate) struct NodePart<'a> {
     pub(crate) jeopardies: u64,
 }
 
-/// Records what is counted elsewhere, of all parts of one node.
+/// Publishes the counters and gauges of all parts of one node.
 pub(crate) fn publish(parts: &[NodePart<'_>]) {
     let mut all: BTreeMap<&'static str, Totals> = BTreeMap::new();
     let mut sessions = 0;
@@ -113,7 +115,7 @@ pub(crate) fn publish(parts: &[NodePart<'_>]) {
     }
     #[expect(
         clippy::cast_precision_loss,
-        reason = "far fewer than what a float counts"
+        reason = "the count is small enough for an `f64`"
     )]
     gauge!(names::SESSIONS.name).set(sessions as f64);
 }
@@ -124,9 +126,9 @@ impl Telemetry {
     }
 }
 
-/// Returns by how much a counter has risen since it was told.
+/// Returns how much a counter has increased since it was last published, and updates `told`.
 fn since(told: &mut u64, now: u64) -> u64 {
-    // Never back: a look while resources come to rest may miss some for a moment.
+    // Never decrease. A scan may briefly miss some counts while resources are becoming idle.
     let new = now.saturating_sub(*told);
     *told += new;
     new
@@ -163,18 +165,18 @@ fn add_gauges(sum: &mut Totals, more: &Totals) {
     sum.oldest_wait = sum.oldest_wait.max(more.oldest_wait);
 }
 
-/// Records how many transactions are under way at a home.
+/// Records the number of pending transactions on an object server, and the age of the oldest.
 #[cfg(feature = "objects")]
 #[expect(
     clippy::cast_precision_loss,
-    reason = "a gauge is a float, here as at Prometheus"
+    reason = "gauges are floats, as in Prometheus"
 )]
 pub(crate) fn set_transactions((pending, oldest): (usize, Duration)) {
     gauge!(names::TXN_OLDEST_PENDING_SECONDS.name).set(oldest.as_secs_f64());
     gauge!(names::TXN_PENDING.name).set(pending as f64);
 }
 
-/// Counts what a home tells of a transaction.
+/// Counts a transaction outcome that an object server reports.
 #[cfg(feature = "objects")]
 pub(crate) fn count_transaction(outcome: &rm_txn::Outcome) {
     use rm_txn::{Outcome, Refusal};
@@ -197,7 +199,7 @@ pub(crate) fn count_transaction(outcome: &rm_txn::Outcome) {
 
 #[expect(
     clippy::cast_precision_loss,
-    reason = "a gauge is a float, here as at Prometheus"
+    reason = "gauges are floats, as in Prometheus"
 )]
 fn set_gauges(name: &'static str, totals: &Totals) {
     let set = |metric: names::Metric, value: f64| gauge!(metric.name, TYPE => name).set(value);
@@ -214,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_follow_the_conventions_and_are_told_apart() {
+    fn names_follow_conventions_and_are_unique() {
         for metric in names::ALL {
             let twins = names::ALL.iter().filter(|other| other.name == metric.name);
             assert_eq!(twins.count(), 1, "{}", metric.name);
@@ -228,8 +230,8 @@ mod tests {
     }
 
     #[test]
-    fn the_document_has_each_metric_with_its_labels() {
-        let document = include_str!("../../../docs/guides/observability.md");
+    fn documentation_lists_each_metric_with_its_labels() {
+        let document = include_str!("../../../docs/OBSERVABILITY.md");
         for metric in names::ALL {
             let labels = metric.labels.iter().map(|label| format!("`{label}`"));
             let labels = labels.collect::<Vec<_>>().join(", ");

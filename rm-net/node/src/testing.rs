@@ -1,11 +1,11 @@
-//! A real etcd for tests: one server in a directory of its own, on ports that were free.
+//! A real etcd server for tests, running in a temporary directory on free ports.
 //!
-//! The program is `etcd` on the path, or what `RM_ETCD` names; `etcdctl` beside it. Where there is none, a test says so and
-//! passes, but not under `CI`.
+//! The executable is `$RM_ETCD`, or `etcd` on the `PATH`. `etcdctl` must be in the same directory.
+//! If etcd is not installed, tests print a notice and pass, unless `CI` is set.
 //!
-//! It panics where a test could not go on. A server dies with its [`Etcd`].
+//! The methods panic on errors. Dropping an [`Etcd`] kills the server.
 
-#![allow(clippy::print_stderr, reason = "a test that is skipped says so")]
+#![allow(clippy::print_stderr, reason = "a skipped test prints a notice")]
 
 use std::ffi::OsString;
 use std::io::{Read as _, Write as _};
@@ -18,14 +18,14 @@ use std::{env, thread};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-/// A server is up within this, or never.
+/// How long to wait for the server to start.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often that is looked at.
+/// How often to check whether the server has started.
 const LOOK: Duration = Duration::from_millis(20);
-/// How often other ports are tried, where somebody else took them in between.
+/// Number of start attempts, because another process may take the chosen ports first.
 const ATTEMPTS: u32 = 5;
 
-/// A running server of etcd.
+/// A running etcd server.
 #[derive(Debug)]
 pub struct Etcd {
     dir: TempDir,
@@ -37,13 +37,13 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// A server, or `None` where there is no etcd.
+    /// Starts a server, or returns `None` if etcd is not installed.
     #[must_use]
     pub fn start() -> Option<Self> {
         Self::start_with("http", &[])
     }
 
-    /// A server that speaks TLS, with that certificate, and asks its clients for one that `ca` signed.
+    /// Starts a TLS server that uses `certificate` and requires client certificates signed by `ca`.
     #[must_use]
     pub fn start_tls(ca: &Path, certificate: &Path, key: &Path) -> Option<Self> {
         let flags: [OsString; 7] = [
@@ -89,23 +89,23 @@ impl Etcd {
         );
     }
 
-    /// The address at which it listens, as host and port.
+    /// Returns the client address as host and port.
     #[must_use]
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.client)
     }
 
-    /// Stops its process in the midst of whatever it does.
+    /// Suspends the server process with `SIGSTOP`.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Resumes the server process.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Kills it.
+    /// Kills the server process.
     pub fn kill(&mut self) {
         self.child.kill().expect("killed");
         self.child.wait().expect("ended");
@@ -116,7 +116,7 @@ impl Etcd {
         std::fs::remove_dir_all(self.dir.path().join("data")).expect("removed");
     }
 
-    /// Starts it again, on its directory and ports.
+    /// Restarts the server with the same directory and ports.
     pub fn start_again(&mut self) {
         self.child = spawn(
             self.dir.path(),
@@ -134,7 +134,7 @@ impl Etcd {
         self.ctl_with_input(arguments, "")
     }
 
-    /// The same, where it reads something.
+    /// Like [`ctl`](Self::ctl), but writes `input` to the command's standard input.
     #[must_use]
     pub fn ctl_with_input(&self, arguments: &[&str], input: &str) -> String {
         let mut child = Command::new(control())
@@ -145,7 +145,7 @@ impl Etcd {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .expect("etcdctl is beside etcd");
+            .expect("etcdctl is in the same directory as etcd");
         let mut stdin = child.stdin.take().expect("piped");
         stdin.write_all(input.as_bytes()).expect("read");
         drop(stdin);
@@ -155,7 +155,7 @@ impl Etcd {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// The sum of those of its counters whose names begin like that.
+    /// Returns the sum of the server's metrics whose names start with `name`.
     #[must_use]
     pub fn metric(&self, name: &str) -> f64 {
         let mut stream = TcpStream::connect(self.endpoint()).expect("it listens");
@@ -177,7 +177,8 @@ impl Etcd {
         kill_process(Pid::from_raw(id).expect("a process"), signal).expect("its own child");
     }
 
-    /// Waits until it listens. Returns whether it does.
+    /// Waits until the server accepts connections. Returns `false` if it exits or the wait times
+    /// out.
     fn wait(&mut self) -> bool {
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
@@ -211,7 +212,7 @@ fn control() -> PathBuf {
     folder.map_or_else(|| "etcdctl".into(), |folder| folder.join("etcdctl"))
 }
 
-/// Two ports that nobody has at the moment.
+/// Returns two ports that are currently free.
 fn free_ports() -> (u16, u16) {
     let one = TcpListener::bind("127.0.0.1:0").expect("a port");
     let other = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -1,23 +1,27 @@
-//! A layer for services of `tower` (feature `tower`): each request is served under a lock that it names.
+//! A `tower` layer that serves each HTTP request while holding a lock. Requires the `tower`
+//! feature.
 //!
-//! A function says which lock a request needs, and in which mode. The layer takes it before the service is called, waits
-//! a bounded time, and puts a [`RequestLock`] into the request's extensions: with the fencing token for the store, and
-//! with what tells a loss.
+//! You provide a function that maps a request to a lock name and mode. The layer acquires that
+//! lock, with a timeout, before it calls the inner service. It inserts a [`RequestLock`] into the
+//! request's extensions, which provides the fencing token and reports whether the lock was lost.
 //!
-//! **How long it is held.** Until the service's future is done, thus until there is a response, and for as long as anybody has a
-//! clone of the [`RequestLock`]. A handler that goes on reading or writing while its body streams moves a clone into the
-//! body.
+//! **Lock duration.** The lock is held until the inner service has produced a response and all
+//! clones of the [`RequestLock`] have been dropped. A handler that keeps reading or writing while
+//! its response body streams should move a clone into the body.
 //!
-//! **Errors.** A request that gets no lock fails with [`AcquireError`] in a box, as the layers of `tower` do that give up; it
-//! names those in the way. With `axum`, a `HandleErrorLayer` makes an answer of it, such as 503 with `Retry-After`.
+//! **Errors.** If the lock cannot be acquired, the request fails with a boxed [`AcquireError`],
+//! following the convention of other `tower` layers. The error lists the blockers. With `axum`, use
+//! a `HandleErrorLayer` to turn it into a response, such as 503 with `Retry-After`.
 //!
-//! **Loss.** The layer does not interrupt the service. A handler that must stop asks [`RequestLock::lost`].
+//! **Lock loss.** The layer does not interrupt the service if the lock is lost. A handler that must
+//! stop in that case should await [`RequestLock::lost`].
 //!
-//! **Cancellation.** Dropping the future withdraws the request for the lock, or gives the lock back.
+//! **Cancellation.** Dropping the future cancels the lock request or releases the lock.
 //!
-//! **Readiness.** The layer is ready when the service is. What the service reserves to be ready, such as a slot of a
-//! limit, is kept while the request waits for its lock: so limits go outside of this layer, where they also bound how many
-//! requests wait.
+//! **Readiness.** The layer is ready when the inner service is ready. Anything that the service
+//! reserves in `poll_ready`, such as a concurrency slot, stays reserved while the request waits for
+//! its lock. Place limit layers outside this layer, where they also bound the number of waiting
+//! requests.
 //!
 #![cfg_attr(not(doctest), doc = include_str!("tower_example.md"))]
 
@@ -37,18 +41,18 @@ use rm_rwlock::{AcquireError, LockMode, LostReason, RwLock};
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// How long a request waits for its lock, unless set otherwise.
+/// Default time that a request waits for its lock.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Who waited for too long is told in whose way it was, where that is known within so long.
+/// After a timeout, how long to spend finding out who blocked the request.
 const NAMING: Duration = Duration::from_millis(250);
 
-/// An error of any type, as the layers of `tower` have it.
+/// A type-erased error, as used by `tower` layers.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
 type Which = dyn Fn(&Parts) -> Option<Named> + Send + Sync;
 type Label = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 
-/// A layer that serves each request under the lock that it names. Cheap to clone.
+/// A layer that serves each request while holding a lock. Clones are cheap.
 #[derive(Clone)]
 pub struct LockLayer {
     locks: Domain,
@@ -58,11 +62,14 @@ pub struct LockLayer {
 }
 
 impl LockLayer {
-    /// Takes locks of `locks`, such as [`Client::domain`](crate::Client::domain). `which` names the lock of a request; `None`: it
-    /// needs none. It says the mode too, by [`Named::read`] or [`Named::write`], or as [`by_method`] has it.
+    /// Creates a layer that takes its locks from `locks`, such as
+    /// [`Client::domain`](crate::Client::domain).
     ///
-    /// A name comes from a request, and so from whoever sends it: make it of what is checked, such as a route's parts. One that is
-    /// no name, because it is empty or has more than 255 bytes, fails the request.
+    /// `which` returns the name and mode of the lock that a request needs, or `None` if it needs no
+    /// lock. Build the result with [`Named::read`], [`Named::write`] or [`by_method`].
+    ///
+    /// The name is derived from untrusted input, so build it from validated data such as route
+    /// parameters. The request fails if the name is empty or longer than 255 bytes.
     pub fn new(
         locks: &Domain,
         which: impl Fn(&Parts) -> Option<Named> + Send + Sync + 'static,
@@ -75,10 +82,12 @@ impl LockLayer {
         }
     }
 
-    /// Sets what those who wait behind a request, traces and logs are told of it: its method by default. `None`: nothing.
+    /// Sets the function that labels a request's lock. The label appears in traces and logs, and is
+    /// shown to requests that wait for the lock. The default label is the HTTP method. Return
+    /// `None` for no label.
     ///
-    /// All who may ask for the lock can see it, also those who may not inspect anything: so no path, which often has
-    /// secrets in it.
+    /// Every client that may request the lock can see the label, even without permission to inspect
+    /// it. Avoid including the URL path, which often contains secrets.
     #[must_use]
     pub fn label(
         mut self,
@@ -88,8 +97,8 @@ impl LockLayer {
         self
     }
 
-    /// Sets how long a request waits for its lock: 1 s by default. To learn who was in its way may take a quarter of a second
-    /// more.
+    /// Sets how long a request waits for its lock. The default is 1 s. After a timeout, identifying
+    /// the blockers may take up to 250 ms more.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -97,7 +106,8 @@ impl LockLayer {
     }
 }
 
-/// The lock called `name`, to be read where the method is safe (GET, HEAD, OPTIONS, TRACE), and else to be written.
+/// Selects the lock called `name`, in read mode for safe methods (GET, HEAD, OPTIONS, TRACE) and in
+/// write mode otherwise.
 pub fn by_method(method: &Method, name: impl AsRef<[u8]>) -> Named {
     if method.is_safe() {
         Named::read(name)
@@ -125,7 +135,7 @@ impl<S> Layer<S> for LockLayer {
     }
 }
 
-/// The service that a [`LockLayer`] makes of another.
+/// The service produced by [`LockLayer`].
 #[derive(Clone, Debug)]
 pub struct Locked<S> {
     service: S,
@@ -146,7 +156,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // The one that is ready is called, and not the clone.
+        // Call the instance that was polled ready, and keep the clone for the next request.
         let clone = self.service.clone();
         let mut service = std::mem::replace(&mut self.service, clone);
         let layer = self.layer.clone();
@@ -166,13 +176,13 @@ where
     }
 }
 
-/// Takes the lock. Who waited for too long asks once more without waiting, but no longer than [`NAMING`]: the answer names
-/// those in the way.
+/// Acquires the lock. After a timeout, makes one `try` request, limited to [`NAMING`], because its
+/// error lists the blockers.
 async fn take(layer: &LockLayer, named: &Named, parts: &Parts) -> Result<AnyGuard, AcquireError> {
     let lock = RwLock::new(&layer.locks, named.name());
     let label = (layer.label)(parts);
     let timeout = layer.timeout;
-    // What each mode asks is of a type of its own.
+    // A macro is needed because each mode has its own request type.
     macro_rules! take {
         ($variant:ident, $ask:ident, $try_ask:ident) => {{
             let mut ask = lock.$ask().timeout(timeout);
@@ -198,37 +208,41 @@ async fn take(layer: &LockLayer, named: &Named, parts: &Parts) -> Result<AnyGuar
     }
 }
 
-/// The lock of a request: an extension of it. Clones are of one lock, which is given back with the last of them.
+/// The lock held for a request, available as a request extension. Clones share the lock, which is
+/// released when the last clone is dropped.
 #[derive(Clone, Debug)]
-#[must_use = "the lock is held for as long as a clone of this lives"]
+#[must_use = "the lock is released when the last clone is dropped"]
 pub struct RequestLock(Arc<AnyGuard>);
 
 impl RequestLock {
-    /// The fencing token, for the store that the lock guards: see [`Guard::fence`](rm_rwlock::Guard::fence).
+    /// Returns the fencing token to pass to the storage that the lock protects. See
+    /// [`Guard::fence`](rm_rwlock::Guard::fence).
     #[must_use]
     pub fn fence(&self) -> u64 {
         self.0.fence()
     }
 
-    /// In which mode it is held.
+    /// Returns the mode in which the lock is held.
     #[must_use]
     pub fn mode(&self) -> LockMode {
         self.0.mode()
     }
 
-    /// Returns whether the lock may still be used, by this node's clock at this moment.
+    /// Returns `true` if the lock is still valid according to this node's clock.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.0.is_valid()
     }
 
-    /// The time for which it may still be used if its lease is not extended; `None` where no lease bounds it.
+    /// Returns how long the lock stays valid if its lease is not renewed, or `None` if it has no
+    /// lease.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         self.0.valid_for()
     }
 
-    /// Waits until it is lost, and says why. Never ends while it is valid. Cancel safe.
+    /// Waits until the lock is lost, and returns the reason. Never completes while the lock is
+    /// valid. This method is cancel safe.
     pub async fn lost(&self) -> LostReason {
         match &*self.0 {
             AnyGuard::Read(guard) => guard.lost().await,

@@ -1,4 +1,5 @@
-//! The operator's tool: locks for shells, a look into a server, a benchmark and a demonstration.
+//! `rmctl`, the command-line tool that takes locks from a shell, inspects servers, and runs a
+//! benchmark and a demo.
 
 use std::process::ExitCode;
 

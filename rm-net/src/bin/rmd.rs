@@ -1,4 +1,4 @@
-//! The daemon: a standalone server.
+//! `rmd`, the lock server daemon.
 
 use std::process::ExitCode;
 

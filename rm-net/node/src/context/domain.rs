@@ -1,4 +1,4 @@
-//! The domain of a client or a node: its limits, and its start.
+//! Limits and startup of the domain of a client or node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,24 +9,24 @@ use rm_core::runtime::{Domain, DomainSettings, Role};
 use crate::context::NodeContext;
 use crate::context::types::TypeList;
 
-/// A request whose time is over waits so long, at most, for the server to say who was in the way.
+/// How long a timed-out request waits for the server to report its blockers.
 const ANSWER_LIMIT: Duration = Duration::from_millis(100);
 
-/// Limits of a domain, where they are others than those by default.
+/// Overrides for a domain's default limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DomainLimits {
-    /// Resources with any state.
+    /// Maximum number of resources that have any state.
     pub(crate) resources_max: Option<usize>,
-    /// Resources of one type that exist because one session asked for them.
+    /// Maximum number of resources of one type that a single session may cause to exist.
     pub(crate) session_resources_max: Option<usize>,
-    /// Bytes of a value.
+    /// Maximum size of a value in bytes.
     pub(crate) value_bytes_max: Option<usize>,
-    /// The largest priority that a request of this process can have.
+    /// Maximum priority of a request from this process.
     pub(crate) priority_max: Option<Duration>,
 }
 
 impl DomainLimits {
-    /// The settings of a domain that has them.
+    /// Returns domain settings with these limits applied.
     pub(crate) fn settings(self, context: &NodeContext) -> DomainSettings {
         let owner = Settings::default()
             .with_party(context.party, &context.name)
@@ -43,7 +43,7 @@ impl DomainLimits {
     }
 }
 
-/// Starts the domain of a context, with all its types.
+/// Creates the domain for `context` and registers all `types` with it.
 pub(crate) fn start(
     context: &Arc<NodeContext>,
     settings: DomainSettings,

@@ -1,6 +1,7 @@
 //! Asks other nodes whether a hold is still live.
 //!
-//! The answer has the form of a `Show` answer, so nodes of earlier versions can take part.
+//! The response uses the format of a `Show` response, so nodes running earlier versions can take
+//! part.
 
 use std::time::Duration;
 
@@ -12,15 +13,15 @@ use rm_core::session::packet::Body;
 use crate::context::NodeContext;
 use crate::error::InspectError;
 
-/// Time that a server waits for its debtors.
+/// How long a server waits for its debtors to respond.
 pub(crate) const DEBTOR_WAIT: Duration = Duration::from_secs(1);
-/// Time that a relay waits for the root.
+/// How long a relay waits for the root to respond.
 pub(crate) const RELAY_WAIT: Duration = Duration::from_millis(1_500);
-/// Time that a client waits for its server.
+/// How long a client waits for its server to respond.
 #[cfg(feature = "txn")]
 pub(crate) const CLIENT_WAIT: Duration = Duration::from_secs(2);
 
-/// Asks the creditor of the resource. Returns `None` if an old server refuses the question.
+/// Queries the resource's creditor. Returns `None` if an old server refuses the query.
 pub(crate) async fn ask_root(
     context: &NodeContext,
     domain: &Domain,
@@ -33,7 +34,7 @@ pub(crate) async fn ask_root(
     }
 }
 
-/// Asks `peer`. Returns `None` if the peer is of an earlier version and refuses the question.
+/// Queries `peer`. Returns `None` if the peer runs an earlier version and refuses the query.
 pub(crate) async fn ask(
     context: &NodeContext,
     peer: PeerId,
@@ -71,7 +72,7 @@ fn state_of(token: u64, view: &ResourceView) -> HoldState {
     }
 }
 
-/// Returns the packet that reports `state` as the answer to question `id`.
+/// Returns the packet that reports `state` in response to query `id`.
 pub(crate) fn reply(id: u64, query: HoldQuery, state: HoldState) -> Body {
     let fence = match state {
         HoldState::Live => Some(query.token),

@@ -1,16 +1,18 @@
-//! The constructors of locks and other resources, which clients and nodes have alike.
+//! Constructors for locks and other resources, shared by clients and nodes.
 
-/// Adds the constructors to a type that has its domain in the field `domain`. `$example` makes `locks`, of that type, in the
-/// examples.
+/// Adds the constructors to a type that stores its domain in a field named `domain`. `$example` is
+/// the doctest setup code, and must bind `locks` to a value of that type.
 macro_rules! lock_constructors {
     ($example:literal) => {
-        /// The lock called `name`. A bad name shows at the first request.
+        /// Returns a handle to the read-write lock called `name`. An invalid name is reported by
+        /// the first request.
         #[must_use]
         pub fn rw_lock(&self, name: impl AsRef<[u8]>) -> ::rm_rwlock::RwLock {
             ::rm_rwlock::RwLock::new(&self.domain, name)
         }
 
-        /// Asks for several locks: all of them or none, sorted by name, each once. See [`rm_rwlock::all`].
+        /// Acquires several locks, either all of them or none. The locks are deduplicated and
+        /// acquired in name order. See [`rm_rwlock::all`].
         #[track_caller]
         pub fn lock_all(
             &self,
@@ -19,7 +21,8 @@ macro_rules! lock_constructors {
             ::rm_rwlock::all::lock_all(&self.domain, names)
         }
 
-        /// As [`lock_all`](Self::lock_all), if all can be had without waiting for holders or older requests.
+        /// Like [`lock_all`](Self::lock_all), but fails instead of waiting for holders or older
+        /// requests.
         #[track_caller]
         pub fn try_lock_all(
             &self,
@@ -28,8 +31,9 @@ macro_rules! lock_constructors {
             ::rm_rwlock::all::try_lock_all(&self.domain, names)
         }
 
-        /// A transaction of locks: requests of any type that name it are denied in a deadlock, one of them, instead of waiting for
-        /// ever. See [`Transaction`](::rm_core::runtime::Transaction).
+        /// Creates a lock transaction, which enables deadlock detection for the requests that join
+        /// it. The requests may be of any resource type. In a deadlock, one request fails instead
+        /// of waiting forever. See [`Transaction`](::rm_core::runtime::Transaction).
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -46,9 +50,11 @@ macro_rules! lock_constructors {
             self.domain.transaction()
         }
 
-        /// The semaphore called `name` with so many units. A bad name shows at the first request.
+        /// Returns a handle to the semaphore called `name`, with a capacity of `units`. An invalid
+        /// name is reported by the first request.
         ///
-        /// A semaphore of another number is another semaphore, so all who share one say the same.
+        /// The capacity is part of the semaphore's identity, so all users of a semaphore must pass
+        /// the same `units`.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -67,7 +73,8 @@ macro_rules! lock_constructors {
             ::rm_types::Semaphore::new(&self.domain, name, units)
         }
 
-        /// Read and write locks on the ranges of what is called `name`. A bad name shows at the first request.
+        /// Returns a handle for taking byte-range read and write locks on `name`. An invalid name
+        /// is reported by the first request.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -85,8 +92,8 @@ macro_rules! lock_constructors {
             ::rm_types::ByteRange::new(&self.domain, name)
         }
 
-        /// The lock of six modes called `name`: another one than the read-write lock of that name. A bad name shows at the first
-        /// request.
+        /// Returns a handle to the six-mode lock called `name`. It is independent of the read-write
+        /// lock with the same name. An invalid name is reported by the first request.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -106,8 +113,8 @@ macro_rules! lock_constructors {
             ::rm_dlm::DlmLock::new(&self.domain, name)
         }
 
-        /// The counter called `name`, of 64 bits: whoever counts does so alone, and sees all that was counted before. A bad name shows
-        /// at the first call.
+        /// Returns a handle to the 64-bit counter called `name`. Each update is exclusive and sees
+        /// all earlier updates. An invalid name is reported by the first call.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -123,7 +130,8 @@ macro_rules! lock_constructors {
             ::rm_dlm::Counter::new(&self.domain, name)
         }
 
-        /// The identifiers called `name`: unique, and in no order. A bad name shows at the first request.
+        /// Returns a handle to the ID allocator called `name`. Its IDs are unique but unordered. An
+        /// invalid name is reported by the first request.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -138,7 +146,8 @@ macro_rules! lock_constructors {
             ::rm_types::IdRange::new(&self.domain, name)
         }
 
-        /// The sequence called `name`: each number is larger than all before it. A bad name shows at the first request.
+        /// Returns a handle to the sequence called `name`. Each number is larger than all earlier
+        /// ones. An invalid name is reported by the first request.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

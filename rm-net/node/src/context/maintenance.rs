@@ -1,7 +1,9 @@
-//! Periodic maintenance of a domain, and its one timer: deadlines of requests and leases, and what is to be done now and then.
+//! A domain's single timer task, which handles request and lease deadlines and runs periodic
+//! maintenance.
 //!
-//! **Invariant.** While a request waits, this task runs; where it ends with the program's runtime, since the program wanted no
-//! thread of the library's, the requests end too. Nobody else would end them: locks may be used from any runtime, and
+//! **Invariant.** This task runs as long as any request is waiting. If it runs on the application's
+//! runtime (because the background thread is disabled) and that runtime shuts down, all requests
+//! fail too. Nothing else would complete them, because locks can be used from any runtime and can
 //! outlive this one.
 
 use std::sync::Arc;
@@ -12,19 +14,20 @@ use rm_core::time::Time;
 
 use crate::context::NodeContext;
 
-/// Pause between two sweeps, which let idle resources vanish.
+/// Interval between sweeps, which evict idle resources.
 const SWEEP: Duration = Duration::from_secs(1);
-/// Longest pause between two sweeps of a client: it doubles while nothing is used.
+/// Maximum interval between a client's sweeps. The interval doubles while the client is idle.
 const SWEEP_MAX: Duration = Duration::from_secs(16);
-/// Longest time until a deadline that is waited for in a single sleep.
+/// A deadline at most this far away is awaited with a single sleep.
 const FINAL_SLEEP_MAX: Duration = Duration::from_millis(250);
 
-/// Runs until nobody uses the domain. `periodic_maintenance` is called about once a second.
+/// Spawns the maintenance task, which runs until the domain is no longer used.
+/// `periodic_maintenance` is called about once per second.
 pub(crate) fn run(context: &Arc<NodeContext>, periodic_maintenance: impl FnMut() + Send + 'static) {
     start(context, SWEEP, periodic_maintenance);
 }
 
-/// As [`run`] for a client, with longer pauses while nothing is used.
+/// Like [`run`], but for a client, which sweeps less often while it is idle.
 pub(crate) fn run_for_client(context: &Arc<NodeContext>) {
     start(context, SWEEP_MAX, || {});
 }
@@ -34,7 +37,8 @@ fn start(
     pause_max: Duration,
     periodic_maintenance: impl FnMut() + Send + 'static,
 ) {
-    // Made here, and not by the task: a runtime may end before it has run that.
+    // Create the guard outside the task, because the runtime may shut down before it first polls
+    // the task.
     let service = Service(Arc::clone(context));
     context
         .executor
@@ -53,8 +57,9 @@ fn sleep_for(remaining: Duration) -> Duration {
     }
 }
 
-/// A guard that ends the domain's requests when its timer ends: nobody would tell them that their time is over, and nobody read
-/// what a server says. Before that it goes home, with the values that were written here.
+/// A guard that fails the domain's requests when the timer task ends, because nothing would time
+/// them out or read the server's responses afterwards. It first returns locally written values and
+/// disconnects.
 struct Service(Arc<NodeContext>);
 
 impl Service {
@@ -63,7 +68,8 @@ impl Service {
         let mut pause = SWEEP;
         let mut sweep_at = context.now().after(pause);
         loop {
-            // Not held while waiting, so that its memory is freed when its users let it go.
+            // Do not hold the domain while sleeping, so that its memory is freed when its users
+            // drop it.
             let Some(domain) = context.domain() else {
                 return;
             };
@@ -93,7 +99,7 @@ impl Service {
 
 impl Drop for Service {
     fn drop(&mut self) {
-        // Where it ended because nobody uses the domain, there is none.
+        // The domain no longer exists if the task ended because the domain was unused.
         if let Some(domain) = self.0.domain() {
             domain.return_values();
             self.0.leave();

@@ -1,6 +1,7 @@
-//! The home of a node's objects as the node and its server see it.
+//! The interface through which a node and its server use the object server.
 //!
-//! It is a trait so that the context need not import `objects`, which is built on the context and on the client.
+//! This is a trait so that the context does not have to import `objects`, which depends on the
+//! context and the client.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,21 +10,22 @@ use rm_core::session::packet::Welcome;
 
 use crate::peer::connection::PendingConnection;
 
-/// The future of a method of [`ObjectService`].
+/// The future returned by methods of [`ObjectService`].
 pub(crate) type BoxFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// The home of the objects that a node keeps.
+/// The object server of a node.
 pub(crate) trait ObjectService: Send + Sync {
-    /// Serves one connection, whose hello was admitted, to its end.
+    /// Serves a connection whose hello was accepted, until the connection closes.
     fn serve(self: Arc<Self>, pending: PendingConnection, welcome: Welcome) -> BoxFuture<'static>;
 
     /// Applies changed access rules to open connections and pending transactions.
     fn enforce_rules(&self);
 
-    /// Ends the home's thread, and closes the database. What is under way goes on at the next start.
+    /// Stops the object server's thread and closes the database. In-flight transactions resume at
+    /// the next start.
     fn stop(&self) -> BoxFuture<'_>;
 
-    /// Returns why the database cannot be written now. Blocks.
+    /// Returns the reason why the database is currently not writable, if any. This call blocks.
     fn disk_fault(&self) -> Option<String>;
 
     /// Returns the number of pending transactions, and the age of the oldest.

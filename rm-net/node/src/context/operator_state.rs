@@ -1,6 +1,7 @@
-//! The state of a node that operators see, and their order to drain it.
+//! The node state that is reported to operators, and their drain command.
 //!
-//! Nothing is decided by it but when the node is to go, and that by whoever runs it.
+//! This state affects only when the node shuts down, and the application that runs the node makes
+//! that decision.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -12,25 +13,27 @@ use tokio::sync::watch;
 
 use crate::data_dir::DataDirMonitor;
 
-/// The entry of a status that is 1 if the server keeps objects.
+/// Name of the status counter that is 1 if the server stores objects.
 pub const KEEPS_OBJECTS: &str = "keeps_objects";
-/// The entry of a status that is 1 while the server's objects are suspended.
+/// Name of the status counter that is 1 while the server's objects are suspended.
 pub const OBJECTS_SUSPENDED: &str = "objects_suspended";
 
-/// The facts that only the node knows, its counters, and the order that was given. All parts of a node share them.
+/// A node's status information, counters and pending drain command, shared by all parts of the
+/// node.
 #[derive(Debug, Default)]
 pub(crate) struct OperatorState {
-    /// How a member stands with its coordinator; `None`: it has none.
+    /// State of the connection to the cluster coordinator, or `None` if the node has no
+    /// coordinator.
     coordinator: Mutex<Option<CoordinatorView>>,
-    /// How many views were adopted since the start.
+    /// Number of views adopted since startup.
     views: AtomicU64,
-    /// How often a lease of what is borrowed was in jeopardy.
+    /// Number of times that a lease on borrowed credit was in jeopardy.
     jeopardies: AtomicU64,
-    /// How often a debtor was silent for a whole lease while it had something.
+    /// Number of times that a debtor with outstanding loans was unresponsive for a whole lease.
     leases_lost: AtomicU64,
-    /// How many loans were taken back by order.
+    /// Number of loans revoked by a forced release.
     forced_releases: AtomicU64,
-    /// In what time the node is to hand over and go.
+    /// The timeout of the drain command, if one was received.
     drain: watch::Sender<Option<Duration>>,
     pub(crate) data_dir: OnceLock<DataDirMonitor>,
     keeps_objects: AtomicBool,
@@ -38,13 +41,14 @@ pub(crate) struct OperatorState {
 }
 
 impl OperatorState {
-    /// The state of the connection with its coordinator; `None`: it has none.
+    /// Returns the state of the connection to the cluster coordinator, or `None` if the node has no
+    /// coordinator.
     pub(crate) fn coordinator(&self) -> Option<CoordinatorView> {
         let view = self.coordinator.lock();
         view.unpoisoned().clone()
     }
 
-    /// Something about the coordinator has changed.
+    /// Updates the reported state of the cluster coordinator.
     #[cfg(feature = "etcd")]
     pub(crate) fn set_coordinator(&self, view: CoordinatorView) {
         let mut present = self.coordinator.lock().unpoisoned();
@@ -52,34 +56,34 @@ impl OperatorState {
     }
 
     pub(crate) fn count_view(&self) {
-        // Relaxed: a count for people.
+        // Relaxed: the counter is only reported.
         self.views.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn count_jeopardy(&self) {
-        // Relaxed: a count for people.
+        // Relaxed: the counter is only reported.
         self.jeopardies.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn count_lease_lost(&self) {
-        // Relaxed: a count for people.
+        // Relaxed: the counter is only reported.
         self.leases_lost.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn count_forced_releases(&self, loans: usize) {
-        // Relaxed: a count for people.
+        // Relaxed: the counter is only reported.
         self.forced_releases
             .fetch_add(loans as u64, Ordering::Relaxed);
     }
 
-    /// The number of times that a lease of what is borrowed was in jeopardy.
+    /// Returns the number of times that a lease on borrowed credit was in jeopardy.
     #[cfg(feature = "metrics")]
     pub(crate) fn jeopardies(&self) -> u64 {
-        // Relaxed: a count for people.
+        // Relaxed: the counter is only reported.
         self.jeopardies.load(Ordering::Relaxed)
     }
 
-    /// Records that the node keeps objects, and whether they are suspended.
+    /// Records that the node stores objects, and whether they are suspended.
     #[cfg(feature = "objects")]
     pub(crate) fn set_objects(&self, are_suspended: bool) {
         // Relaxed: both flags are only reported.
@@ -88,9 +92,9 @@ impl OperatorState {
             .store(are_suspended, Ordering::Relaxed);
     }
 
-    /// The counters, by name.
+    /// Returns the counters with their names.
     pub(crate) fn counters(&self) -> [(String, u64); 6] {
-        // Relaxed: counts for people.
+        // Relaxed: the counters are only reported.
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let flag = |flag: &AtomicBool| u64::from(flag.load(Ordering::Relaxed));
         [
@@ -103,7 +107,7 @@ impl OperatorState {
         ]
     }
 
-    /// An operator wants the node to hand over and go. The first one is listened to.
+    /// Records an operator's command to drain the node. Only the first command takes effect.
     pub(crate) fn order_drain(&self, within: Duration) {
         self.drain.send_if_modified(|order| {
             let is_first = order.is_none();
@@ -112,12 +116,13 @@ impl OperatorState {
         });
     }
 
-    /// Returns whether one wants that.
+    /// Returns `true` if an operator has requested a drain.
     pub(crate) fn is_draining(&self) -> bool {
         self.drain.borrow().is_some()
     }
 
-    /// Waits until an operator wants that, and says how long holders are to be waited for. Cancel safe.
+    /// Waits until an operator requests a drain, and returns how long to wait for holders. Cancel
+    /// safe.
     pub(crate) async fn drain_ordered(&self) -> Duration {
         let mut drain = self.drain.subscribe();
         loop {
@@ -136,7 +141,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_order_to_drain_stands_and_late_comers_hear_it() {
+    async fn first_drain_command_wins_and_late_waiters_see_it() {
         let state = OperatorState::default();
         state.order_drain(Duration::from_secs(1));
         state.order_drain(Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! The table of a node's peers, by number.
+//! The table of a node's peers, indexed by ID.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,16 +12,17 @@ use crate::peer::Peer;
 /// The sessions of a node.
 #[derive(Default)]
 pub(crate) struct PeerTable {
-    /// Few, or their numbers follow each other: a tree finds them sooner than a table that hashes as if somebody chose them.
+    /// There are few peers, or their IDs are consecutive, so a tree is faster than a hash map with
+    /// a DoS-resistant hasher.
     peers: RwLock<BTreeMap<PeerId, Arc<Peer>>>,
-    /// The last number that was given. 0 is nobody.
+    /// The most recently assigned ID. 0 is never assigned.
     last: AtomicU64,
 }
 
 impl PeerTable {
-    /// A number that no other peer has or had.
+    /// Returns a peer ID that has never been used.
     pub(crate) fn fresh_id(&self) -> PeerId {
-        // Relaxed: only uniqueness counts.
+        // Relaxed: the ID only has to be unique.
         PeerId(self.last.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
@@ -42,7 +43,7 @@ impl PeerTable {
         peers.get(&id).cloned()
     }
 
-    /// The run of that peer, as far as it said.
+    /// Returns the process incarnation that the peer announced.
     pub(crate) fn party(&self, id: PeerId) -> Option<Party> {
         let peers = self.peers.read().unpoisoned();
         peers.get(&id).map(|peer| peer.party)

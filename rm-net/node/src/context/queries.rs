@@ -1,4 +1,4 @@
-//! Inquiries: questions to peers outside the sequence, and their answers.
+//! Queries to peers and their responses, which travel outside the session's message sequence.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -15,18 +15,18 @@ use crate::error::InspectError;
 use crate::peer::Peer;
 use crate::sys::executor::Executor;
 
-/// The questions that this node has asked and that have not been answered.
+/// The queries from this node that are waiting for a response.
 #[derive(Debug, Default)]
 pub(crate) struct Inquiries {
     next: AtomicU64,
-    /// By who was asked, and what the question is called: nobody answers for somebody else.
+    /// Keyed by peer and query ID, so that one peer cannot answer a query sent to another.
     open: Mutex<Open>,
 }
 
 type Open = HashMap<(PeerId, u64), oneshot::Sender<Answer>>;
 
 impl Inquiries {
-    /// Asks a peer, and waits for its answer.
+    /// Sends a query to a peer and waits for the response.
     pub(crate) async fn ask(
         &self,
         executor: &Executor,
@@ -46,7 +46,7 @@ impl Inquiries {
         question: impl FnOnce(u64) -> Body,
         patience: Duration,
     ) -> Result<Answer, InspectError> {
-        // Relaxed: only uniqueness counts.
+        // Relaxed: the ID only has to be unique.
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         let asked = (peer.id, id);
@@ -66,10 +66,10 @@ impl Inquiries {
         }
     }
 
-    /// An answer came. One that nobody waits for is dropped.
+    /// Delivers a response to the waiting caller. Drops the response if there is none.
     pub(crate) fn on_answer(&self, from: PeerId, id: u64, answer: Answer) {
         if let Some(sender) = self.lock().remove(&(from, id)) {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = sender.send(answer);
         }
     }
@@ -79,7 +79,7 @@ impl Inquiries {
     }
 }
 
-/// A guard that forgets a question when its asker is gone.
+/// A guard that removes a pending query when its caller stops waiting.
 struct Forget<'a> {
     inquiries: &'a Inquiries,
     asked: (PeerId, u64),

@@ -1,6 +1,7 @@
-//! The resource types that a node or a client knows.
+//! The resource types registered with a node or client.
 //!
-//! Nodes need not know the same ones: a want of a type that its creditor does not know is refused, and says so.
+//! Nodes may register different types. A creditor denies a want for an unknown type and reports
+//! that as the reason.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -14,28 +15,29 @@ use rm_dlm::{CounterType, DlmType};
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, IdRangeType, SemaphoreType, SequenceType};
 
-/// The type ID that stands for objects in access rules.
+/// The type ID that represents objects in access rules.
 pub(crate) const OBJECT_TYPE: TypeId = TypeId(7);
-/// The type name that stands for objects in access rules.
+/// The type name that represents objects in access rules.
 pub const OBJECT_TYPE_NAME: &str = "object";
 
-/// The registration of a type of this project. These are registered by their own crates, which have compiled all that is generic
-/// in them.
+/// A function that registers a built-in type. Each built-in type's crate provides this function, so
+/// that the generic code is instantiated in that crate.
 type Own = fn(Domain) -> Domain;
 
 type Register = Arc<dyn Fn(Domain) -> Domain + Send + Sync>;
 
-/// A list of resource types, each to be registered with a domain.
+/// A list of resource types to register with a domain.
 #[derive(Clone)]
 pub struct TypeList {
     by_id: BTreeMap<TypeId, (&'static str, Register)>,
 }
 
 impl TypeList {
-    /// One more.
+    /// Adds a resource type.
     ///
     /// # Panics
-    /// If there is one of that number already.
+    ///
+    /// Panics if the list already contains a type with the same ID.
     pub fn register<T: ResourceType>(&mut self, resource_type: T) {
         let register: Register = Arc::new(move |domain| domain.with_type(resource_type.clone()));
         let former = self.by_id.insert(T::ID, (T::NAME, register));
@@ -48,12 +50,12 @@ impl TypeList {
         }
     }
 
-    /// The names of the types.
+    /// Returns the names of the types.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.by_id.values().map(|(name, _)| *name)
     }
 
-    /// The number of the one of that name.
+    /// Returns the ID of the type called `name`.
     pub fn id_of(&self, name: &str) -> Option<TypeId> {
         #[cfg(feature = "txn")]
         if name == OBJECT_TYPE_NAME {
@@ -64,7 +66,7 @@ impl TypeList {
             .map(|(id, _)| *id)
     }
 
-    /// The domain with all of them.
+    /// Registers all of the types with `domain`.
     pub(crate) fn equip(&self, domain: Domain) -> Domain {
         let register = self.by_id.values();
         register.fold(domain, |domain, (_, register)| register(domain))
@@ -72,7 +74,7 @@ impl TypeList {
 }
 
 impl Default for TypeList {
-    /// The types that this project brings.
+    /// Returns the list of built-in types.
     fn default() -> Self {
         let own: &[(TypeId, &str, Own)] = &[
             (RwLockType::ID, RwLockType::NAME, RwLockType::register),

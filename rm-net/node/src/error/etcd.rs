@@ -6,79 +6,84 @@ use std::time::Duration;
 use rm_core::coordination::{BadRecord, Refusal};
 use thiserror::Error;
 
-/// The most endpoints that are tried.
+/// Maximum number of etcd endpoints.
 pub const ENDPOINTS_MAX: usize = 16;
-/// The longest name of a cluster, in bytes.
+/// Maximum length of a cluster name in bytes.
 pub const CLUSTER_BYTES_MAX: usize = 64;
 
-/// The error of a coordinator.
+/// An error from the cluster coordinator or its configuration.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum CoordinatorError {
-    /// etcd refused the user or the password.
-    #[error(
-        "etcd at {endpoint} does not let the user in: {what}; check --etcd-user and its password"
-    )]
+    /// etcd rejected the user name or password.
+    #[error("etcd at {endpoint} rejected the login: {what}; check --etcd-user and its password")]
     Authentication {
-        /// The endpoint that refused.
+        /// The endpoint that rejected the login.
         endpoint: String,
-        /// Its answer.
+        /// The error message from etcd.
         what: String,
     },
-    /// The cluster's name cannot be one.
+    /// The cluster name is invalid.
     #[error(
-        "'{cluster}' cannot be the name of a cluster: use 1 to {CLUSTER_BYTES_MAX} letters, digits, '.', '_' and '-'"
+        "'{cluster}' is not a valid cluster name: use 1 to {CLUSTER_BYTES_MAX} letters, \
+         digits, '.', '_' and '-'"
     )]
     BadCluster {
-        /// The value that was given.
+        /// The rejected name.
         cluster: String,
     },
-    /// An endpoint cannot be one.
+    /// An endpoint is invalid.
     #[error(
-        "the etcd endpoint '{endpoint}' is no address: write host and port, such as 10.0.0.1:2379"
+        "the etcd endpoint '{endpoint}' is not a valid address: use a host and port, such as \
+         10.0.0.1:2379"
     )]
     BadEndpoint {
-        /// The value that was given.
+        /// The rejected endpoint.
         endpoint: String,
     },
-    /// The prefix cannot be one.
+    /// The key prefix is invalid.
     #[error(
-        "'{prefix}' cannot be the prefix of keys: use 1 to 255 bytes other than slashes, such as /rm/prod/"
+        "'{prefix}' is not a valid key prefix: use 1 to 255 bytes other than slashes, such \
+         as /rm/prod/"
     )]
     BadPrefix {
-        /// The value that was given.
+        /// The rejected prefix.
         prefix: String,
     },
-    /// A node cannot register like that.
+    /// The node's registration record is invalid.
     #[error("the node cannot register: {0}")]
     BadRecord(#[from] BadRecord),
-    /// The value under a key is none of ours.
+    /// A key's value is damaged or was written by another program.
     #[error(
         "the value of {key} at etcd is damaged: {what}; find out who wrote it, or stop all nodes and delete the key"
     )]
     Damaged {
-        /// Under which.
+        /// The key with the damaged value.
         key: String,
-        /// The fault of the value.
+        /// A description of the damage.
         what: String,
     },
-    /// No endpoints, or too many.
-    #[error("{count} etcd endpoints are given: give 1 to {ENDPOINTS_MAX}, separated by commas")]
+    /// No endpoints or too many endpoints were configured.
+    #[error(
+        "{count} etcd endpoints were specified: specify 1 to {ENDPOINTS_MAX}, separated by commas"
+    )]
     EndpointCount {
         /// The number of endpoints.
         count: usize,
     },
-    /// It answers, and cannot do what it is asked.
-    #[error("etcd at {endpoint} fails: {what}; look at its log")]
+    /// etcd responded but could not carry out the request.
+    #[error("etcd at {endpoint} returned an error: {what}; check its log")]
     Failed {
         /// The endpoint that failed.
         endpoint: String,
-        /// Its answer.
+        /// The error message from etcd.
         what: String,
     },
-    /// Its database is full: it takes no writes, so nobody stays a member.
+    /// etcd's database is full. It rejects writes, so no node can remain a member.
     #[error(
-        "etcd at {endpoint} is full, and takes no writes: run 'etcdctl compact', 'etcdctl defrag' and 'etcdctl alarm disarm', and start it with --auto-compaction-retention=1h"
+        "etcd at {endpoint} is full and rejects writes: run 'etcdctl compact', 'etcdctl \
+         defrag' and 'etcdctl alarm disarm', and start it with \
+         --auto-compaction-retention=1h"
     )]
     Full {
         /// The endpoint that is full.
@@ -89,61 +94,65 @@ pub enum CoordinatorError {
     File {
         /// The file that cannot be read.
         path: PathBuf,
-        /// The error of the system.
+        /// The error message from the operating system.
         what: String,
     },
-    /// A lease with a fraction of a millisecond.
-    #[error("a lease of {0:?} cannot be written down: use whole milliseconds")]
+    /// The lease duration is not a whole number of milliseconds.
+    #[error("a lease of {0:?} cannot be stored: use whole milliseconds")]
     LeaseGrain(Duration),
-    /// TLS without an authority.
+    /// An endpoint requires TLS, but no CA is configured.
     #[error(
-        "the etcd endpoint '{endpoint}' asks for TLS: name the certificate authority with --etcd-ca"
+        "the etcd endpoint '{endpoint}' requires TLS: specify the certificate authority with \
+         --etcd-ca"
     )]
     NoAuthority {
-        /// The endpoint that needs an authority.
+        /// The endpoint that requires a CA.
         endpoint: String,
     },
     /// The user may not read or write the keys.
     #[error(
-        "etcd at {endpoint} does not allow it: {what}; give the user read and write permission for the prefix {prefix}"
+        "etcd at {endpoint} denied access: {what}; give the user read and write permission \
+         for the prefix {prefix}"
     )]
     Permission {
-        /// The endpoint that refused.
+        /// The endpoint that denied access.
         endpoint: String,
-        /// Its answer.
+        /// The error message from etcd.
         what: String,
-        /// For which keys.
+        /// The key prefix that needs the permission.
         prefix: String,
     },
-    /// TLS is configured, and the endpoint says it does not want it.
+    /// TLS is configured, but an endpoint specifies plaintext.
     #[error(
-        "the etcd endpoint '{endpoint}' is without TLS, and a certificate authority is configured: write https://"
+        "the etcd endpoint '{endpoint}' does not use TLS, but a certificate authority is \
+         configured: use https://"
     )]
     PlainEndpoint {
-        /// The endpoint on another machine.
+        /// The plaintext endpoint.
         endpoint: String,
     },
-    /// The node cannot be a member.
+    /// The node was refused membership.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The connection cannot be secured.
+    /// The TLS connection could not be established.
     #[error(
-        "cannot speak TLS with etcd at {endpoint}: {what}; check the certificates, and that their names and dates fit"
+        "cannot establish TLS with etcd at {endpoint}: {what}; check the certificates, \
+         including their names and validity periods"
     )]
     Tls {
         /// The endpoint of the connection.
         endpoint: String,
-        /// The fault of the connection.
+        /// The cause of the failure.
         what: String,
     },
-    /// It cannot be reached, or does not answer.
+    /// etcd is unreachable or does not respond.
     #[error(
         "etcd at {endpoint} cannot be reached: {what}; is it running, and is the address right?"
     )]
     Unreachable {
-        /// The endpoint that was not reached.
+        /// The unreachable endpoint.
         endpoint: String,
-        /// The error of the last try.
+        /// The error from the last attempt.
         what: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Tests of a fenced file, with writers that die between any two steps.
+//! Tests for fenced files, including writers that crash between any two steps.
 
 use tempfile::TempDir;
 
@@ -18,7 +18,7 @@ fn file() -> (TempDir, FencedFile) {
     (dir, file)
 }
 
-/// A write that ends right after `last`, as if its process had been killed.
+/// Runs a write that stops right after step `last`, as if its process had been killed.
 fn die_after(file: &FencedFile, last: WriteStep, token: u64, content: &[u8]) {
     let mut died = false;
     let killed = file.replace(token, Some(content), &mut |step| {
@@ -28,7 +28,7 @@ fn die_after(file: &FencedFile, last: WriteStep, token: u64, content: &[u8]) {
         died = true;
         Err(io::Error::other("killed"))
     });
-    assert!(died, "it came to {last:?}");
+    assert!(died, "the write reached {last:?}");
     killed.expect_err("killed");
 }
 
@@ -37,7 +37,7 @@ fn content(file: &FencedFile) -> Vec<u8> {
 }
 
 #[test]
-fn a_late_writer_is_refused_and_changes_nothing() {
+fn stale_writer_is_rejected_and_changes_nothing() {
     let (_dir, file) = file();
     file.write(105, b"new").expect("admitted");
     let late = file.write(101, b"late").expect_err("late");
@@ -50,7 +50,7 @@ fn a_late_writer_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn the_same_hold_writes_twice() {
+fn same_token_can_write_twice() {
     let (_dir, file) = file();
     file.write(105, b"once").expect("admitted");
     file.write(105, b"twice").expect("admitted");
@@ -58,7 +58,7 @@ fn the_same_hold_writes_twice() {
 }
 
 #[test]
-fn readers_do_not_raise_the_mark_and_late_ones_are_refused() {
+fn readers_do_not_raise_mark_and_stale_readers_are_rejected() {
     let (_dir, file) = file();
     assert_eq!(file.read(104).expect("admitted"), None);
     file.write(105, b"new").expect("admitted");
@@ -74,7 +74,7 @@ fn readers_do_not_raise_the_mark_and_late_ones_are_refused() {
 }
 
 #[test]
-fn a_reader_s_token_does_not_write() {
+fn read_token_cannot_write() {
     let (_dir, file) = file();
     let why = Refused::NotExclusive { token: 104 };
     let refused = file.write(104, b"").expect_err("even");
@@ -82,7 +82,7 @@ fn a_reader_s_token_does_not_write() {
 }
 
 #[test]
-fn a_raised_mark_shuts_older_holds_out_before_the_new_one_writes() {
+fn raised_mark_rejects_older_tokens_before_first_write() {
     let (_dir, file) = file();
     file.write(101, b"old").expect("admitted");
     file.raise_mark(105).expect("admitted");
@@ -94,7 +94,7 @@ fn a_raised_mark_shuts_older_holds_out_before_the_new_one_writes() {
 }
 
 #[test]
-fn after_a_death_at_any_step_the_content_is_whole_and_covered_by_the_mark() {
+fn crash_at_any_step_leaves_content_intact_and_covered_by_mark() {
     for last in STEPS {
         let (_dir, file) = file();
         file.write(101, b"old").expect("admitted");
@@ -109,7 +109,7 @@ fn after_a_death_at_any_step_the_content_is_whole_and_covered_by_the_mark() {
 }
 
 #[test]
-fn after_a_death_at_any_step_nobody_reads_what_is_later_than_its_token() {
+fn crash_at_any_step_never_exposes_content_newer_than_readers_token() {
     for last in STEPS {
         let (_dir, file) = file();
         file.write(101, b"old").expect("admitted");
@@ -122,7 +122,7 @@ fn after_a_death_at_any_step_nobody_reads_what_is_later_than_its_token() {
 }
 
 #[test]
-fn after_a_death_at_any_step_the_same_hold_and_later_ones_write_and_older_ones_do_not() {
+fn crash_at_any_step_admits_same_and_later_tokens_but_not_older_ones() {
     for last in STEPS {
         for next in [105, 107] {
             let (_dir, file) = file();
@@ -137,7 +137,7 @@ fn after_a_death_at_any_step_the_same_hold_and_later_ones_write_and_older_ones_d
 }
 
 #[test]
-fn a_death_before_the_mark_is_raised_costs_the_older_hold_nothing() {
+fn crash_before_mark_is_raised_leaves_older_token_valid() {
     for last in [
         WriteStep::Admitted,
         WriteStep::ContentStaged,
@@ -151,9 +151,10 @@ fn a_death_before_the_mark_is_raised_costs_the_older_hold_nothing() {
     }
 }
 
-/// The lock spans all of it: else a later hold could write between the comparison and the change.
+/// The lock must cover the whole write. Otherwise a later holder could write between the token
+/// check and the replacement.
 #[test]
-fn nobody_else_writes_between_any_two_steps() {
+fn no_other_writer_runs_between_steps() {
     let (_dir, file) = file();
     let mut steps = Vec::new();
     let write = file.replace(105, Some(b"new"), &mut |step| {
@@ -171,7 +172,7 @@ fn nobody_else_writes_between_any_two_steps() {
 }
 
 #[test]
-fn a_reader_beside_a_writer_sees_a_whole_content_that_its_token_covers() {
+fn concurrent_reader_sees_complete_content_covered_by_its_token() {
     let (_dir, file) = file();
     file.write(101, b"old").expect("admitted");
     let write = file.replace(105, Some(b"new"), &mut |step| {
@@ -188,7 +189,7 @@ fn a_reader_beside_a_writer_sees_a_whole_content_that_its_token_covers() {
 }
 
 #[test]
-fn a_damaged_mark_is_refused_and_left_alone() {
+fn damaged_mark_is_rejected_and_left_unchanged() {
     let long = "1".repeat(1_000_000);
     for damaged in [
         "",
@@ -212,14 +213,14 @@ fn a_damaged_mark_is_refused_and_left_alone() {
 }
 
 #[test]
-fn the_longest_mark_is_found_again() {
+fn largest_mark_round_trips() {
     let (_dir, file) = file();
     file.write(u64::MAX, b"last").expect("admitted");
     assert_eq!(file.mark().expect("sound").highest(), u64::MAX);
 }
 
 #[test]
-fn a_path_without_a_name_is_refused_and_one_without_a_directory_is_here() {
+fn path_without_file_name_is_rejected_and_bare_name_uses_working_directory() {
     for path in ["", "/", "..", "a/.."] {
         let refused = FencedFile::new(path);
         assert!(
@@ -233,7 +234,7 @@ fn a_path_without_a_name_is_refused_and_one_without_a_directory_is_here() {
 }
 
 #[test]
-fn a_retry_writes_the_mark_again_although_it_appears_to_be_there() {
+fn retry_rewrites_unchanged_mark() {
     let (_dir, file) = file();
     die_after(&file, WriteStep::MarkRaised, 105, b"failed");
     let mut steps = Vec::new();
@@ -246,7 +247,7 @@ fn a_retry_writes_the_mark_again_although_it_appears_to_be_there() {
 }
 
 #[test]
-fn a_directory_that_is_missing_is_said() {
+fn missing_directory_is_reported() {
     let (dir, _) = file();
     let file = FencedFile::new(dir.path().join("missing/data")).expect("a name");
     let error = file.write(105, b"").expect_err("missing").to_string();

@@ -20,7 +20,7 @@ pub trait NodeExt {
     /// Stops answering requests, so that clients wait for the next server as they do after a crash.
     fn leave_clients_waiting(&self);
 
-    /// Reports from now on that the node stops within the given time.
+    /// Makes the node report that it will stop within the given time.
     fn announce_end(&self, within: Duration);
 
     /// Returns `true` if access rules are configured.
@@ -33,8 +33,8 @@ pub trait NodeExt {
         query: Query,
     ) -> impl Future<Output = Result<Answer, InspectError>> + Send;
 
-    /// Runs `check` on a blocking thread that one of the session threads starts. The result is `true`
-    /// if `check` returned, which also shows that the session threads are running.
+    /// Runs `check` on a blocking thread spawned from a session thread. Returns `true` if `check`
+    /// returned, which also shows that the session threads are running.
     fn run_health_check(
         &self,
         check: impl FnOnce() + Send + 'static,
@@ -81,7 +81,8 @@ pub trait NodeBuilderExt: Sized {
     /// Sets the highest priority that a request of this process can have.
     fn priority_max(self, priority: Duration) -> Self;
 
-    /// Declares that this process takes no locks, so other members need not wait for it after a crash.
+    /// Declares that this process takes no locks, so other members need not wait for it after a
+    /// crash.
     #[cfg(feature = "etcd")]
     fn only_lends(self) -> Self;
 

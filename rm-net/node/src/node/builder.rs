@@ -1,5 +1,5 @@
-//! The builder of a node, which configures and starts it: alone, as a server, as a member of a cluster, or in the middle of a
-//! tree.
+//! The builder that configures a node and starts it as an in-process node, a standalone server, a
+//! cluster member or a relay.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,7 +31,31 @@ use crate::transport::{Address, Listeners, Transport};
 
 mod startup;
 
-/// The settings of a node that is to start.
+/// A builder that configures and starts a [`Node`].
+///
+/// Created by [`Node::builder`]. By default it starts a standalone server, which needs a [data
+/// directory](Self::data_dir). Call [`creditor`](Self::creditor) to start a relay, or `etcd` to
+/// start a cluster member.
+///
+/// # Examples
+///
+/// ```
+/// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+/// use std::time::Duration;
+///
+/// # let dir = tempfile::tempdir()?;
+/// let server = rm_net::Node::builder()
+///     .name("locks-1")
+///     .listen("127.0.0.1:0")
+///     .data_dir(dir.path())
+///     .lease(Duration::from_secs(10))
+///     .start()
+///     .await?;
+/// println!("listening on {}", server.addresses()[0]);
+/// server.stop().await;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct NodeBuilder {
     name: Option<String>,
@@ -58,41 +82,45 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// The node's name: 1 to 255 bytes. By default the host's name.
+    /// Sets the node's name, which must be 1 to 255 bytes long. The default is the host name.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// Sets who may do what here: see [`Rules`]. Without them everything is allowed to everybody who can connect.
+    /// Sets the access [`Rules`]. Without rules, any client that can connect has full access.
     ///
-    /// They are about sessions. What this process asks of its own node is not asked about.
+    /// The rules apply only to sessions. Requests that this process makes through its own node are
+    /// not checked.
     #[must_use]
     pub fn rules(mut self, rules: Rules) -> Self {
         self.rules = rules;
         self
     }
 
-    /// One more address to listen on, such as `127.0.0.1:7600` or `unix:/run/rm/agent.sock`: see [`Address`]. Port 0 lets
-    /// the system choose. Without any: `127.0.0.1:7600`.
+    /// Adds an address to listen on, such as `127.0.0.1:7600` or `unix:/run/rm/agent.sock`. See
+    /// [`Address`] for the format. With port 0, the operating system chooses a port. If no address
+    /// is added, the node listens on `127.0.0.1:7600`.
     ///
-    /// Beyond this machine it listens only where callers have to prove who they are ([`tls`](Self::tls) with authorities
-    /// for clients), or where the network is trusted ([`insecure`](Self::insecure)).
+    /// To listen on an address that other machines can reach, either require client certificates
+    /// ([`tls`](Self::tls) with a client CA) or declare the network trusted
+    /// ([`insecure`](Self::insecure)).
     #[must_use]
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.listen.push(address.into());
         self
     }
 
-    /// Sets who may connect to the Unix sockets it listens on, as the mode of their files: `0o600` by default.
+    /// Sets the file permissions of the node's Unix sockets, which control who can connect. The
+    /// default is `0o600`.
     #[must_use]
     pub const fn socket_mode(mut self, mode: u32) -> Self {
         self.socket_mode = Some(mode);
         self
     }
 
-    /// Speaks TLS over TCP, with whoever calls and with whom it calls.
+    /// Enables TLS for incoming and outgoing TCP connections.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(mut self, config: TlsConfig) -> Self {
@@ -100,29 +128,36 @@ impl NodeBuilder {
         self
     }
 
-    /// Speaks plain text also with other machines. See [`Transport::insecure`].
+    /// Allows plaintext connections to and from other machines. See [`Transport::insecure`].
     #[must_use]
     pub fn insecure(mut self) -> Self {
         self.transport = self.transport.insecure();
         self
     }
 
-    /// Sets how connections are made and accepted, in one: for programs that make several kinds of them.
+    /// Replaces all connection settings with `transport`. Use this to share the settings between
+    /// clients, nodes and operators.
     #[must_use]
     pub fn transport(mut self, transport: Transport) -> Self {
         self.transport = transport;
         self
     }
 
-    /// Makes it a node in the middle of a tree: the root of nothing. It borrows from the server at this address, such as
-    /// `10.0.0.1:7600`, lends that on to its own clients, and may use it itself. Several addresses are tried in turn;
-    /// all must lead to one server, which may be in the middle of a tree in its turn.
+    /// Makes the node a relay that borrows from the server at `address`, such as `10.0.0.1:7600`.
     ///
-    /// It needs no data directory, and uses none: over a crash, what it lent is covered by its own lease. Nobody below
-    /// it is trusted for longer than it is itself. So when its creditor cannot be reached until its lease runs out,
-    /// guards here and below are lost by then. Give it the same lease as the root.
+    /// A relay is not the root of any resource. It lends the borrowed credit to its own clients and
+    /// can also take locks itself. If you add several addresses, they are tried in turn. They must
+    /// all belong to the same server, which may itself be a relay.
     ///
-    /// It starts also where the creditor does not answer yet: requests wait ([`Node::is_connected`]).
+    /// A relay neither needs nor uses a data directory, because its own lease covers its loans if
+    /// it crashes. The leases of its clients never outlast its own. If the creditor stays
+    /// unreachable until the relay's lease expires, the guards of the relay and of its clients are
+    /// therefore lost by then. Give a relay the same lease duration as the root.
+    ///
+    /// The relay starts even if its creditor is not reachable yet. Requests wait until it connects
+    /// (see [`Node::is_connected`]).
+    ///
+    /// # Examples
     ///
     /// ```
     /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -148,15 +183,18 @@ impl NodeBuilder {
         self
     }
 
-    /// Makes it a member of a cluster, whose members agree by way of etcd on who lends what. Each is the root of a share of
-    /// all resources, and uses them all.
+    /// Makes the node a member of a cluster that is coordinated through etcd. Each member is the
+    /// root of a share of the resources, and can lock any resource.
     ///
-    /// A [data directory](Self::data_dir) is of use, but not needed: with it, a restart after a crash need not wait until the
-    /// others have noticed the silence of the process before. The directory also lets a restarted
-    /// member notice that etcd has lost its data, and wait out the old leases.
+    /// A [data directory](Self::data_dir) is recommended but not required. With one, a member that
+    /// restarts after a crash does not have to wait for the other members to detect that its
+    /// previous process is unresponsive. The directory also lets a restarted member notice that
+    /// etcd has lost its data, and wait out the old leases.
     ///
-    /// It starts also where etcd does not answer yet: requests wait ([`Node::is_connected`]). All members have the same
-    /// [lease](Self::lease), which the first one writes down; one with another does not become a member, and the log says why.
+    /// The node starts even if etcd is not reachable yet, and requests wait until it has joined
+    /// (see [`Node::is_connected`]). All members must use the same [lease](Self::lease) duration,
+    /// which the first member stores in etcd. A node with a different duration does not join, and
+    /// logs the reason.
     #[cfg(feature = "etcd")]
     #[must_use]
     pub fn etcd(mut self, config: EtcdConfig) -> Self {
@@ -164,21 +202,24 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets where other members and clients reach it, such as `10.0.0.1:7600`. By default the address it listens on.
+    /// Sets the address at which other members and clients reach this node, such as
+    /// `10.0.0.1:7600`. The default is the listen address.
     #[must_use]
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.advertise = Some(address.into());
         self
     }
 
-    /// Sets this member's share of the resources beside the other members': 1 to 16, and 1 by default.
+    /// Sets this member's share of the resources relative to the other members, from 1 to 16. The
+    /// default is 1.
     #[must_use]
     pub const fn weight(mut self, weight: u32) -> Self {
         self.weight = Some(weight);
         self
     }
 
-    /// Sets where the epoch is kept. Needed for a node that listens, unless it has a [creditor](Self::creditor).
+    /// Sets the directory in which the node stores its epoch. A standalone server requires one. A
+    /// relay (see [`creditor`](Self::creditor)) does not.
     ///
     /// A relative path is resolved now, so a later change of the working directory has no effect.
     #[must_use]
@@ -187,8 +228,9 @@ impl NodeBuilder {
         self
     }
 
-    /// Keeps objects in the [data directory](Self::data_dir), in the file `objects.db`, and takes part in transactions:
-    /// see [`objects`](crate::objects).
+    /// Makes the node an object server that takes part in transactions. It stores its objects in
+    /// the file `objects.db` in the [data directory](Self::data_dir). See
+    /// [`objects`](crate::objects).
     #[cfg(feature = "objects")]
     #[must_use]
     pub fn objects(mut self) -> Self {
@@ -196,11 +238,12 @@ impl NodeBuilder {
         self
     }
 
-    /// Allows the node to take over the objects that its data directory keeps under the name
-    /// `previous`, which turns `previous:KEY` into `NAME:KEY`.
+    /// Allows the node to take over the objects that its data directory stores under the node name
+    /// `previous`. This renames `previous:KEY` to `NAME:KEY`.
     ///
-    /// Without this, a node does not start on the objects of another name. The call has no effect
-    /// once the objects have been renamed. It implies [`objects`](Self::objects).
+    /// Without this, a node refuses to start if the stored objects belong to a different name. The
+    /// call has no effect once the objects have been renamed. It implies
+    /// [`objects`](Self::objects).
     #[cfg(feature = "objects")]
     #[must_use]
     pub fn renamed_from(mut self, previous: impl Into<String>) -> Self {
@@ -208,7 +251,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Another node that keeps objects, and its address. A member of a cluster knows the other members without.
+    /// Adds the name and address of another object server. Cluster members discover each other
+    /// without this.
     #[cfg(feature = "objects")]
     #[must_use]
     pub fn other_home(mut self, node: impl Into<String>, address: impl Into<String>) -> Self {
@@ -217,8 +261,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Leaves the objects whose keys begin with `prefix` to somebody else, who takes part in their transactions: see
-    /// [`Participant`].
+    /// Delegates the objects whose keys start with `prefix` to an external [`Participant`], which
+    /// takes part in their transactions.
     #[cfg(feature = "objects")]
     #[must_use]
     pub fn participant(mut self, prefix: impl AsRef<[u8]>, participant: impl Participant) -> Self {
@@ -228,37 +272,40 @@ impl NodeBuilder {
         self
     }
 
-    /// The lease length `L`: 1 s to 1 h, 15 s by default.
+    /// Sets the lease duration, from 1 s to 1 h. The default is 15 s.
     #[must_use]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.lease = Some(lease);
         self
     }
 
-    /// The most locks with any state at the server; requests for more are refused. 4,194,304 by default.
+    /// Sets the maximum number of resources for which the server keeps state. Requests for further
+    /// resources are rejected. The default is 4,194,304.
     #[must_use]
     pub const fn resources_max(mut self, count: usize) -> Self {
         self.domain_limits.resources_max = Some(count);
         self
     }
 
-    /// The most resources of one type that exist at the server because one session asked for them; requests for more are
-    /// refused. 1,048,576 by default.
+    /// Sets the maximum number of resources of one type that a single session may cause to exist on
+    /// the server. Requests for further resources are rejected. The default is 1,048,576.
     #[must_use]
     pub const fn session_resources_max(mut self, count: usize) -> Self {
         self.domain_limits.session_resources_max = Some(count);
         self
     }
 
-    /// The most requests of all its sessions together that wait at the server; more are refused. 4,194,304 by default. Of
-    /// one session 262,144 at most may wait.
+    /// Sets the maximum number of requests that may wait on the server, across all sessions.
+    /// Further requests are rejected. The default is 4,194,304. A single session may have at most
+    /// 262,144 waiting requests.
     #[must_use]
     pub const fn wants_max(mut self, count: u64) -> Self {
         self.limits.wants_max = Some(count);
         self
     }
 
-    /// The most bytes of a value: at most 65,536, and 1,024 by default. The same at all nodes and clients.
+    /// Sets the maximum size of a lock value in bytes. The default is 1,024, and the upper limit is
+    /// 65,536. Use the same limit on all nodes and clients.
     #[must_use]
     pub const fn value_bytes_max(mut self, bytes: usize) -> Self {
         self.domain_limits.value_bytes_max = Some(bytes);
@@ -271,7 +318,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets how many messages may wait for a peer's acknowledgement: 262,144 by default. For tests.
+    /// Sets how many messages may await a peer's acknowledgment. The default is 1,048,576. For
+    /// tests only.
     #[doc(hidden)]
     #[must_use]
     pub const fn window_items(mut self, count: usize) -> Self {
@@ -279,14 +327,15 @@ impl NodeBuilder {
         self
     }
 
-    /// Nobody uses locks by this node itself: where it dies as a member of a cluster, others do not wait for it.
+    /// Declares that this process takes no locks, so other cluster members do not have to wait for
+    /// it after a crash.
     #[cfg(feature = "etcd")]
     pub(crate) const fn only_lends(mut self) -> Self {
         self.only_lends = true;
         self
     }
 
-    /// Sets how long a new connection has to say hello: 5 s by default. For tests.
+    /// Sets how long a new connection has to send its hello. The default is 5 s. For tests only.
     #[doc(hidden)]
     #[must_use]
     pub const fn hello_patience(mut self, patience: Duration) -> Self {
@@ -294,10 +343,11 @@ impl NodeBuilder {
         self
     }
 
-    /// One more resource type, beside those that this project brings.
+    /// Registers a resource type in addition to the built-in ones.
     ///
     /// # Panics
-    /// If a registered type has the same number.
+    ///
+    /// Panics if a type with the same ID is already registered.
     #[must_use]
     pub fn register<T: ResourceType>(mut self, resource_type: T) -> Self {
         self.types.register(resource_type);
@@ -309,29 +359,32 @@ impl NodeBuilder {
         self
     }
 
-    /// Starts no threads: the node lives in the runtime of `tokio` in which it is started.
+    /// Runs the node on the tokio runtime in which it is started, instead of on background threads.
     ///
-    /// Then that runtime has to turn, or renewals are not answered and clients lose their locks: what works for long belongs
-    /// into `spawn_blocking`. When it ends, the node does too, without a goodbye: requests fail with
-    /// [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown), and guards of this process are lost.
+    /// That runtime must not be blocked, or lease renewals go unanswered and clients lose their
+    /// locks. Move long-running work to `spawn_blocking`. When the runtime shuts down, the node
+    /// stops without notifying its clients. Requests then fail with
+    /// [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown), and this process's guards are lost.
     #[must_use]
     pub const fn without_thread(mut self) -> Self {
         self.threads = Threads::Present;
         self
     }
 
-    /// A node of this process alone, as [`Node::standalone`]: no network, no files, no lease. What says how to listen is not
-    /// used.
+    /// Creates a node for use within this process only, like [`Node::standalone`]. It uses no
+    /// network, files or leases, and ignores the listener settings.
     #[must_use]
     pub fn standalone(self) -> Node {
         let name = self.name.unwrap_or_else(host_name);
         Node::alone(&self.types, &name, self.threads)
     }
 
-    /// Starts.
+    /// Starts the node.
     ///
     /// # Errors
-    /// Where an address, the directory, the name or the lease cannot be used, or there are no threads for it.
+    ///
+    /// Fails if an address, the data directory, the name or the lease duration is unusable, or if
+    /// the background threads cannot be started.
     pub async fn start(mut self) -> Result<Node, StartError> {
         self.transport
             .fix_socket_paths(self.creditors.iter().chain(&self.listen));
@@ -341,11 +394,12 @@ impl NodeBuilder {
                 .fix_socket_paths(objects.homes.iter().map(|(_, address)| address));
         }
         let executor = Executor::for_server(self.threads).map_err(StartError::NoThread)?;
-        // There, since its sockets are to wait for what comes there.
+        // Start on the executor, so that the sockets are registered with its runtime.
         executor.run(self.start_on(executor.clone())).await?
     }
 
-    /// Refuses what cannot start, as far as that is known without the system. Returns the terms of its leases.
+    /// Validates the settings without binding sockets or opening files, and returns the lease
+    /// terms.
     pub(crate) fn check(&self) -> Result<LeaseTerms, StartError> {
         if let Some(name) = &self.name {
             BadName::check(name.as_bytes())?;
@@ -365,7 +419,7 @@ impl NodeBuilder {
         })
     }
 
-    /// Returns whether the node is one of several servers.
+    /// Returns `true` if the node is configured as a cluster member.
     const fn is_member(&self) -> bool {
         #[cfg(feature = "etcd")]
         return self.etcd.is_some();

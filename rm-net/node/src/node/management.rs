@@ -1,4 +1,4 @@
-//! The operators' side of a node: what people ask it, and what they order it to do.
+//! The operator API of a node: status queries and commands.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use super::Node;
 use crate::error::InspectError;
 
 impl Node {
-    /// The status of the node, as it tells it of itself. Of a node that does not listen, or is not registered at its cluster's
-    /// coordinator, little more than its name and counters.
+    /// Returns the node's status. If the node is not listening, or is not registered with its
+    /// cluster coordinator, the status contains little more than its name and counters.
     #[must_use]
     pub fn status(&self) -> StatusView {
         if self.is_inherited() {
@@ -36,12 +36,15 @@ impl Node {
         }
     }
 
-    /// Answers a question as it would a client's: of a resource that others borrow from here, they are asked who holds
-    /// it, and whoever does not answer within 400 ms is called silent. A list has what this node is the root of, or
-    /// borrows.
+    /// Answers a query in the same way as a query from a client.
     ///
-    /// Sums and lists go over all resources: with millions of them that takes part of a second, so do not ask on a thread
-    /// of a runtime that others need. Cancel safe.
+    /// For a resource with outstanding loans, the node asks the debtors for their holders. A debtor
+    /// that does not respond within 400 ms is reported as unresponsive. A listing contains the
+    /// resources that this node is the root of or has borrowed.
+    ///
+    /// Totals and listings visit every resource. With millions of resources this takes a noticeable
+    /// fraction of a second, so avoid running them on a runtime thread that other tasks need. This
+    /// method is cancel safe.
     pub async fn inspect(&self, query: Query) -> Answer {
         let answered = self.context.executor.process().confine(self.answer(query));
         answered.await.unwrap_or(Answer::Unknown)
@@ -70,10 +73,12 @@ impl Node {
         }
     }
 
-    /// Asks another member of its cluster something. Read-only. Cancel safe.
+    /// Sends a read-only query to another cluster member. Cancel safe.
     ///
     /// # Errors
-    /// Where there is no session with it, no answer in time, or a rule there forbids it.
+    ///
+    /// Fails if there is no session with the member, the query times out, or the member's access
+    /// rules forbid it.
     pub(crate) async fn ask_member(
         &self,
         member: RootId,
@@ -87,7 +92,7 @@ impl Node {
         Err(InspectError::Unavailable)
     }
 
-    /// Answers for a node that does not lend.
+    /// Answers a query for a node that has no server.
     fn answer_alone(&self, query: &Query) -> Answer {
         match query {
             Query::Status => Answer::Status(self.status()),
@@ -97,7 +102,7 @@ impl Node {
         }
     }
 
-    /// The status of a node that does not lend.
+    /// Returns the status of a node that has no server.
     fn outline(&self) -> StatusView {
         StatusView {
             name: self.context.name.clone(),
@@ -106,16 +111,18 @@ impl Node {
         }
     }
 
-    /// Waits until an operator orders this node to hand over what it has and go (`rmctl drain`), and says how long its
-    /// holders are to be waited for. Of several orders the first stands. Nothing happens by itself: whoever runs the
-    /// node [winds it up](Self::wind_up) and [stops](Self::stop) it.
+    /// Waits until an operator requests a drain of this node (`rmctl drain`), and returns how long
+    /// to wait for its holders. Only the first request counts.
     ///
-    /// Cancel safe: an order is not lost.
+    /// The node does not act on the request itself. The application must call
+    /// [`wind_up`](Self::wind_up) and [`stop`](Self::stop).
+    ///
+    /// This method is cancel safe: a drain request is never lost.
     pub async fn drain_ordered(&self) -> Duration {
         let ordered = self.context.operators.drain_ordered();
         match self.context.executor.process().confine(ordered).await {
             Some(within) => within,
-            // Operators only reach the parent of a forked child.
+            // In a forked child, drain commands reach only the parent.
             None => std::future::pending().await,
         }
     }

@@ -1,17 +1,19 @@
-//! A member of a cluster: a lender that the view makes the root of its share, and a borrower that uses the resources of
-//! all.
+//! A cluster member, which has two parts. The lender is the root of the resources that the view
+//! assigns to it. The borrower takes locks on resources of any member.
 //!
 //! ```text
 //! coordinator ── state ──> Member ──> Registration: the lender's domain and server
-//!                            │            ↑ accepts sessions, is told of reports
-//!                            └──> ClusterSessions: the borrower's sessions, the own lender's included
+//!                            │            ↑ accepts sessions, receives reports
+//!                            └──> ClusterSessions: the borrower's sessions, also with the local lender
 //! ```
 //!
-//! The two parts fail apart. When the lender is evicted its books are gone: its registration ends, and the coordinator
-//! registers the node anew. The borrower keeps what it has, and claims it from the next roots.
+//! The two parts fail independently. If the lender is evicted, its ledgers are discarded, its
+//! registration ends, and the coordinator registers the node again. The borrower keeps its credit
+//! and claims it from the new roots.
 //!
-//! **Invariants.** A lender has one registration, and adopts only views that have it. At and past the end of its membership
-//! it answers no renewal and lends nothing, whatever its tasks do: each use asks the clock.
+//! **Invariants.** A lender has exactly one registration, and adopts only views that contain it.
+//! Once its membership has expired, it answers no renewals and lends nothing. This does not depend
+//! on task scheduling, because every use checks the clock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -43,12 +45,12 @@ mod recorder;
 
 const LOG_TARGET: &str = "rm_net::member";
 
-/// What is not told is looked at this often.
+/// Polling interval for conditions that trigger no notification.
 const LOOK: Duration = Duration::from_millis(500);
-/// Another member answers a question within so long.
+/// How long to wait for another member to answer a query.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// The settings of a lender, for each of its registrations.
+/// The settings used to create the lender for each registration.
 #[derive(Debug)]
 pub(crate) struct LenderPlan {
     pub(crate) name: String,
@@ -58,22 +60,23 @@ pub(crate) struct LenderPlan {
     pub(crate) domain_limits: DomainLimits,
     pub(crate) try_limit: Duration,
     pub(crate) limits: ServerLimits,
-    /// What coordinates the cluster, for people.
+    /// Human-readable description of the cluster coordinator.
     pub(crate) coordinator: String,
     /// The data directory, if the member has one.
     pub(crate) dir: Option<Arc<MemberDir>>,
 }
 
-/// One registration of the lender, and the domain and server that end with it.
+/// One registration of the lender, with the domain and server that last as long as the
+/// registration.
 #[derive(Clone, Debug)]
 pub(crate) struct RegisteredLender {
     me: RootId,
-    /// Nobody else keeps it alive.
+    /// The only handle that keeps the domain alive.
     pub(crate) domain: Domain,
     pub(crate) server: Arc<Server>,
 }
 
-/// A node as a member of a cluster.
+/// The state of a node that is a cluster member.
 #[derive(Debug)]
 pub(crate) struct ClusterMember {
     plan: LenderPlan,
@@ -104,13 +107,13 @@ impl ClusterMember {
         })
     }
 
-    /// The lender, while it is registered.
+    /// Returns the lender if it is currently registered.
     pub(crate) fn registration(&self) -> Option<RegisteredLender> {
         let registration = self.registration.lock();
         registration.unpoisoned().clone()
     }
 
-    /// Returns who accepts sessions at present, or why nobody does.
+    /// Returns the server that currently accepts sessions, or the reason why there is none.
     pub(crate) fn server(&self) -> Result<Arc<Server>, NoServer> {
         let no_server = || {
             let context = Arc::clone(self.cluster.context());
@@ -122,7 +125,7 @@ impl ClusterMember {
             .ok_or_else(no_server)
     }
 
-    /// Asks another member something, over the session in which this one borrows from it. Cancel safe.
+    /// Sends a query to another member over the borrower's session with it. Cancel safe.
     pub(crate) async fn ask(&self, member: RootId, query: Query) -> Result<Answer, InspectError> {
         let context = self.cluster.context();
         let peer = self
@@ -136,7 +139,7 @@ impl ClusterMember {
             .await
     }
 
-    /// Follows the coordinator until the borrower is told to stop.
+    /// Tracks the coordinator's state until the borrower is asked to stop.
     pub(crate) async fn run(self: Arc<Self>) {
         let recorded = async {
             if let Some(dir) = self.plan.dir.clone() {
@@ -164,7 +167,7 @@ impl ClusterMember {
         loop {
             tokio::select! {
                 changed = states.changed() => if changed.is_err() { break },
-                // Another member may know of a view before the coordinator tells this one.
+                // A new view may arrive from another member before it arrives from the coordinator.
                 changed = heard.changed() => if changed.is_err() { break },
                 _ = recording.changed() => {}
                 () = tokio::time::sleep(LOOK) => {}
@@ -185,7 +188,7 @@ impl ClusterMember {
         self.end_registration();
     }
 
-    /// Does what a state of the coordinator says.
+    /// Applies a state received from the coordinator.
     fn follow(&self, state: &State) {
         let present = self.registration();
         if present.as_ref().map(|registration| registration.me.reg) != state.reg {
@@ -207,21 +210,24 @@ impl ClusterMember {
         registration
             .server
             .on_good_until(state.good_until.unwrap_or(Time::ZERO));
-        // The next may have come before anybody looked.
+        // Process the founding view too, because a later view may have replaced it before this task
+        // ran.
         for view in state.founding.iter().chain(&state.view) {
             let was_member = registration.server.view().is_some();
             if !was_member && !view.has(registration.me) {
                 registration.server.observe(view);
             } else if registration.server.adopt(view) == Adopted::Evicted {
-                tracing::warn!(target: LOG_TARGET, %view, "evicted: this node's books are gone, and it registers anew");
+                tracing::warn!(target: LOG_TARGET, %view, "evicted: this node discards its ledgers and registers again");
                 self.end_registration();
             }
-            // After the lender: whoever is told of a view by its root finds that it has adopted it.
+            // Update the borrower after the lender, so that a debtor that learns of a view from its
+            // root finds that the root has adopted it.
             self.cluster.on_view(Arc::clone(view));
         }
     }
 
-    /// Does what nobody tells: renews numbers that run out, and reports a former process of which this one knows that it is dead.
+    /// Performs periodic checks. Requests a new epoch if a counter is running out, and reports a
+    /// previous process incarnation that is known to be dead.
     async fn maintain(&self, state: &State) {
         let needs_epoch = |registration: RegisteredLender| {
             registration.domain.needs_epoch() || registration.server.needs_epoch()
@@ -267,7 +273,7 @@ impl ClusterMember {
             coordinator: plan.coordinator.clone(),
         };
         let server = Server::new(Arc::clone(&context), config, place, plan.limits);
-        // Not before the coordinator says so.
+        // The membership is not valid until the coordinator confirms it.
         server.on_good_until(Time::ZERO);
         context.executor.spawn(Arc::clone(&server).run_lender());
         let maintained = Arc::clone(&server);
@@ -290,8 +296,8 @@ impl ClusterMember {
         }
     }
 
-    /// Hands over what this node is the root of, and leaves, within that time. Returns whether all of it was taken over
-    /// and every view is without it.
+    /// Hands over this node's resources and leaves the cluster, waiting at most `within`. Returns
+    /// `true` if all resources were taken over and the node was removed from the view.
     pub(crate) async fn leave(&self, within: Duration) -> bool {
         let left = async {
             self.recall_if_last(within).await;
@@ -305,13 +311,15 @@ impl ClusterMember {
         tokio::time::timeout(within, left).await.unwrap_or(false)
     }
 
-    /// Gives up its membership at once: the others need not find out by its silence.
+    /// Gives up the membership immediately, so that the other members do not have to wait for a
+    /// timeout.
     pub(crate) async fn resign(&self, within: Duration) {
         self.retire_if_last();
         let _ = tokio::time::timeout(within, self.coordinator.leave()).await;
     }
 
-    /// Returns whether this member is the root of nothing any more, and others have taken over what it was.
+    /// Returns `true` if this member is no longer the root of any resource and the other members
+    /// have taken over its share.
     fn is_relieved(&self) -> bool {
         let is_leaving = |view: &Arc<View>, me: RootId| {
             let member = view.member(me);
@@ -327,7 +335,7 @@ impl ClusterMember {
     }
 }
 
-/// The newer of two views.
+/// Returns the newer of two views.
 fn newer(one: Option<Arc<View>>, other: Option<Arc<View>>) -> Option<Arc<View>> {
     let epoch = |view: &Arc<View>| view.epoch();
     one.into_iter().chain(other).max_by_key(epoch)

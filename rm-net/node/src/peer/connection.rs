@@ -1,7 +1,8 @@
-//! One connection of a session. A session has one after the other; it has them one at a time.
+//! A single connection of a session. A session uses one connection at a time.
 //!
-//! A connection has a number, and the session knows that of the present one. What an earlier one still wants to write
-//! finds that it has nothing to say any more: so no packet is taken out of the session for a stream that nobody reads.
+//! Connections are numbered, and the session stores the number of the current one. The writer of an
+//! earlier connection sees the mismatch and sends nothing, so no packet is dequeued for an
+//! abandoned stream.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Mutex};
@@ -18,32 +19,33 @@ use crate::peer::connection_limiter::ConnectionPermit;
 use crate::peer::self_connections::{MadeConnection, SelfConnections};
 use crate::transport::Stream;
 
-/// Whoever is turned away is given so long to hear why.
+/// How long a rejected peer is given to read the reason.
 const FAREWELL: Duration = Duration::from_millis(300);
 
-/// A connection that no session uses yet, and what was read from it.
+/// A connection that is not attached to a session yet, with the data already read from it.
 pub(crate) struct PendingConnection {
     pub(crate) stream: Stream,
-    /// Who is at the other end, as far as that was proved. Of a server: nobody in particular, though its certificate
-    /// was checked.
+    /// The authenticated identity of the other end. A server is anonymous here, although its
+    /// certificate was verified.
     pub(crate) identity: Identity,
     pub(crate) codec: PacketCodec,
-    /// Read, and not decoded.
+    /// Bytes that were read but not decoded yet.
     pub(crate) input: BytesMut,
-    /// What the other side began with; `None` where this side called.
+    /// The peer's hello, or `None` for an outgoing connection.
     pub(crate) hello: Option<Hello>,
-    /// Its place among the connections of a server.
+    /// The permit from the server's connection limiter.
     pub(crate) room: Option<ConnectionPermit>,
-    /// That this side called, where it did.
+    /// The record of an outgoing connection, used to recognize connections to this node itself.
     pub(crate) call: Option<MadeConnection>,
 }
 
 impl PendingConnection {
-    /// A connection that this side made.
+    /// Wraps an outgoing connection.
     pub(crate) fn dialled(made: &Arc<SelfConnections>, stream: Stream) -> Self {
         let call = made.note(&stream);
         let mut codec = PacketCodec::new();
-        // A view, which may be the first that is heard, is longer than what strangers may say.
+        // Raise the frame limit now, because the first packet may be a view, which exceeds the
+        // limit for untrusted peers.
         codec.on_session();
         Self {
             stream,
@@ -56,15 +58,15 @@ impl PendingConnection {
         }
     }
 
-    /// Says why there is no session, and closes. Its place is free when that is done.
+    /// Sends the rejection `packet` and closes the connection, then releases its permit.
     pub(crate) async fn turn_away(self, packet: Packet) {
         say_and_close(self.stream, packet).await;
         drop(self.room);
     }
 }
 
-/// A last packet. Then whatever comes is read and thrown away for a moment: a connection that is closed with
-/// something unread is reset, and the other side might not get to see why.
+/// Sends a final packet, then briefly reads and discards input. Closing a connection with unread
+/// data resets it, which could prevent the peer from seeing the packet.
 pub(crate) async fn say_and_close(stream: Stream, packet: Packet) {
     let mut bytes = BytesMut::new();
     if PacketCodec::new().encode(&packet, &mut bytes).is_ok() {
@@ -80,25 +82,26 @@ pub(crate) async fn say_and_close(stream: Stream, packet: Packet) {
     }
 }
 
-/// The bytes that wait for the socket to take them.
+/// Encoded bytes waiting to be written to the socket.
 pub(crate) struct WriteBuffer {
     pub(crate) codec: PacketCodec,
     pub(crate) bytes: BytesMut,
-    /// The epoch of the view that the other side was told over this connection.
+    /// The epoch of the last view sent over this connection.
     pub(crate) told: u32,
 }
 
-/// The connection that a session uses, or used.
+/// A current or former connection of a session.
 pub(crate) struct Connection {
-    /// Before the stream: when its address is another's, it is forgotten.
+    /// Declared before `stream`, so that the record is dropped before the socket's address can be
+    /// reused.
     _call: Option<MadeConnection>,
-    /// Which of the session's, from 1.
+    /// The connection's number within its session, starting at 1.
     pub(crate) number: u64,
     pub(crate) stream: Stream,
     pub(crate) output: Mutex<WriteBuffer>,
-    /// There is something to write.
+    /// Notified when there is data to write.
     pub(crate) work: Notify,
-    /// Kept as long as the stream is open.
+    /// The connection permit, held as long as the stream is open.
     _room: Option<ConnectionPermit>,
 }
 
@@ -124,7 +127,7 @@ impl Connection {
         }
     }
 
-    /// Nothing more is read or written.
+    /// Shuts down reading and writing.
     pub(crate) fn close(&self) {
         self.stream.close();
     }

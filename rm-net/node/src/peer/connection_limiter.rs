@@ -1,21 +1,22 @@
-//! The limit on the connections of a server: each has a permit.
+//! Limits the number of connections to a server. Each connection holds a permit.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A limit on connections, with one number for callers and one for sessions.
+/// A connection limiter with separate limits for callers that have no session yet and for
+/// established sessions.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimiter {
     of_callers: Arc<Semaphore>,
     of_sessions: Arc<Semaphore>,
 }
 
-/// The permit of one connection. It is free when this is dropped.
+/// The permit for one connection, released on drop.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     of_sessions: Arc<Semaphore>,
-    /// That of a caller; once the connection has a session, that of one.
+    /// Initially a caller permit. Exchanged for a session permit once the connection has a session.
     permit: OwnedSemaphorePermit,
 }
 
@@ -28,18 +29,19 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Waits for the permit of a caller. Cancel safe.
+    /// Waits for a caller permit. Cancel safe.
     pub(crate) async fn permit(&self) -> ConnectionPermit {
         let permit = Arc::clone(&self.of_callers).acquire_owned().await;
         ConnectionPermit {
             of_sessions: Arc::clone(&self.of_sessions),
-            permit: permit.expect("it is never closed"),
+            permit: permit.expect("the semaphore is never closed"),
         }
     }
 }
 
 impl ConnectionPermit {
-    /// The connection has a session. Where no permit of those is free, since many are closing, it keeps that of a caller.
+    /// Exchanges the caller permit for a session permit. Keeps the caller permit if no session
+    /// permit is free, which happens while many connections are closing.
     pub(crate) fn for_session(mut self) -> Self {
         if let Ok(permit) = Arc::clone(&self.of_sessions).try_acquire_owned() {
             self.permit = permit;
@@ -55,12 +57,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_with_a_session_frees_the_permit_of_a_caller_while_sessions_have_any() {
+    async fn session_frees_caller_permit_while_session_permits_remain() {
         let limiter = ConnectionLimiter::new(1, 1);
         let first = limiter.permit().await.for_session();
         let second = limiter.permit().await.for_session();
         let full = tokio::time::timeout(Duration::ZERO, limiter.permit()).await;
-        assert!(full.is_err(), "the second found no permit of a session");
+        assert!(
+            full.is_err(),
+            "the second connection keeps its caller permit"
+        );
         drop(first);
         drop(second);
         limiter.permit().await;

@@ -1,6 +1,8 @@
-//! The standing of a node: its epoch, view, membership and highest stamp.
+//! The state that a node shares with its sessions: its epoch, view, membership and highest
+//! timestamp.
 //!
-//! It is all that a session needs of its node. So the node knows its sessions, and a session does not know the node.
+//! Sessions need nothing else from their node, so the node refers to its sessions but not the other
+//! way around.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
@@ -16,19 +18,21 @@ use tokio::sync::watch;
 
 use crate::sys::clock::{look_at_clock, recent_stamp};
 
-/// The standing of one node, which all its sessions share.
+/// The state of a node, shared by all of its sessions.
 pub(crate) struct NodeStanding {
     pub(crate) domain: OnceLock<WeakDomain>,
-    /// The epoch in the head of each packet to a creditor.
+    /// The epoch sent in the header of each packet to a creditor.
     epoch: AtomicU32,
-    /// The newest view that has been adopted, where this node goes by views.
+    /// The epoch of the newest adopted view, or `None` if this node does not use views.
     adopted: watch::Sender<Option<u32>>,
-    /// The view that debtors are told.
+    /// The view that is sent to debtors.
     view: RwLock<Option<Arc<View>>>,
-    /// For how many sessions with this node's own creditors no renewal is answered: each from its end until the next
-    /// one, though what was borrowed over it may still be good.
+    /// Number of this node's creditor sessions that are currently suspending renewals for its
+    /// debtors. A session counts from its end until it is replaced, even though the credit borrowed
+    /// over it may still be valid.
     pub(crate) withheld: AtomicUsize,
-    /// As a member: until when its membership is known to be good, in nanoseconds.
+    /// For a cluster member, the time in nanoseconds until which its membership is known to be
+    /// valid.
     good_until: AtomicU64,
 }
 
@@ -46,12 +50,12 @@ impl Default for NodeStanding {
 }
 
 impl NodeStanding {
-    /// The domain, while anybody uses it.
+    /// Returns the domain, or `None` if it is no longer in use.
     pub(crate) fn domain(&self) -> Option<Domain> {
         self.domain.get()?.upgrade()
     }
 
-    /// The epoch that goes into each packet.
+    /// Returns the epoch to send in each packet.
     pub(crate) fn epoch(&self) -> u32 {
         self.epoch.load(Ordering::Acquire)
     }
@@ -60,38 +64,40 @@ impl NodeStanding {
         self.epoch.fetch_max(epoch, Ordering::AcqRel);
     }
 
-    /// Packets of an epoch wait until its view has been adopted: from now on, that of `epoch`.
+    /// Records that the view of `epoch` has been adopted. Packets from later epochs wait until
+    /// their view is adopted.
     pub(crate) fn set_adopted(&self, epoch: u32) {
         self.adopted.send_replace(Some(epoch));
     }
 
-    /// Returns whether a packet of that epoch has to wait.
+    /// Returns `true` if a packet from `epoch` must wait for its view to be adopted.
     pub(crate) fn has_to_adopt(&self, epoch: u32) -> bool {
         self.adopted.borrow().is_some_and(|adopted| adopted < epoch)
     }
 
-    /// Waits until a packet of that epoch need not wait any more. Cancel safe.
+    /// Waits until packets from `epoch` can be processed. Cancel safe.
     pub(crate) async fn adopted(&self, epoch: u32) {
         let mut adopted = self.adopted.subscribe();
-        // The sender is ours: it does not go away.
+        // This cannot fail, because `self` owns the sender.
         let _ = adopted
             .wait_for(|adopted| adopted.is_none_or(|adopted| adopted >= epoch))
             .await;
     }
 
-    /// From now on every debtor is told this view before any packet of its epoch.
+    /// Sets the view that is sent to every debtor before any packet of its epoch.
     pub(crate) fn set_view(&self, view: &Arc<View>) {
         let mut place = self.view.write().unpoisoned();
         *place = Some(Arc::clone(view));
     }
 
-    /// The view that debtors are told, if it is newer than that of `epoch`.
+    /// Returns the view to send to debtors if it is newer than `epoch`.
     pub(crate) fn view_after(&self, epoch: u32) -> Option<Arc<View>> {
         let view = self.view.read().unpoisoned();
         view.as_ref().filter(|view| view.epoch() > epoch).cloned()
     }
 
-    /// Takes in the head of a packet: another's stamp moves ours, unless it is absurd.
+    /// Advances the local timestamp to the one in a packet header, unless that one is implausibly
+    /// far ahead.
     pub(crate) fn observe(&self, stamp: Stamp) {
         let Some(domain) = self.domain() else {
             return;
@@ -102,7 +108,8 @@ impl NodeStanding {
         }
     }
 
-    /// The membership, which says what debtors' renewals may be answered with at this moment.
+    /// Returns the current membership state, which determines how debtors' renewals may be
+    /// answered.
     pub(crate) fn membership(&self) -> Membership {
         // Acquire pairs with the release in `RenewalHold::withhold`.
         if self.withheld.load(Ordering::Acquire) > 0 {
@@ -115,17 +122,17 @@ impl NodeStanding {
         match self.domain().map(|domain| domain.trusted_for()) {
             Some(None) => Membership::Good,
             Some(Some(span)) => Membership::Within(span),
-            // Nobody uses it any more, so it stops.
+            // The domain is no longer used, so the node is stopping.
             None => Membership::Suspended,
         }
     }
 
-    /// From then on no renewal is answered.
+    /// Sets the time from which renewals are no longer answered.
     pub(crate) fn set_good_until(&self, until: Time) {
         self.good_until.store(until.as_nanos(), Ordering::Release);
     }
 
-    /// The highest stamp, that goes into each packet.
+    /// Returns the highest timestamp seen, which is sent in each packet.
     pub(crate) fn highest_stamp(&self) -> Stamp {
         self.domain()
             .map_or(Stamp(0), |domain| domain.stamps().highest())

@@ -1,4 +1,4 @@
-//! The connections that a node made to itself, by which it knows itself among its callers.
+//! Recognizes connections that a node makes to itself.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,19 +8,20 @@ use rm_process::Unpoisoned as _;
 
 use crate::transport::Stream;
 
-/// Both ends of the connections that this node made, here and there.
+/// The local and remote addresses of this node's outgoing connections.
 ///
-/// Where it called itself, a connection that it accepted has the same ends. Nobody else's has, and nothing of it is told
-/// anybody: unlike the ticket, which each creditor knows.
+/// If the node connects to itself, the accepted connection has the same pair of addresses. No other
+/// process's connection can have that pair. The ticket would not work for this purpose, because
+/// every creditor knows it.
 #[derive(Debug, Default)]
 pub(crate) struct SelfConnections {
     made: Mutex<BTreeSet<Ends>>,
 }
 
-/// The addresses of a connection: this end's, and the other's.
+/// The local and remote address of a connection.
 type Ends = (SocketAddr, SocketAddr);
 
-/// A connection that this node made, for as long as it is open.
+/// A guard that keeps an outgoing connection recorded while it is open.
 #[derive(Debug)]
 pub(crate) struct MadeConnection {
     all: Arc<SelfConnections>,
@@ -34,7 +35,7 @@ impl Drop for MadeConnection {
 }
 
 impl SelfConnections {
-    /// Notes a connection that this node made, perhaps to itself, for as long as what is returned lives.
+    /// Records an outgoing connection until the returned guard is dropped.
     pub(crate) fn note(self: &Arc<Self>, stream: &Stream) -> Option<MadeConnection> {
         let ends = stream.ends()?;
         self.made().insert(ends);
@@ -42,7 +43,7 @@ impl SelfConnections {
         Some(MadeConnection { all, ends })
     }
 
-    /// Returns whether it was this node itself that made a connection which it accepted.
+    /// Returns `true` if the accepted connection originates from this node.
     pub(crate) fn has(&self, accepted: &Stream) -> bool {
         let ends = accepted.ends();
         ends.is_some_and(|(here, there)| self.made().contains(&(there, here)))
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_what_a_node_called_itself_is_its_own_and_only_while_it_is_open() {
+    async fn only_open_connections_from_this_node_count_as_its_own() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.expect("listens");
         let address = listener.local_addr().expect("it listens");
@@ -76,7 +77,10 @@ mod tests {
         let made = connections.note(&ours);
         assert!(connections.has(&own));
         assert!(!connections.has(&other), "another connection");
-        assert!(!connections.has(&ours), "it was made, not accepted");
+        assert!(
+            !connections.has(&ours),
+            "this end is outgoing, not accepted"
+        );
         drop(made);
         assert!(!connections.has(&own));
     }

@@ -1,8 +1,10 @@
-//! The task that runs a session: it reads, ticks and hands over what comes, over one connection after the other.
+//! The task that runs a session across its successive connections. It reads packets, fires timers
+//! and delivers the results.
 //!
-//! **Connections.** Whoever accepts or makes one hands it over ([`Peer::offer`]); one waits at a time.
-//! The task takes it between two inputs, and lets go of the one before. So all that came over that one has been
-//! handed over by then, and what lies unread in it comes again: it was not acknowledged.
+//! **Connections.** The code that accepts or dials a connection hands it over with [`Peer::offer`],
+//! and at most one connection is pending. The task switches to it between two inputs and drops the
+//! previous connection. Everything read from the previous connection has been delivered by then.
+//! Unread data was not acknowledged, so the peer resends it.
 
 use std::io;
 use std::pin::pin;
@@ -25,54 +27,57 @@ use crate::sys::executor::AbortOnDrop;
 
 const LOG_TARGET: &str = "rm_net::peer::session_task";
 
-/// So much is read at once.
+/// Maximum number of bytes per read.
 const READ_BYTES: usize = 64 << 10;
 
-/// A debtor is given so long to take a goodbye, and then to hear it.
+/// How long to wait for a `Bye` to be written to a debtor, and then again for the debtor to receive
+/// it.
 const GOODBYE: Duration = Duration::from_millis(500);
-/// A creditor is given so long to hear a goodbye.
+/// How long to wait for a creditor to receive a `Bye`.
 const PARTING: Duration = Duration::from_secs(1);
-/// The same where something goes before the goodbye: from one sign of work on it to the next. After that it may be lost.
+/// If other messages precede the `Bye`, how long to wait between signs of progress from the
+/// creditor. After that, the messages may be lost.
 const PARTING_STEP: Duration = Duration::from_secs(15);
-/// All of a goodbye to a creditor takes no longer than this.
+/// Maximum total duration of a disconnect from a creditor.
 pub(crate) const PARTING_MAX: Duration = Duration::from_secs(60);
 
-/// Longest wait for a timer while messages are under way: then other tasks write to the peer as well, and what they write may
-/// change when something is due.
+/// Maximum sleep while messages are in flight. Other tasks then also write to the peer, and their
+/// writes may move the next deadline.
 const NAP: Duration = Duration::from_millis(250);
 
-/// After so many reads in a row timers and other tasks have their turn, however much a peer sends.
+/// Number of consecutive reads after which the task yields to timers and other tasks, no matter how
+/// much the peer sends.
 const READS_IN_A_ROW: u32 = 16;
 
-/// A connection as the session's task reads it.
+/// The read state of a connection, owned by the session's task.
 pub(crate) struct Reading {
     connection: Arc<Connection>,
     codec: PacketCodec,
     input: BytesMut,
-    /// It belongs to a view that is still to be adopted. Nothing more is read meanwhile.
+    /// A packet from a view that has not been adopted yet. Reading pauses until it is.
     held: Option<Box<Packet>>,
 }
 
-/// The end of one connection of a session.
+/// The reason why a session stopped using a connection.
 enum Close {
-    /// The session has no use for the connection any more, or the connection broke.
+    /// The session no longer needs the connection, or the connection broke.
     Over,
-    /// The other side broke the rules.
+    /// The peer violated the protocol.
     Offence(String),
-    /// The session goes on over a later one.
+    /// The session continues over a newer connection.
     Replaced(Reading),
 }
 
 impl Peer {
-    /// Hands over another connection for the session. One that was handed over before and not taken yet is closed. Where
-    /// the session is over, the other side is told.
+    /// Offers a new connection to the session, closing any earlier offer that is still pending. If
+    /// the session has ended, the peer is notified instead.
     pub(crate) fn offer(&self, pending: PendingConnection) {
         let mut next = self.next.lock().unpoisoned();
         let former = match &mut *next {
             NextConnection::Open(place) => place.replace(Box::new(pending)),
             NextConnection::Closed => {
                 drop(next);
-                return turn_away(&self.standing, pending, "it is over");
+                return turn_away(&self.standing, pending, "the session has ended");
             }
         };
         drop(next);
@@ -88,14 +93,14 @@ impl Peer {
         }
     }
 
-    /// Gives the connection up, where nothing is heard over it: the session's task finds it broken.
+    /// Closes an unresponsive connection. The session's task then treats it as broken.
     pub(crate) fn hang_up(&self) {
         if let Some(connection) = self.connection() {
             connection.close();
         }
     }
 
-    /// Reads, ticks and hands over what comes, over one connection after the other, until the session is over.
+    /// Runs the session across successive connections until it ends.
     pub(crate) async fn run(self: &Arc<Self>, first: PendingConnection, handler: &mut dyn Handler) {
         self.state().connection += 1;
         let mut next = Some(self.install(first));
@@ -109,15 +114,15 @@ impl Peer {
         let late = std::mem::replace(&mut *next, NextConnection::Closed);
         drop(next);
         if let NextConnection::Open(Some(pending)) = late {
-            turn_away(&self.standing, *pending, "it is over");
+            turn_away(&self.standing, *pending, "the session has ended");
         }
     }
 
-    /// The session uses this connection from now on. Its number is the session's.
+    /// Makes `pending` the session's connection, using the session's current connection number.
     fn install(&self, pending: PendingConnection) -> Reading {
         let PendingConnection {
             stream,
-            // The session's: no other is admitted to it.
+            // Equal to the session's identity, because no other identity is admitted.
             identity: _,
             mut codec,
             input,
@@ -129,7 +134,7 @@ impl Peer {
             codec.on_session();
         }
         let number = self.state().connection;
-        // Questions over the former one have been given up, or will be.
+        // Queries sent over the previous connection have timed out or will.
         self.aside().clear();
         let connection = Arc::new(Connection::new(number, stream, (room, call)));
         let place = self.connection.write();
@@ -142,7 +147,8 @@ impl Peer {
         }
     }
 
-    /// Goes on over a connection that was handed over, if there is one and the session can.
+    /// Resumes the session over the offered connection, if there is one and the session can be
+    /// resumed.
     fn take_over(&self, handler: &mut dyn Handler) -> Option<Reading> {
         let pending = self.take_pending()?;
         let mut fx = SessionEffects::new();
@@ -151,7 +157,8 @@ impl Peer {
             let hello = pending.hello.as_ref();
             resumed = state.session.resume(look_at_clock(), hello, &mut fx);
             if resumed.is_ok() {
-                // At once: the former one must not get the answer.
+                // Increment under the same lock, so that the response is not sent over the previous
+                // connection.
                 state.connection += 1;
             }
         });
@@ -166,7 +173,8 @@ impl Peer {
         reading
     }
 
-    /// One connection, until the session needs it no longer or it breaks. Returns a later one that replaced it.
+    /// Runs one connection until it breaks or is no longer needed. Returns the connection that
+    /// replaced it, if any.
     async fn run_connection(
         self: &Arc<Self>,
         mut reading: Reading,
@@ -191,7 +199,7 @@ impl Peer {
                 });
                 let code = RefuseCode::Protocol;
                 self.say(Body::Refuse { code, text });
-                // The writer task may have ended with the session.
+                // Write directly, because the writer task may have ended with the session.
                 self.write_last();
             }
             Close::Over => {
@@ -214,14 +222,16 @@ impl Peer {
         None
     }
 
-    /// The part of [`run_connection`](Self::run_connection) with packets both ways.
+    /// The phase of [`run_connection`](Self::run_connection) in which packets flow in both
+    /// directions.
     async fn converse(
         &self,
         reading: &mut Reading,
         writer: &mut AbortOnDrop<()>,
         handler: &mut dyn Handler,
     ) -> Close {
-        // Both outlive a turn of the loop, so that a packet costs neither a timer nor a place among those that are notified.
+        // Both are reused across iterations, so that a packet costs neither a new timer nor a new
+        // waiter registration.
         let mut alarm = Alarm::new();
         let mut changed = pin!(self.changed.notified());
         let mut reads = 0;
@@ -248,13 +258,15 @@ impl Peer {
             }
             tokio::select! {
                 biased;
-                // First: where something has come, nothing else need be asked. What others want is looked at before
-                // each input, and time after so many.
+                // Poll this first, so that the other branches are skipped when data is available.
+                // Requests from other tasks are still checked before each input, and timers after
+                // `READS_IN_A_ROW` reads.
                 ready = connection.stream.readable(), if held.is_none() => {
                     match ready.and_then(|()| connection.stream.try_read_buf(input, READ_BYTES)) {
                         Ok(0) => return Close::Over,
                         Ok(_) => reads += 1,
-                        // Counted too: of TLS there may be work in which nothing is said, and more of it at once.
+                        // Count this too, because a peer can keep TLS busy with records that carry
+                        // no data.
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => reads += 1,
                         Err(error) => {
                             handler.on_broken(&error);
@@ -267,23 +279,24 @@ impl Peer {
                     alarm.unset();
                 }
                 () = adopted(&self.standing, held.as_deref()), if held.is_some() => {}
-                // It ends when the connection does.
+                // The writer task ends when the connection does.
                 () = writer.ended() => return Close::Over,
-                // Last: nothing else is ready, so the row of reads is over.
+                // Poll this last. No other branch is ready, so the run of consecutive reads has
+                // ended.
                 () = async { reads = 0; self.tick_due(&mut alarm).await } => self.on_tick(handler),
             }
         }
     }
 
-    /// Waits until the debtor has a later session. Cancel safe.
+    /// Waits until the debtor opens a newer session. Cancel safe.
     async fn superseded(&self) {
         while !self.is_superseded() {
             self.changed.notified().await;
         }
     }
 
-    /// Looks at what others want of the session, before anything else is handed over. Returns why the connection is to be closed,
-    /// if it is.
+    /// Handles other tasks' requests to this session, before any further input is delivered.
+    /// Returns the reason if the connection must be closed.
     fn look_around(&self, handler: &mut dyn Handler) -> Option<Close> {
         // The debtor has dropped this session.
         if self.is_superseded() {
@@ -291,14 +304,14 @@ impl Peer {
             return Some(Close::Over);
         }
         if self.is_dismissed() && self.can_resume() {
-            let why = "this node lets its debtors go: connect again";
+            let why = "this node is closing the session: connect again";
             self.act(tell(handler), |session, now, fx| session.bye(now, why, fx));
             return Some(Close::Over);
         }
         if let Some(&full) = self.overrun.get()
             && self.can_resume()
         {
-            tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, "takes nothing: {full}");
+            tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, "the peer is not reading: {full}");
             self.act(tell(handler), |session, now, fx| {
                 session.abandon(now, EndReason::Overrun(full), fx);
             });
@@ -307,12 +320,13 @@ impl Peer {
         self.take_over(handler).map(Close::Replaced)
     }
 
-    /// The session without a connection, until it has another one; `None`: until it is void.
+    /// Runs the session without a connection until it gets a new one. Returns `None` if the session
+    /// is terminated first.
     async fn wait_for_connection(&self, handler: &mut dyn Handler) -> Option<Reading> {
         while !self.is_void() {
             match self.look_around(handler) {
                 Some(Close::Replaced(reading)) => return Some(reading),
-                // Others may want more of it, and have said so at the same time.
+                // Check again, because one notification may cover several requests.
                 Some(Close::Over | Close::Offence(_)) => continue,
                 None => {}
             }
@@ -328,8 +342,8 @@ impl Peer {
         None
     }
 
-    /// Waits until the last words are written, and until the other side has heard them: not for long, unless it is a
-    /// creditor that is busy with what was queued before them.
+    /// Waits until the final packets are written and the peer has received them. The wait is short,
+    /// unless the peer is a creditor that is still processing earlier messages.
     async fn part(&self, writer: &mut AbortOnDrop<()>, reading: &mut Reading) {
         let (step, most) = if self.is_creditor() {
             (GOODBYE, 2 * GOODBYE)
@@ -353,23 +367,24 @@ impl Peer {
         let _ = tokio::time::timeout(most, parting).await;
     }
 
-    /// The number of items that were taken out to be written, and the number of their bytes that were not: it changes while the
-    /// socket takes anything.
+    /// Returns the number of in-flight items and the number of unwritten bytes. The pair changes as
+    /// long as the socket accepts data.
     fn unwritten(&self, connection: &Connection) -> (usize, usize) {
         let output = connection.output.lock();
         let bytes = output.unpoisoned().bytes.len();
         (self.state().session.under_way(), bytes)
     }
 
-    /// Waits until the session has something to do for time.
+    /// Waits until the session's next timer is due.
     ///
-    /// The timer stands still while the machine is suspended: then the [watch for that](crate::sys::suspend) wakes the session.
+    /// Timers stop while the machine is suspended. The [suspend detector](crate::sys::suspend)
+    /// wakes the session after a resume.
     async fn tick_due(&self, alarm: &mut Alarm) {
         let (next, is_busy) = {
             let session = &self.state().session;
             (session.next_tick(), session.has_unheard())
         };
-        // A time that lags ends the nap early, and the tick reads the clock.
+        // A stale cached time only ends the sleep early, and the tick then reads the real clock.
         let latest = if is_busy {
             recent().after(NAP)
         } else {
@@ -380,15 +395,15 @@ impl Peer {
     }
 }
 
-/// Waits until a packet that is held need not be.
+/// Waits until the view of the held packet has been adopted.
 async fn adopted(standing: &NodeStanding, held: Option<&Packet>) {
     if let Some(packet) = held {
         standing.adopted(packet.epoch).await;
     }
 }
 
-/// Waits until the other side has closed too: then it has heard the last words. It may be silent for no longer than
-/// `step`.
+/// Waits until the peer closes its end, which confirms that it received the final packets. Gives up
+/// if the peer sends nothing for `step`.
 async fn hear_out(reading: &mut Reading, step: Duration) {
     let Reading {
         connection, input, ..
@@ -402,16 +417,17 @@ async fn hear_out(reading: &mut Reading, step: Duration) {
         match ready.and_then(|()| connection.stream.try_read_buf(input, READ_BYTES)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Ok(0) | Err(_) => return,
-            // A peer that talks on keeps the socket readable, so that nothing here ever waits: the caller's timeout would
-            // not be looked at, and this thread of the runtime would do nothing else.
+            // Yield explicitly. A peer that keeps sending keeps the socket readable, so this loop
+            // would never wait, the caller's timeout would never fire, and the runtime thread would
+            // be monopolized.
             Ok(_) => tokio::task::yield_now().await,
         }
     }
 }
 
-/// Tells whoever connected that there is no session to go on with.
+/// Tells a connecting peer that its session cannot be resumed.
 fn turn_away(standing: &NodeStanding, pending: PendingConnection, why: &str) {
-    // Who called says no more than that: the other side has not answered yet.
+    // Only an incoming connection gets a reply. An outgoing connection is simply dropped.
     if pending.hello.is_some() {
         let packet = Packet {
             epoch: standing.epoch(),

@@ -1,4 +1,4 @@
-//! Tests of a creditor's session over one connection after the other, with a debtor that the test plays.
+//! Tests of a creditor session across successive connections, with the test acting as the debtor.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::transport::Transport;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A handler that tells each connection its number, as the part of an acknowledgement.
+/// A handler that sends each connection its number, in the `part` field of a `ReportAck`.
 struct Greeter {
     peer: Arc<Peer>,
     connections: u32,
@@ -47,7 +47,7 @@ impl Handler for Greeter {
     fn on_broken(&mut self, _: &io::Error) {}
 }
 
-/// A connection that began with that hello, and the debtor's end of it.
+/// Returns a pending connection that started with `hello`, and the debtor's end of it.
 async fn connect(context: &NodeContext, hello: &Hello) -> (PendingConnection, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -79,7 +79,7 @@ async fn greeting(debtor: &mut TcpStream) -> u32 {
 }
 
 #[tokio::test]
-async fn a_handler_can_speak_over_the_first_connection_and_over_each_later_one() {
+async fn handler_can_send_on_first_and_later_connections() {
     let executor = Executor::for_client(Threads::Present).expect("a runtime");
     let context = NodeContext::new("server", executor);
     let hello = Hello {

@@ -1,7 +1,8 @@
-//! The timer of a session, which is set anew only where that is needed.
+//! A session timer that is reset only when necessary.
 //!
-//! Each packet moves the session's next tick a little. To set a timer of the runtime takes its lock, and may wake another
-//! thread. A tick that comes early does nothing, so the timer is left to ring early.
+//! Every packet moves the session's next tick slightly. Resetting a runtime timer takes a lock and
+//! may wake another thread. An early tick is harmless, so the timer is allowed to fire early
+//! instead.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -9,13 +10,14 @@ use std::time::Duration;
 use rm_core::time::Time;
 use tokio::time::{Sleep, sleep};
 
-/// A timer that would ring earlier than this is set anew: an idle session wakes for its renewals alone.
+/// The timer is reset if it would fire more than this much too early, so that an idle session wakes
+/// only for its renewals.
 const EARLY_MAX: Duration = Duration::from_millis(500);
 
-/// A timer that rings no later than it is asked to.
+/// A timer that may fire early but never late.
 pub(super) struct Alarm {
     sleep: Pin<Box<Sleep>>,
-    /// The time for which it is set, by the clock of leases.
+    /// The deadline that the timer is set to, on the lease clock.
     at: Option<Time>,
 }
 
@@ -27,12 +29,14 @@ impl Alarm {
         }
     }
 
-    /// Forgets what it was set for: timers stand still while the machine is suspended.
+    /// Clears the stored deadline so that the timer is set again. This is needed because timers
+    /// stop while the machine is suspended.
     pub(super) const fn unset(&mut self) {
         self.at = None;
     }
 
-    /// Waits until `due`, or up to [`EARLY_MAX`] less. The clock is read only to set the timer. Cancel safe.
+    /// Waits until `due`, or until up to [`EARLY_MAX`] before it. Reads the clock only when it
+    /// resets the timer. Cancel safe.
     pub(super) async fn rings(&mut self, clock: impl FnOnce() -> Time, due: Time) {
         if self
             .at
@@ -54,7 +58,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// The time until an alarm for an hour rings, once it is asked to ring after `span`.
+    /// Sets an alarm to one hour, moves it to `span`, and returns the delay after which it will
+    /// fire.
     fn moved_to(span: Duration) -> Duration {
         let mut alarm = Alarm::new();
         let mut set = |span| {
@@ -69,17 +74,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_tick_that_comes_nearer_is_not_missed() {
+    async fn earlier_deadline_resets_timer() {
         assert!(moved_to(HOUR / 4) < HOUR / 2);
     }
 
     #[tokio::test]
-    async fn a_tick_that_moves_on_a_little_sets_no_timer() {
+    async fn slightly_later_deadline_keeps_timer() {
         assert_eq!(moved_to(HOUR + EARLY_MAX), HOUR);
     }
 
     #[tokio::test]
-    async fn a_tick_that_moves_far_on_wakes_nobody_early() {
+    async fn much_later_deadline_resets_timer() {
         assert!(moved_to(2 * HOUR) >= 2 * HOUR);
     }
 }

@@ -1,8 +1,11 @@
-//! Writing to a peer: by whoever has queued something, and by a task for the rest.
+//! Writing to a peer, either directly from the thread that queued a message or from the writer
+//! task.
 //!
-//! **Coalescing.** A batch of grants wakes many tasks, which ask again one after the other. A write for each would cost both sides
-//! more than the requests do. So they leave it to the writer task, which first yields the processor once: where they share it, the
-//! askers finish their turn. That lasts until fewer grants come, or the answer to a renewal.
+//! **Coalescing.** A batch of grants wakes many tasks, which then send their next requests one
+//! after another. One write per request would cost both sides more than the requests themselves.
+//! The tasks therefore leave writing to the writer task. It first yields the CPU once, so that
+//! requesting threads on the same CPU can finish. Coalescing ends when a smaller set of grants or a
+//! renewal response arrives.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -22,33 +25,33 @@ use crate::sys::executor;
 
 const LOG_TARGET: &str = "rm_net::peer::writing";
 
-/// So many bytes are gathered before they are written.
+/// Number of bytes to buffer before writing.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// Where so many items are under way, the other side is busy with them: then whoever has just queued one leaves it to the
-/// writer task, which writes what others queue as well by its turn. Fewer than one batch of a peer that works
-/// off what came before it answers.
+/// With this many items in flight, the peer is considered busy. A thread that queues another item
+/// then leaves it to the writer task, which batches it with items from other threads. The value is
+/// smaller than one batch of a peer that processes all of its input before responding.
 const BUSY: usize = 8;
 
-/// So many grants in one packet are a batch.
+/// Minimum number of grants in one packet that counts as a batch.
 const BATCH_GRANTS: usize = 16;
 
-/// The result of writing: whether everything there was to say has been written.
+/// The result of an attempt to write all pending output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wrote {
     All,
-    /// The socket takes no more at the moment.
+    /// The socket would block.
     Blocked,
-    /// The connection is over.
+    /// The connection is closed.
     Closed,
 }
 
 impl Peer {
-    /// Writes what is queued, as far as the socket takes it; the writer task does the rest.
+    /// Writes as much queued output as the socket accepts, and leaves the rest to the writer task.
     pub(crate) fn flush(&self) {
-        // Relaxed: the session's lock orders this with the reader, which stores `false` before it takes that
-        // lock to look for what is to be written. If we queued before it looked, it saw that; if after, we
-        // see `false`.
+        // Relaxed: the session lock orders this load with the reader, which stores `false` before
+        // it takes that lock to check for output. If we queued before that check, the reader sees
+        // our message. If we queued after it, we see `false`.
         if self.is_reading.load(Ordering::Relaxed) {
             return;
         }
@@ -62,7 +65,7 @@ impl Peer {
         }
     }
 
-    /// Notes whether a packet that has come begins or ends the coalescing.
+    /// Starts or stops coalescing, depending on an incoming packet.
     pub(super) fn note_batch(&self, body: &Body) {
         let is_grant = |item: &&Item| matches!(item.message, Message::Grant(_));
         let is_batch = match body {
@@ -72,7 +75,7 @@ impl Peer {
             },
             _ => false,
         };
-        // Relaxed: it decides who writes, and not whether anybody does.
+        // Relaxed: the flag only selects which task writes. The data is written either way.
         self.had_batch.store(is_batch, Ordering::Relaxed);
     }
 
@@ -81,14 +84,16 @@ impl Peer {
         self.had_batch.load(Ordering::Relaxed)
     }
 
-    /// Writes what is queued, as far as the socket takes it, however much is under way: for whoever cannot wait for a task.
+    /// Writes as much queued output as the socket accepts, regardless of how much is in flight. For
+    /// callers that cannot wait for the writer task.
     pub(crate) fn write_now(&self) {
         if let Some(connection) = self.connection() {
             self.write_or_wake(&connection);
         }
     }
 
-    /// Writes what is queued, and waits for a thread that writes at the moment: the process may end after this call.
+    /// Writes the queued output, first waiting for any thread that is currently writing. The
+    /// process may exit after this call.
     pub(crate) fn write_last(&self) {
         if let Some(connection) = self.connection() {
             let output = connection.output.lock();
@@ -99,7 +104,7 @@ impl Peer {
         }
     }
 
-    /// Writes as far as the socket takes it; the writer task does the rest.
+    /// Writes as much as the socket accepts, and wakes the writer task for the rest.
     fn write_or_wake(&self, connection: &Connection) {
         if self.write(connection) != Wrote::All {
             connection.work.notify_one();
@@ -110,7 +115,8 @@ impl Peer {
         let output = match connection.output.try_lock() {
             Ok(output) => output,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            // Whoever writes may have looked before we queued: let the task look again.
+            // The current writer may have checked the queue before our message arrived, so make the
+            // writer task check again.
             Err(TryLockError::WouldBlock) => return Wrote::Blocked,
         };
         self.write_to(connection, output)
@@ -119,7 +125,7 @@ impl Peer {
     fn write_to(&self, connection: &Connection, mut output: MutexGuard<'_, WriteBuffer>) -> Wrote {
         loop {
             if output.bytes.is_empty() && !self.fill(connection.number, &mut output) {
-                // What the stream took, and the socket did not.
+                // Flush data that the stream has buffered but not yet written to the socket.
                 match connection.stream.try_flush() {
                     Ok(()) => {}
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -143,13 +149,14 @@ impl Peer {
         }
     }
 
-    /// Gathers what is to be said over the connection of that number. Returns whether there was anything.
+    /// Encodes pending packets for connection number `connection` into `output`. Returns `true` if
+    /// there is anything to write.
     fn fill(&self, connection: u64, output: &mut WriteBuffer) -> bool {
         while output.bytes.len() < WRITE_BYTES {
             let mut state = self.state();
             let mut membership = Membership::Suspended;
             if state.session.owes_answer() {
-                // Without the session's lock: it takes locks of the domain.
+                // Release the session lock first, because `membership` takes domain locks.
                 drop(state);
                 membership = self.standing.membership();
                 state = self.state();
@@ -161,7 +168,8 @@ impl Peer {
             let tells = matches!(state.session, Session::Creditor(_));
             drop(state);
             let next = next.or_else(|| self.aside().pop_front());
-            // After what is to be said was taken out: an answer to what came after a view was adopted goes after that view.
+            // Check the view after dequeuing, so that a response produced under a new view is sent
+            // after that view.
             let is_first = matches!(next, Some(Body::Welcome(_)));
             if tells
                 && !is_first
@@ -180,9 +188,9 @@ impl Peer {
 
     fn encode(&self, body: Body, tells: bool, output: &mut WriteBuffer) {
         let packet = Packet {
-            // A creditor speaks under the view that it has told.
+            // A creditor uses the epoch of the last view that it sent.
             epoch: match &body {
-                // Whoever has not adopted that view yet keeps it until then.
+                // A receiver that has not adopted the report's view holds the report until it has.
                 Body::Report(report) => output.told.max(report.epoch),
                 _ if tells => output.told,
                 _ => self.standing.epoch(),
@@ -195,12 +203,13 @@ impl Peer {
             body,
         };
         if let Err(error) = output.codec.encode(&packet, &mut output.bytes) {
-            // Only an answer to a question can be too large; whoever asked hears nothing, and asks for less.
+            // Only a query response can be too large. The requester then times out and can ask for
+            // less.
             tracing::warn!(target: LOG_TARGET, peer = %self.id, %error, "a packet could not be encoded");
         }
     }
 
-    /// Writes until the connection is over.
+    /// Writes until the connection is closed.
     pub(super) async fn run_writer(self: Arc<Self>, connection: Arc<Connection>) {
         loop {
             match self.write(&connection) {

@@ -1,10 +1,11 @@
-//! The accept loop of a server, which limits how many connections may be there at once.
+//! The server's accept loop, which limits the number of concurrent connections.
 //!
-//! A connection without a session has one of [`CALLERS_MAX`] permits, that of a session one of [`CONNECTIONS_MAX`]. How many
-//! sessions there may be, and how many of one identity, is for the registry of sessions to say; so however many sessions
-//! somebody has, others can call.
+//! A connection without a session holds one of [`CALLERS_MAX`] permits, and a connection with a
+//! session holds one of [`CONNECTIONS_MAX`]. The session registry limits the number of sessions,
+//! both in total and per identity. New callers can therefore connect no matter how many sessions
+//! another client has.
 //!
-//! Where nobody is the server at the moment, whoever calls is told why.
+//! If the node currently has no server, callers are told the reason.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,24 +21,25 @@ use crate::transport::{Caller, Listeners};
 
 const LOG_TARGET: &str = "rm_net::server::accept";
 
-/// Connections without a session at once. Later ones wait to be accepted.
+/// Maximum number of concurrent connections without a session. Further connections wait to be
+/// accepted.
 const CALLERS_MAX: usize = 16_384;
 /// Maximum number of admitted connections: one for each session, as many object connections, and
 /// some that are closing or about to replace another.
 const CONNECTIONS_MAX: usize = 4 * SESSIONS_MAX + SESSIONS_MAX / 4;
-/// Where a process has no more descriptors, it tries again after so long.
+/// How long to wait before accepting again after an error, such as running out of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
-/// The absence of a server, and the reason for it.
+/// The reason why the node currently has no server.
 #[derive(Debug)]
 pub(crate) struct NoServer {
-    /// Of the process.
+    /// The context of the process as a whole.
     pub(crate) context: Arc<NodeContext>,
     pub(crate) why: String,
 }
 
 impl NoServer {
-    /// Tells one caller the reason. Whoever has a session may go on with it later.
+    /// Sends the reason to one caller. A caller that has a session may resume it later.
     async fn explain(self, caller: Caller) {
         let text = self.why;
         let code = RefuseCode::Stopping;
@@ -53,16 +55,16 @@ impl NoServer {
     }
 }
 
-/// Returns the reason why a process that is to be a member of a cluster is none, for whoever calls it.
+/// Returns the reason, for callers, why this node is not currently a member of its cluster.
 pub(crate) fn why_no_member(context: &NodeContext) -> String {
     let coordinator = context.operators.coordinator().unwrap_or_default();
     match &*coordinator.last_error {
-        "" => "it is joining its cluster: try another one, or later".into(),
-        error => format!("it is no member of its cluster: {error}"),
+        "" => "it is joining its cluster: try another server, or try again later".into(),
+        error => format!("it is not a member of its cluster: {error}"),
     }
 }
 
-/// Accepts connections until told to stop. Each is the business of whoever is the server at that moment.
+/// Accepts connections until `stopping` is canceled, and passes each one to the current server.
 pub(crate) async fn accept(
     listeners: Listeners,
     stopping: &CancellationToken,
@@ -108,7 +110,8 @@ pub(crate) async fn accept(
                 });
             }
             Err(error) => {
-                // Once for each time that it begins: it is tried many times a second.
+                // Log only the first of consecutive failures, because accepting is retried many
+                // times per second.
                 if !std::mem::replace(&mut is_failing, true) {
                     tracing::warn!(target: LOG_TARGET, %error, "cannot accept connections: is the limit of open files too low?");
                 }

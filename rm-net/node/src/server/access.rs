@@ -1,7 +1,9 @@
-//! Access control at this server: the rules are asked about each hello, question and order before anything comes of it.
+//! Access control for this server. Every hello, query and command is checked against the rules
+//! before it takes effect.
 //!
-//! What debtors want and claim is asked in the core, through [`Host::allowance`]. This process's own borrowing is not
-//! asked about: the ends of its connection prove that it called itself, which its ticket, that each creditor knows, does not.
+//! The core checks debtors' wants and claims through [`Host::allowance`]. This process's own
+//! borrowing is not checked. The socket addresses prove that a connection comes from this process.
+//! Its ticket would not prove that, because every creditor knows it.
 //!
 //! [`Host::allowance`]: rm_core::runtime::Host::allowance
 
@@ -20,22 +22,22 @@ use rm_process::Unpoisoned as _;
 use super::Server;
 use crate::peer::Peer;
 
-/// Who is asked to give back what the rules forbid now has so many leases for it: in one of them, a node in the middle of a
-/// tree has settled with those below it that do not answer.
+/// Number of lease periods that a debtor has to return credit that new rules forbid. A relay may
+/// need one of them to wait out its own unresponsive debtors.
 const SETTLE_LEASES: u32 = 2;
 
-/// The role that the rules give a caller, as far as limits depend on it.
+/// A caller's role under the access rules, used to decide which limits apply.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum CallerRole {
-    /// No rules apply, so operators cannot be told from clients.
+    /// No rules apply, so operators cannot be distinguished from clients.
     Unrestricted,
-    /// The caller may inspect or operate something.
+    /// The caller has the inspect or operate permission for at least one target.
     Operator,
     Client,
 }
 
 impl Server {
-    /// Returns whether there are any, and that is not this process.
+    /// Returns `true` if access rules are configured and the caller is not this process.
     fn has_rules_for(&self, identity: &Identity) -> bool {
         self.context.rules.has_any() && !identity.is_own_process()
     }
@@ -52,7 +54,8 @@ impl Server {
         self.context.rules.present().check(identity, action, target)
     }
 
-    /// Returns whether somebody may come in, and under that name: that of a member belongs to members.
+    /// Checks that the caller may connect under the name in `hello`. A member's name requires the
+    /// member permission.
     pub(super) fn check_access(&self, hello: &Hello, identity: &Identity) -> Result<(), Refusal> {
         if !self.has_rules_for(identity) {
             return Ok(());
@@ -64,7 +67,7 @@ impl Server {
         }
         checked.map_err(|why| {
             if let Some(suppressed) = self.unadmitted.note(self.context.now()) {
-                tracing::warn!(target: "rm::audit", %identity, suppressed, unsaid = suppressed, "no session: {why}");
+                tracing::warn!(target: "rm::audit", %identity, suppressed, unsaid = suppressed, "session refused: {why}");
             }
             Refusal {
                 code: RefuseCode::Denied,
@@ -91,7 +94,7 @@ impl Server {
         members.any(|member| member.id().node == node)
     }
 
-    /// Returns whether the other end of a session may be another member.
+    /// Checks that the peer is allowed to act as a cluster member.
     pub(super) fn check_member(&self, peer: &Peer) -> Result<(), Forbidden> {
         self.check_peer(peer, Action::Member, Target::Node)
     }
@@ -100,7 +103,8 @@ impl Server {
         self.check(&peer.identity, action, to)
     }
 
-    /// Returns whether a question may be asked. Of a list, each line is asked about.
+    /// Checks that the peer may send `query`. The entries of a listing are additionally checked one
+    /// by one.
     pub(super) fn check_question(&self, peer: &Peer, query: &Query) -> Result<(), Forbidden> {
         match query {
             Query::Status | Query::Members | Query::Health => {
@@ -134,8 +138,10 @@ impl Server {
         self.check_peer(peer, Action::Inspect, resource).is_ok()
     }
 
-    /// The rules have changed. Debtors that may not have what they have are asked to give it back, and sessions end of those
-    /// who may not come in any more, at once; of those who do not give it back, later. It looks at every resource.
+    /// Enforces changed rules, visiting every resource.
+    ///
+    /// Debtors are asked to return credit that they may no longer have. Sessions of identities that
+    /// are no longer admitted end immediately. Sessions that fail to return the credit end later.
     pub(crate) fn enforce(&self) {
         if let Some(domain) = self.context.domain() {
             domain.enforce();
@@ -156,8 +162,8 @@ impl Server {
         settle_at.unpoisoned()
     }
 
-    /// Ends the session of each debtor that was asked in time to give back what the rules forbid, and has not: then its
-    /// lease takes it back.
+    /// Ends the session of each debtor that has not returned forbidden credit by the deadline. The
+    /// credit is then reclaimed when the lease expires.
     pub(super) fn end_sessions_beyond_rules(&self, domain: &Domain) {
         let now = self.context.now();
         if self.rules_settle_at().take_if(|at| now >= *at).is_none() {
@@ -168,12 +174,12 @@ impl Server {
                 continue;
             };
             let (caller, name) = (&peer.identity, &*peer.name);
-            tracing::warn!(target: "rm::audit", %caller, name, "session ends: it keeps what the rules forbid");
+            tracing::warn!(target: "rm::audit", %caller, name, "ending the session: it has not returned credit that the rules forbid");
             peer.dismiss();
         }
     }
 
-    /// The number of rules, and what they allow those of whom nothing is known.
+    /// Returns the number of rules, and the actions that they allow anonymous callers.
     pub(super) fn rules_in_words(&self) -> (u32, String) {
         let rules = self.context.rules.present();
         let nobody = Identity::anonymous();
@@ -185,7 +191,7 @@ impl Server {
         (count, allowed.collect::<Vec<_>>().join(" "))
     }
 
-    /// Returns whether an order may be given.
+    /// Checks that the peer may issue a command.
     pub(super) fn check_order(
         &self,
         peer: &Peer,

@@ -1,4 +1,5 @@
-//! Admission: which connections get a session with this server, and which go on with one that there is.
+//! Admission control, which decides whether a connection opens a new session, resumes an existing
+//! one or is refused.
 
 use std::sync::Arc;
 
@@ -26,20 +27,20 @@ use crate::transport::{Caller, Unopened};
 
 const LOG_TARGET: &str = "rm_net::server::admission";
 
-/// What a TLS connection starts with, and no hello.
+/// The first bytes of a TLS handshake. A hello never starts with them.
 const TLS_HANDSHAKE: &[u8] = &[22, 3];
 
-/// The result of a hello.
+/// The result of admitting a hello.
 enum Admitted {
-    /// A session of that name.
+    /// The connection opens a new session with this peer ID.
     New(Hello, PeerId),
-    /// It goes on with a session that there is.
+    /// The connection resumes an existing session.
     Resumes(Hello, Arc<Peer>),
 }
 
 impl Server {
-    /// One connection, from its first byte: to the end of the session that it opens, or until the session that it
-    /// goes on with has taken it.
+    /// Serves one connection from its first byte. Returns when the session that it opened has
+    /// ended, or when it has been handed to the session that it resumes.
     pub(super) async fn serve(self: Arc<Self>, caller: Caller, permit: ConnectionPermit) {
         let from = caller.from();
         let until = Instant::now() + self.hello_patience;
@@ -47,7 +48,7 @@ impl Server {
             Ok(Ok(opened)) => opened,
             Ok(Err(Unopened { why, stream })) => {
                 if let Some(suppressed) = self.refusals.note(self.context.now()) {
-                    tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "no connection");
+                    tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "handshake failed");
                 }
                 if let Some(stream) = stream {
                     say_and_close(stream, self.packet(protocol(why))).await;
@@ -55,7 +56,7 @@ impl Server {
                 return;
             }
             Err(_) => {
-                tracing::debug!(target: LOG_TARGET, %from, "no handshake in time");
+                tracing::debug!(target: LOG_TARGET, %from, "handshake timed out");
                 return;
             }
         };
@@ -70,7 +71,8 @@ impl Server {
         };
         let answer = match timeout_at(until, first_packet(&mut pending)).await {
             Ok(Ok(packet)) => {
-                // Now: whoever calls says hello after it has noted that it called.
+                // Check only now, because this node records an outgoing connection before it sends
+                // the hello.
                 if self.context.self_connections.has(&pending.stream) {
                     pending.identity = Identity::own_process();
                 }
@@ -95,14 +97,14 @@ impl Server {
                 }
             }
             Ok(Err(text)) => protocol(text),
-            Err(_) => protocol("no hello came: close connections that are not used".into()),
+            Err(_) => protocol("timed out waiting for a hello: close unused connections".into()),
         };
-        tracing::debug!(target: LOG_TARGET, %from, ?answer, "no session");
+        tracing::debug!(target: LOG_TARGET, %from, ?answer, "session refused");
         pending.turn_away(self.packet(answer)).await;
         drop(permit);
     }
 
-    /// A connection for the objects that this node keeps: it needs no session.
+    /// Serves a connection to this node's object server. Such a connection needs no session.
     #[cfg(feature = "objects")]
     async fn serve_objects(
         self: &Arc<Self>,
@@ -139,7 +141,7 @@ impl Server {
         pending.turn_away(self.packet(answer)).await;
     }
 
-    /// Returns what is said where there is no session.
+    /// Wraps `body` in a packet for a connection that has no session.
     fn packet(&self, body: Body) -> Packet {
         Packet {
             epoch: self.context.standing.epoch(),
@@ -149,7 +151,7 @@ impl Server {
         }
     }
 
-    /// Decides about the first packet of a connection.
+    /// Decides whether to admit a connection, based on its first packet.
     async fn admit(
         self: &Arc<Self>,
         packet: Packet,
@@ -157,7 +159,7 @@ impl Server {
         open_files: u64,
     ) -> Result<Admitted, Body> {
         let hello = self.check_hello(packet, identity).await?;
-        // Of a session that there is, something is on disk already.
+        // An existing session has already been recorded on disk.
         if let Some(peer) = self.sessions().resumes(&hello, identity) {
             let peer = self.context.peers.get(peer).ok_or_else(gone)?;
             return Ok(Admitted::Resumes(hello, peer));
@@ -168,12 +170,14 @@ impl Server {
             node: NodeId::of_name(&hello.name),
             boot: hello.boot,
         };
-        // Operators are on no list of borrowers: they are lent nothing, and a successor would wait in vain for their claims.
+        // Operators are not listed as borrowers. They borrow nothing, so a successor would wait in
+        // vain for their claims.
         let borrows = !is_operator(&hello.name);
         if borrows && !self.announce(party).await {
             self.on_no_session(party);
             return Err(stopping(
-                "this server reaches no other member of its cluster: try another one, or later",
+                "this server reaches no other member of its cluster: try another server, or \
+                 try again later",
             ));
         }
         let id = self.context.peers.fresh_id();
@@ -198,7 +202,7 @@ impl Server {
                     && let Some(suppressed) = self.denied.note(self.context.now())
                 {
                     let why = &*refusal.text;
-                    tracing::warn!(target: "rm::audit", caller = %identity, why, suppressed, unsaid = suppressed, "no session");
+                    tracing::warn!(target: "rm::audit", caller = %identity, why, suppressed, unsaid = suppressed, "session refused");
                 }
                 Err(refuse(refusal))
             }
@@ -208,7 +212,8 @@ impl Server {
                 Ok(Admitted::Resumes(hello, peer))
             }
             Ok(Admission::Succeeds { ends }) => {
-                // One that is not there yet finds out by itself, before it does anything.
+                // A previous session that is not in the table yet checks for itself, before it
+                // starts, whether it was superseded.
                 if let Some(former) = self.context.peers.get(ends) {
                     former.supersede();
                     former.over.cancelled().await;
@@ -218,14 +223,15 @@ impl Server {
         }
     }
 
-    /// Checks whether the first packet of a connection is a hello that may have a session, whatever sessions there are.
+    /// Checks that the first packet of a connection is an acceptable hello, without regard to
+    /// existing sessions.
     async fn check_hello(&self, packet: Packet, identity: &Identity) -> Result<Hello, Body> {
         let Packet {
             epoch, stamp, body, ..
         } = packet;
         let Body::Hello(hello) = body else {
             return Err(protocol(
-                "the first packet of a connection is a hello".into(),
+                "the first packet of a connection must be a hello".into(),
             ));
         };
         check_version(&hello).map_err(refuse)?;
@@ -235,7 +241,7 @@ impl Server {
             .filter(|_| !self.context.stopping.is_cancelled())
         else {
             return Err(stopping(
-                "the server is stopping: try another one, or later",
+                "the server is stopping: try another server, or try again later",
             ));
         };
         if self.lender.is_some() && self.view().is_none() {
@@ -250,14 +256,15 @@ impl Server {
             return Err(gone());
         }
         if hello.session == 0 || (is_another && self.lender.is_some()) {
-            // It asks who the members are, or has to know.
+            // The caller is asking for the view, or its view is out of date.
             return Err(self
                 .context
                 .standing
                 .view_after(0)
                 .map_or_else(gone, Body::View));
         }
-        // It may say that an earlier session was dropped: what moved in between must not be taken back for that.
+        // Adopt the caller's view first. The hello may imply that an earlier session was dropped,
+        // and that must not reclaim loans that the newer view has moved.
         if self.context.standing.has_to_adopt(epoch) {
             let adopted = self.context.standing.adopted(epoch);
             if tokio::time::timeout(self.hello_patience, adopted)
@@ -265,7 +272,8 @@ impl Server {
                 .is_err()
             {
                 return Err(stopping(
-                    "this server does not know the newest view yet: try another one, or later",
+                    "this server does not know the newest view yet: try another server, or \
+                     try again later",
                 ));
             }
         }
@@ -275,7 +283,8 @@ impl Server {
         Ok(hello)
     }
 
-    /// Admits a session, unless another one is in its way, and notes it on disk before anybody may trust anything.
+    /// Admits a session unless another session conflicts with it, and records it on disk before any
+    /// lease is granted.
     async fn register(
         self: &Arc<Self>,
         hello: Hello,
@@ -307,7 +316,7 @@ impl Server {
     }
 }
 
-/// The first packet of a connection.
+/// Reads the first packet of a connection.
 async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String> {
     let PendingConnection {
         stream,
@@ -320,7 +329,13 @@ async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String>
         match codec.decode(input) {
             Ok(Some(packet)) => return Ok(packet),
             Ok(None) => {}
-            Err(_) if is_tls => return Err("this port does not speak TLS: connect without, or give the server a certificate with --tls-cert and --tls-key".into()),
+            Err(_) if is_tls => {
+                return Err(
+                    "this port does not speak TLS: connect without TLS, or give the server a \
+             certificate with --tls-cert and --tls-key"
+                        .into(),
+                );
+            }
             Err(error) => return Err(error.to_string()),
         }
         match stream.read_buf(input).await {
@@ -331,14 +346,14 @@ async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String>
     }
 }
 
-/// The session ended just now.
+/// Returns the response for a session that has just ended.
 fn gone() -> Body {
     Body::Gone {
-        reason: "the session is over: open a new one".into(),
+        reason: "the session has ended: open a new one".into(),
     }
 }
 
-/// The refusal of a server that takes no session at the moment.
+/// Returns the refusal of a server that is temporarily not accepting sessions.
 fn stopping(text: &str) -> Body {
     Body::Refuse {
         code: RefuseCode::Stopping,

@@ -1,6 +1,8 @@
-//! The clients whose wall clocks are wrong, for people: their requests are served out of turn.
+//! Tracks clients with skewed wall clocks in order to warn operators. Such clients' requests are
+//! served out of order.
 //!
-//! Each says with its renewals what its clock shows. Its stamps would not tell: they follow the highest that it has seen.
+//! Each client sends its wall clock time with its renewals. Its timestamps would not reveal the
+//! skew, because they follow the highest timestamp that the client has seen.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -9,19 +11,20 @@ use std::time::Duration;
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
-/// Each warning begins with it.
+/// Prefix of every clock skew warning.
 pub const WARNING: &str = "the wall clock of ";
 
-/// A clock that is ahead by less troubles nobody.
+/// A clock that is ahead by less than this is harmless.
 const AHEAD_MIN: Duration = Duration::from_secs(1);
-/// One that is behind by less may be right: a packet takes its time.
+/// A clock that appears to be behind by less than this may be correct, because packets can be
+/// delayed.
 const BEHIND_MIN: Duration = Duration::from_secs(10);
-/// A client is forgotten so long after its last renewal.
+/// How long a client is remembered after its last renewal.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
-/// So many are named: those that renewed last.
+/// Maximum number of clients to report. The most recently renewed ones are kept.
 const NAMED_MAX: usize = 8;
 
-/// The clients whose clocks are known to be wrong, by their last renewals.
+/// The clients whose last renewal showed a skewed clock.
 #[derive(Debug, Default)]
 pub(super) struct WrongClocks(Mutex<Vec<WrongClock>>);
 
@@ -32,7 +35,7 @@ struct WrongClock {
     at: Time,
 }
 
-/// The error of a clock, beside that of this server.
+/// The offset of a client's clock from this server's clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Off {
     Ahead(Duration),
@@ -40,7 +43,7 @@ pub(super) enum Off {
 }
 
 impl Off {
-    /// `None`: as far as one can tell, it is right.
+    /// Returns the offset, or `None` if it is within tolerance.
     fn new(theirs: Time, ours: Time) -> Option<Self> {
         let (ahead, behind) = (theirs.since(ours), ours.since(theirs));
         if ahead >= AHEAD_MIN {
@@ -62,7 +65,8 @@ impl fmt::Display for Off {
 }
 
 impl WrongClocks {
-    /// `node` has said what its wall clock shows; the other one is this server's. Returns how wrong it is if that is news.
+    /// Compares the wall clock of `node` (`theirs`) with this server's (`ours`). Returns the offset
+    /// if the clock is newly found to be skewed.
     pub(super) fn note(&self, now: Time, node: &str, (theirs, ours): (Time, Time)) -> Option<Off> {
         let off = Off::new(theirs, ours);
         let mut seen = self.0.lock().unpoisoned();
@@ -83,7 +87,7 @@ impl WrongClocks {
         known.is_none().then_some(off)
     }
 
-    /// The warnings for people about them.
+    /// Returns a human-readable warning for each skewed clock.
     pub(super) fn warnings(&self, now: Time) -> Vec<String> {
         let seen = self.0.lock().unpoisoned();
         let fresh = seen
@@ -106,14 +110,15 @@ mod tests {
         Time::from_nanos(secs * 1_000_000_000)
     }
 
-    /// Notes at `now` that the clock of `node` shows `theirs` at noon. Returns whether that is news.
+    /// Records at `now` that the clock of `node` shows `theirs` while the server's shows noon.
+    /// Returns `true` if the skew is newly detected.
     fn note(clocks: &WrongClocks, now: u64, node: &str, theirs: u64) -> bool {
         let walls = (at(theirs), at(NOON));
         clocks.note(at(now), node, walls).is_some()
     }
 
     #[test]
-    fn all_whose_clocks_are_wrong_are_named_whichever_way() {
+    fn clocks_ahead_and_behind_are_both_reported() {
         let clocks = WrongClocks::default();
         assert!(note(&clocks, 1, "web-7", NOON + 7_200));
         assert!(note(&clocks, 1, "web-8", NOON - 7_200));
@@ -124,21 +129,21 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_that_took_a_while_blames_nobody() {
+    fn delayed_packet_is_not_reported_as_skew() {
         let clocks = WrongClocks::default();
         assert!(!note(&clocks, 1, "web-7", NOON - 5));
         assert!(clocks.warnings(at(1)).is_empty());
     }
 
     #[test]
-    fn a_clock_that_is_wrong_is_news_once() {
+    fn skewed_clock_is_reported_as_new_only_once() {
         let clocks = WrongClocks::default();
         assert!(note(&clocks, 1, "web-7", NOON + 60));
         assert!(!note(&clocks, 2, "web-7", NOON + 60));
     }
 
     #[test]
-    fn a_clock_is_forgotten_once_it_is_right_or_nothing_is_heard_of_it() {
+    fn skew_is_forgotten_when_corrected_or_stale() {
         let clocks = WrongClocks::default();
         note(&clocks, 1, "web-7", NOON + 60);
         note(&clocks, 1, "web-8", NOON + 60);

@@ -1,7 +1,7 @@
-//! The execution of operators' orders to a server. Each order is in the log, with who gave it and why, and so is its outcome. Of
-//! those that are refused, which cost nothing to give, some are.
+//! Executes operator commands on a server. Every executed command is logged with its issuer, reason
+//! and outcome. Logging of refused commands is rate limited, because they cost the sender nothing.
 //!
-//! **Bounds.** A session has one order carried out at a time. An order takes no longer than [`PATIENCE`].
+//! **Bounds.** A session executes one command at a time. A command takes at most [`PATIENCE`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,27 +17,30 @@ use rm_core::view::Member;
 use super::Server;
 use crate::peer::Peer;
 
-/// Debtors that were asked to give something back have so long until they are called silent.
+/// How long to wait for a debtor to return revoked credit before reporting it as unresponsive.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How often is looked whether it is back.
+/// How often to check whether the credit has been returned.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// The answer of a node that takes no orders from there.
+/// Logs and refuses a command that came from this node's own creditor.
 pub(crate) fn turn_away(command: &Command) -> Outcome {
     tracing::warn!(
         target: "rm::audit",
         by = command.by,
         action = in_words(&command.action),
         reason = command.reason,
-        "refused: it came from this node's own creditor"
+        "refused: the command came from this node's own creditor"
     );
-    refused("this node takes no orders over a session in which it is the debtor: connect to it")
+    refused(
+        "this node accepts no commands over a session in which it is the debtor: connect to it directly",
+    )
 }
 
 impl Server {
     pub(crate) fn on_command(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, command: Command) {
         let Ok(permit) = Arc::clone(&peer.commands).try_acquire_owned() else {
-            let outcome = refused("an order of this session is under way: wait for its answer");
+            let outcome =
+                refused("another command from this session is in progress: wait for its response");
             peer.say(Body::Commanded { id, outcome });
             return;
         };
@@ -71,7 +74,7 @@ impl Server {
             let drain = drain.filter(|_| outcome == Outcome::Draining);
             tracing::warn!(target: "rm::audit", from = peer.name, action, ?outcome, "carried out");
             peer.say(Body::Commanded { id, outcome });
-            // After the answer: a server with nothing lent is gone at once.
+            // Start the drain after responding, because a server with no loans exits immediately.
             if let Some(within) = drain {
                 server.context.operators.order_drain(within);
             }
@@ -82,7 +85,7 @@ impl Server {
         let Command { action, reason, by } = command;
         if action != Action::Unknown && reason.trim().is_empty() {
             return refused(
-                "no reason was given: say why. It is written to the log, and told to those whom it hits",
+                "no reason was given: specify one, which is logged and sent to the affected clients",
             );
         }
         match action {
@@ -94,7 +97,14 @@ impl Server {
             } => match self.not_the_root_of(type_id, &key) {
                 Some(outcome) => outcome,
                 None => {
-                    let why = format!("{}: {reason}", if by.is_empty() { "somebody" } else { &by });
+                    let why = format!(
+                        "{}: {reason}",
+                        if by.is_empty() {
+                            "an unnamed operator"
+                        } else {
+                            &by
+                        }
+                    );
                     self.release(type_id, &key, force, &why.into()).await
                 }
             },
@@ -102,7 +112,7 @@ impl Server {
         }
     }
 
-    /// This node can hand over and go; of another it says where that is.
+    /// Accepts a drain of this node. For another member, returns that member's address.
     fn may_drain(&self, node: &str) -> Outcome {
         if node == self.context.name {
             return Outcome::Draining;
@@ -121,7 +131,8 @@ impl Server {
         }
     }
 
-    /// The answer where this node cannot take back a resource for good.
+    /// Returns the outcome to report if this node cannot permanently revoke the resource's loans,
+    /// or `None` if it can.
     fn not_the_root_of(&self, type_id: TypeId, key: &ResourceKey) -> Option<Outcome> {
         let MembersView {
             role,
@@ -143,14 +154,15 @@ impl Server {
             Some(_) => {}
             None => {
                 return Some(refused(
-                    "no member can be the root of anything: all are leaving, or this node knows no view yet",
+                    "the resource has no root: all members are leaving, or this node has no view yet",
                 ));
             }
         }
         match standing {
             Standing::Active | Standing::Leaving => None,
             Standing::Gathering => Some(refused(
-                "the server has just taken the resource over, and does not know yet what is lent: try again in a few seconds",
+                "the server has just taken over the resource and is still recovering its \
+                 loans: try again in a few seconds",
             )),
             Standing::Suspended | Standing::Outside => Some(refused(
                 "the server does not know whether it is still a member of the cluster: see 'rmctl members'",
@@ -172,7 +184,7 @@ impl Server {
         self.context
             .operators
             .count_forced_releases(lent.loans.len());
-        // Before a session ends for that, and with it the name is gone.
+        // Look up the names now, because the release may end a session and remove its name.
         let name = |loan: &(PeerId, _)| self.context.peer_name(loan.0);
         let names: Vec<_> = lent.loans.iter().take(RELEASED_MAX).map(name).collect();
         let still_out = match force {
@@ -197,12 +209,12 @@ impl Server {
         }
     }
 
-    /// The time for which a debtor may still trust what it was lent, at most.
+    /// Returns the maximum remaining time for which a debtor may consider its lease valid.
     pub(super) fn trusted_for(&self, debtor: PeerId) -> Duration {
         let now = self.context.now();
         let until = match self.context.peers.get(debtor) {
             Some(peer) => peer.take_back_at(),
-            // Of the time before this server began, or before it became the root.
+            // The debtor's loan predates this server's start or its term as root.
             None => Some(now.after(self.members().grace)),
         };
         let most = LeaseTerms::wait(self.config.terms.length());
@@ -210,7 +222,8 @@ impl Server {
     }
 }
 
-/// Waits until the loans that were lent are back. Those that are not, after [`PATIENCE`].
+/// Waits up to [`PATIENCE`] for the loans in `lent` to be returned, and returns those that are
+/// still outstanding.
 async fn still_out(
     domain: &Domain,
     type_id: TypeId,
@@ -260,11 +273,11 @@ fn in_words(action: &Action) -> String {
             force,
         } => {
             let how = match force {
-                Force::Polite => "politely",
+                Force::Polite => "cooperatively",
                 Force::Now => "now",
             };
             format!("release {key} of type {} {how}", type_id.0)
         }
-        Action::Unknown => "an order of a later version".into(),
+        Action::Unknown => "a command from a later version".into(),
     }
 }

@@ -1,4 +1,4 @@
-//! The events of one session with a debtor, and what they do to the server.
+//! Applies the events of a debtor's session to the server.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::sys::clock::stamp_now;
 
 const LOG_TARGET: &str = "rm_net::server::events";
 
-/// The handler of one session at a server.
+/// The server's handler for one session.
 pub(super) struct ServerHandler<'a> {
     pub(super) server: &'a Arc<Server>,
     pub(super) peer: &'a Arc<Peer>,
@@ -34,7 +34,7 @@ impl Handler for ServerHandler<'_> {
             let walls = (Time::from_nanos(packet.wall_nanos), stamp_now());
             if let Some(off) = server.wrong_clocks.note(now, &peer.name, walls) {
                 let (name, off) = (&*peer.name, off.to_string());
-                tracing::warn!(target: LOG_TARGET, name, off, "its wall clock is wrong: let NTP set it");
+                tracing::warn!(target: LOG_TARGET, name, off, "the client's wall clock is wrong: synchronize it with NTP");
             }
         }
     }
@@ -52,7 +52,7 @@ impl Handler for ServerHandler<'_> {
                 server.context.inquiries.on_answer(peer.id, id, answer);
             }
             Body::Look(look) => domain.on_look(peer.id, *look),
-            _ => return Err("says what only a creditor says".into()),
+            _ => return Err("sent a packet that only a creditor may send".into()),
         }
         Ok(())
     }
@@ -96,13 +96,13 @@ impl Server {
             SessionEffect::ClaimsSaid { epoch } => self.on_claims_said(peer.party, epoch),
             SessionEffect::Heard => domain.on_debtor_heard(peer.id),
             SessionEffect::Silent => domain.on_debtor_silent(peer.id),
-            // Until it is heard over another connection, or its lease ends.
+            // The debtor counts as unresponsive until it reconnects or its lease expires.
             SessionEffect::Disconnected(why) | SessionEffect::Ended(why) => {
-                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "connection over");
+                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "connection closed");
                 domain.on_debtor_silent(peer.id);
             }
             SessionEffect::Void(why) => {
-                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "session over");
+                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "session ended");
                 let had = domain.take_back(peer.id);
                 if had > 0 && why == VoidReason::TakenBack {
                     self.context.operators.count_lease_lost();
@@ -115,7 +115,7 @@ impl Server {
                 }
                 peer.over.cancel();
             }
-            // Those of a debtor's side.
+            // These effects occur only on the debtor's side.
             SessionEffect::Established(_)
             | SessionEffect::Extended { .. }
             | SessionEffect::JeopardyCleared
@@ -125,7 +125,7 @@ impl Server {
         Ok(())
     }
 
-    /// A debtor has claimed all that it had of this server's resources by that view.
+    /// Records that a debtor has sent all of its claims to this server for the view of `epoch`.
     fn on_claims_said(self: &Arc<Self>, party: Party, epoch: u32) {
         let now = self.context.now();
         let is_recent =

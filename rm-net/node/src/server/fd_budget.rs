@@ -1,5 +1,5 @@
-//! The files that the process may have open: most are for sessions, and some are kept for operators, who find out why there
-//! are no more.
+//! The process's file descriptor budget. Most descriptors are for clients. Some are reserved for
+//! operators, so that they can still diagnose a server that has run out.
 
 use rm_core::access::Identity;
 use rm_core::inspect::HealthView;
@@ -14,15 +14,18 @@ use crate::peer::role::is_operator;
 
 const LOG_TARGET: &str = "rm_net::server::files";
 
-/// Files that no client gets; where few may be open, a quarter of them.
+/// Number of file descriptors that clients cannot use. With a low limit, a quarter of the limit is
+/// reserved instead.
 const KEPT: u64 = 64;
 
-/// Returns with how many files open a server that may open `most` takes no new clients.
+/// Returns the number of open files at which a server with a limit of `most` stops accepting
+/// clients.
 pub fn for_clients(most: u64) -> u64 {
     most - KEPT.min(most / 4)
 }
 
-/// Returns whether a server has so many open. Where the system does not tell how many there are, nobody knows.
+/// Returns `true` if the server has too many open files to accept clients. Returns `false` if the
+/// operating system does not report the count.
 pub fn is_short(health: &HealthView) -> bool {
     health.files > 0 && health.files >= for_clients(health.files_max)
 }
@@ -43,13 +46,14 @@ impl Server {
         }
         if let Some(suppressed) = self.crowded.note(self.context.now()) {
             let name = String::from_utf8_lossy(&hello.name);
-            tracing::warn!(target: LOG_TARGET, %name, most, suppressed, "no session: too few files may be open; raise the limit (ulimit -n, or LimitNOFILE of the unit)");
+            tracing::warn!(target: LOG_TARGET, %name, most, suppressed, "session refused: too many open files; raise the limit (ulimit -n, or \
+             LimitNOFILE of the unit)");
         }
         Err(Refusal {
             code: RefuseCode::Limit,
             text: format!(
-                "the server may open {most} files, and has no room for another client: raise its limit (ulimit -n, or LimitNOFILE \
-                 of its unit)"
+                "the server may open {most} files and cannot accept another client: raise \
+                 its limit (ulimit -n, or LimitNOFILE of its unit)"
             ),
         })
     }
@@ -77,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_from_clients_is_there_for_operators() {
+    fn descriptors_are_reserved_for_operators() {
         for (most, clients) in [(64, 48), (1_024, 960), (u64::MAX, u64::MAX - KEPT)] {
             assert_eq!(for_clients(most), clients);
         }
@@ -88,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_name_does_not_open_the_reserve_without_an_operators_rights() {
+    fn operator_name_without_operator_rights_cannot_use_reserve() {
         assert!(!has_reserve(b"operator@web-1/7", CallerRole::Client, KEPT));
     }
 

@@ -1,7 +1,7 @@
-//! Answers the question whether a hold is still live.
+//! Answers queries about whether a hold is still live.
 //!
-//! The question travels up to the resource's root, and from there down along the current loans. A
-//! hold whose loan the root has closed is therefore not found, even if its holder has not noticed.
+//! The query travels up to the resource's root, and from there down along the current loans. A hold
+//! whose loan the root has closed is therefore not found, even if its holder has not noticed.
 
 use std::sync::Arc;
 
@@ -54,7 +54,8 @@ impl Server {
         } else {
             DEBTOR_WAIT / 2
         };
-        // The asker is usually the holder, and a shared lock may have very many other debtors.
+        // Ask the requester first. It is usually the holder, and a shared lock may have very many
+        // other debtors.
         if let Some(place) = debtors.iter().position(|debtor| *debtor == asker.id) {
             state = state.and(
                 self.ask_about_hold(vec![debtors.swap_remove(place)], &query, wait)
@@ -92,7 +93,7 @@ impl Server {
         state
     }
 
-    /// Returns `true` if this server is the resource's root, and no holder can be unknown to it.
+    /// Returns `true` if this server is the resource's root and knows all of its loans.
     fn knows_all_loans(&self, query: &HoldQuery) -> bool {
         let members = self.members();
         let root = members

@@ -1,20 +1,21 @@
-//! The time since a server had a session.
+//! Tracks how long a server has had no sessions.
 
 use std::time::Duration;
 
 use rm_core::time::Time;
 
-/// So long after its last session a server that stands alone notes that nobody trusts anything any more: a command that takes a
-/// lock for a moment, again and again, does not wait for the disk each time.
+/// How long after its last session a standalone server records on disk that no lease is
+/// outstanding. The delay spares a program that repeatedly takes a lock for a moment from waiting
+/// for a disk write each time.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// The moment since which there has been no session.
+/// The time since which there has been no session.
 #[derive(Debug, Default)]
 pub(super) struct Quiet(Option<Time>);
 
 impl Quiet {
-    /// Says whether that is long enough to write down, as the next session then has to wait for the disk again. To be asked
-    /// every second.
+    /// Returns `true` if the server has been idle long enough to record that on disk, after which
+    /// the next session has to wait for a disk write again. Call this once per second.
     pub(super) fn has_lasted(&mut self, now: Time, has_sessions: bool) -> bool {
         if has_sessions {
             self.0 = None;
@@ -33,7 +34,7 @@ mod tests {
     }
 
     #[test]
-    fn it_lasts_after_ten_seconds_without_a_session() {
+    fn idle_after_ten_seconds_without_session() {
         let mut quiet = Quiet::default();
         assert!(!quiet.has_lasted(at(5), false));
         assert!(!quiet.has_lasted(at(14), false));
@@ -42,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_in_between_starts_it_anew() {
+    fn new_session_restarts_idle_time() {
         let mut quiet = Quiet::default();
         assert!(!quiet.has_lasted(at(5), false));
         assert!(!quiet.has_lasted(at(14), true));

@@ -1,9 +1,13 @@
-//! The server as a member: views, reports, and until when it may lend.
+//! The server's role as a member: it adopts views, exchanges reports, and tracks how long it may
+//! lend.
 //!
-//! [`Lender`] decides; here is what it needs: the sessions' leases, the way to the debtors, and time. Its lock is held
-//! while resources are visited, and taken with no other lock held; wakers are not run under it, since a member's
-//! lender has no holds of its own. (A server that stands alone has, but no view takes anything from it.) So neither a renewal nor
-//! a hello waits for it: they ask the context for the membership, and by the view that was adopted last.
+//! [`Lender`] makes the decisions. This module supplies it with the sessions' leases, message
+//! delivery and the time.
+//!
+//! The lender's lock is held while resources are visited, and is taken only when no other lock is
+//! held. No wakers run under it, because a member's lender has no holds of its own. (A standalone
+//! server does, but no view takes resources away from it.) Renewals and hellos never wait for the
+//! lock. They read the membership from the context and use a copy of the last adopted view.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
@@ -20,11 +24,12 @@ use rm_process::Unpoisoned as _;
 use super::Server;
 use crate::peer::Peer;
 
-/// Whoever asks for a session waits so long until another member knows of it. A member that answers nobody is out of the view by
-/// then, or has another one.
+/// How long a new session waits for another member to learn of it. By then, a member that responds
+/// to no one has been removed from the view or has a newer one.
 const LIST_PATIENCE: Duration = Duration::from_secs(8);
 
-/// The lender's timer is looked at this often, whatever it was set to: a timer may stand still while the machine sleeps.
+/// Maximum interval between checks of the lender's deadline, because timers may stop while the
+/// machine is suspended.
 const NAP: Duration = Duration::from_millis(250);
 
 impl Server {
@@ -33,7 +38,7 @@ impl Server {
         Some(lender.lock().unpoisoned())
     }
 
-    /// A view: every debtor is told before any packet of its epoch, then the lender adopts it.
+    /// Adopts a view. Every debtor receives the view before any packet of its epoch.
     pub(crate) fn adopt(&self, view: &Arc<View>) -> Adopted {
         let Some(mut lender) = self.lender() else {
             return Adopted::Known;
@@ -44,7 +49,7 @@ impl Server {
         {
             return Adopted::Known;
         }
-        // First: what is answered from here on is answered under the new epoch.
+        // Publish the view first, so that all later responses carry the new epoch.
         self.context.standing.set_view(view);
         let adopted = lender.adopt(self.context.now(), view, &|peer| self.frozen(peer));
         if adopted == Adopted::Present {
@@ -65,7 +70,8 @@ impl Server {
         adopted
     }
 
-    /// The only member enters a new epoch, because the numbers of the present one run out: nothing moves.
+    /// Moves a standalone server to a new epoch because the current epoch's numbers are running
+    /// out. No resource changes its root.
     pub(super) fn enter(&self, epoch: u32) {
         let present = self.lender().and_then(|lender| lender.view().cloned());
         let next = present.and_then(|view| {
@@ -75,7 +81,7 @@ impl Server {
         });
         if let Some(next) = next {
             self.context.standing.set_epoch(epoch);
-            // It cannot be evicted.
+            // The only member cannot be evicted.
             let _ = self.adopt(&next);
         }
     }
@@ -101,10 +107,10 @@ impl Server {
         Some(Frozen { party, until })
     }
 
-    /// The own membership is good until then.
+    /// Records that this node's membership is valid until `until`.
     pub(crate) fn on_good_until(&self, until: Time) {
         self.context.standing.set_good_until(until);
-        // Renewals had to wait for that, and do not wait for the lender as well.
+        // Flush renewal responses that were waiting for this, before blocking on the lender's lock.
         for peer in self.context.peers.all() {
             peer.flush();
         }
@@ -114,9 +120,11 @@ impl Server {
         self.lender_changed.notify_one();
     }
 
-    /// Another member tells of a view. It is its own word: over the session in which it is the creditor.
+    /// Handles another member's report about a view. The report is authentic, because it arrives
+    /// over the session in which that member is the creditor.
     ///
-    /// That may be a view which this one has yet to adopt: the report is kept until then, since it is not said again soon.
+    /// If this node has not adopted that view yet, it keeps the report until it has, because the
+    /// sender does not repeat it soon.
     pub(crate) fn on_report(&self, from: RootId, report: Report) {
         let Some(mut lender) = self.lender() else {
             return;
@@ -133,14 +141,16 @@ impl Server {
         }
     }
 
-    /// The reports of a view that is still to be adopted: one of each member, which tells the next part once it has an answer.
+    /// Locks the reports for views that have not been adopted yet. There is at most one per member,
+    /// because a member sends the next part only after an acknowledgment.
     fn early_reports(&self) -> MutexGuard<'_, BTreeMap<RootId, Report>> {
         let early = self.early_reports.lock();
         early.unpoisoned()
     }
 
-    /// Says something to another member, over the session in which this one is the creditor: so it knows who speaks. Without
-    /// a connection it is said over the next one; without room, after a while.
+    /// Sends a packet to another member over the session in which this node is the creditor, which
+    /// identifies the sender. Without a connection, the lender resends it on the next one. If the
+    /// queue is full, the lender resends it after a delay.
     fn tell(&self, to: RootId, body: &Body) {
         let peers = self.context.peers.all();
         for peer in peers.iter().filter(|peer| peer.party.node == to.node) {
@@ -151,7 +161,7 @@ impl Server {
         }
     }
 
-    /// There is a connection with a debtor: perhaps with another member's borrower.
+    /// Handles a new connection from a debtor, which may be another member's borrower.
     pub(super) fn on_debtor_connected(&self, peer: &Peer) {
         let view = self.view();
         let members = view.iter().flat_map(|view| view.members());
@@ -165,7 +175,7 @@ impl Server {
         }
     }
 
-    /// Another member has heard a part of what this one told.
+    /// Handles another member's acknowledgment of one part of this node's report.
     pub(crate) fn on_report_ack(
         &self,
         from: RootId,
@@ -182,14 +192,16 @@ impl Server {
         self.lender_changed.notify_one();
     }
 
-    /// Returns whether heirs of this member have to know of a run: not of one that uses nothing, and would be waited for in vain as it died
-    /// with the member.
+    /// Returns `true` if this member's successors must know about a process incarnation. They need
+    /// not know about this process if it takes no locks. It would die with the member, and they
+    /// would wait for it in vain.
     fn is_counted(&self, party: Party) -> bool {
         self.idle != Some(party)
     }
 
-    /// A run asks for a session. Waits until another member knows of it, so that heirs of this one can go by it. Returns whether
-    /// one does.
+    /// Announces a process incarnation that is requesting a session, and waits until another member
+    /// knows of it, so that successors can rely on the list of borrowers. Returns `false` on
+    /// timeout.
     pub(super) async fn announce(&self, party: Party) -> bool {
         if !self.is_counted(party) {
             return true;
@@ -214,14 +226,15 @@ impl Server {
         tokio::time::timeout(LIST_PATIENCE, is_listed).await.is_ok()
     }
 
-    /// A run that was announced got a session.
+    /// Records that an announced process incarnation was given a session.
     pub(super) fn on_session(&self, party: Party) {
         if let Some(mut lender) = self.lender().filter(|_| self.is_counted(party)) {
             lender.on_session(party);
         }
     }
 
-    /// A run has one session less, and what was lent over that session is back.
+    /// Records that one session of a process incarnation has ended and that its loans have been
+    /// reclaimed.
     pub(super) fn on_session_over(&self, party: Party) {
         if let Some(mut lender) = self.lender().filter(|_| self.is_counted(party)) {
             lender.on_session_over(party);
@@ -229,7 +242,7 @@ impl Server {
         }
     }
 
-    /// A run that was announced got no session.
+    /// Records that an announced process incarnation was not given a session.
     pub(super) fn on_no_session(&self, party: Party) {
         if let Some(mut lender) = self.lender().filter(|_| self.is_counted(party)) {
             lender.on_borrower_refused(party);
@@ -237,14 +250,14 @@ impl Server {
         }
     }
 
-    /// Returns whether another view would help those who wait for a session.
+    /// Returns `true` if a new view would unblock callers that are waiting for a session.
     #[cfg(feature = "etcd")]
     pub(crate) fn needs_epoch(&self) -> bool {
         let now = self.context.now();
         self.lender().is_some_and(|lender| lender.needs_epoch(now))
     }
 
-    /// Does what the lender does for time, and says to other members what they are to be told. Until the server ends.
+    /// Runs the lender's timers and sends its reports to other members until the server ends.
     pub(crate) async fn run_lender(self: Arc<Self>) {
         loop {
             let now = self.context.now();
@@ -277,30 +290,32 @@ impl Server {
         }
     }
 
-    /// The view that its lender has adopted.
+    /// Returns the view that the lender has adopted.
     pub(crate) fn view(&self) -> Option<Arc<View>> {
         self.adopted().clone()
     }
 
-    /// Held for moments only.
+    /// Locks the copy of the adopted view. The lock must be held only briefly.
     fn adopted(&self) -> MutexGuard<'_, Option<Arc<View>>> {
         self.adopted.lock().unpoisoned()
     }
 
-    /// Returns whether all that its lender gave away was taken over.
+    /// Returns `true` if other members have taken over everything that the lender handed off.
     #[cfg(feature = "etcd")]
     pub(crate) fn is_relieved(&self) -> bool {
         self.lender().is_some_and(|lender| lender.is_relieved())
     }
 
-    /// Ends a server that is a member no more: its sessions and tasks end, without a word to anybody.
+    /// Ends the sessions and tasks of a server that is no longer a member, without notifying any
+    /// peer.
     #[cfg(feature = "etcd")]
     pub(crate) fn end(&self) {
         self.context.stopping.cancel();
         self.context.ended.cancel();
     }
 
-    /// The time for which something that this server knows nothing of may still be in somebody's hands.
+    /// Returns the remaining grace period, during which clients may still hold credit that this
+    /// server does not know about.
     pub(crate) fn grace(&self) -> Duration {
         let now = self.context.now();
         self.lender()

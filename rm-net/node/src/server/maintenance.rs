@@ -1,4 +1,5 @@
-//! Periodic maintenance of a server: new epochs, the end of sessions that the rules forbid, and notes on disk.
+//! Periodic server maintenance, which starts new epochs, ends sessions that violate the rules, and
+//! updates the on-disk loan record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +15,8 @@ use crate::data_dir::LoanNotes;
 const LOG_TARGET: &str = "rm_net::server::maintenance";
 
 impl Server {
-    /// Changes what is noted on disk, where that may wait.
+    /// Updates the on-disk loan record in the background. Use this only for changes that may be
+    /// delayed.
     pub(super) fn note(self: &Arc<Self>, change: impl FnOnce(&mut LoanNotes) + Send + 'static) {
         if self.role == NodeRole::Standalone {
             let server = Arc::clone(self);
@@ -24,14 +26,14 @@ impl Server {
         }
     }
 
-    /// Does what a server does now and then: a new epoch where numbers run out, and a note on disk when nobody trusts
-    /// anything any more.
+    /// Starts periodic maintenance unless it is still running. Maintenance starts a new epoch if
+    /// numbers are running out, and records on disk when no lease is outstanding.
     pub(crate) fn periodic_maintenance(self: &Arc<Self>) {
         let Some(only) = OnlyOne::begin(&self.is_maintained) else {
             return;
         };
         let server = Arc::clone(self);
-        // It may write to the disk.
+        // Maintenance may write to the disk.
         self.context.executor.spawn_blocking(move || {
             server.maintain();
             drop(only);
@@ -43,7 +45,7 @@ impl Server {
             return;
         };
         self.end_sessions_beyond_rules(&domain);
-        // A member's are the coordinator's.
+        // A cluster member gets its epochs from the coordinator instead.
         let is_ours = matches!(*self.notes(), LoanNotes::Disk(_));
         if is_ours && domain.needs_epoch() {
             let epoch = self.notes().next_epoch();
@@ -70,11 +72,12 @@ impl Server {
         quiet.has_lasted(self.context.now(), !self.sessions().is_empty())
     }
 
-    /// Notes on disk that nobody trusts anything, if that is so. Returns whether it is.
+    /// Records on disk that no lease is outstanding, if that is the case. Returns `true` if it is.
     fn note_all_back(&self) -> std::io::Result<bool> {
         let mut notes = self.notes();
         let in_grace = !self.grace().is_zero();
-        // Acquire pairs with the release in `Node::wind_up`, which looked at every resource before.
+        // Acquire pairs with the release in `Node::wind_up`, which follows its check of every
+        // resource.
         let is_all_back = self.is_wound_up.load(Ordering::Acquire) || self.sessions().is_empty();
         if in_grace || !is_all_back {
             return Ok(false);
@@ -82,8 +85,8 @@ impl Server {
         notes.set_all_back()
     }
 
-    /// Lets go of the data directory, after a last note. Nobody gets a session any more. Returns whether the
-    /// next start need not wait.
+    /// Writes the final state and unlocks the data directory. No session is admitted afterwards.
+    /// Returns `true` if the next start does not have to wait for leases.
     pub(crate) fn close_store(&self, ledgers: Option<&SavedLedgers>) -> std::io::Result<bool> {
         if let (LoanNotes::Disk(store), Some(ledgers)) = (&*self.notes(), ledgers) {
             store.save_ledgers(ledgers);
@@ -94,11 +97,12 @@ impl Server {
     }
 }
 
-/// The only run of something that one thread does at a time. It ends when it is dropped, also by a panic.
+/// A guard that allows only one run of a job at a time. The run ends when the guard is dropped,
+/// including by a panic.
 struct OnlyOne(Arc<AtomicBool>);
 
 impl OnlyOne {
-    /// `None` where another has begun and not ended.
+    /// Starts a run, or returns `None` if another run is in progress.
     fn begin(is_running: &Arc<AtomicBool>) -> Option<Self> {
         let was_running = is_running.swap(true, Ordering::AcqRel);
         (!was_running).then(|| Self(Arc::clone(is_running)))
@@ -118,13 +122,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_that_panics_does_not_keep_the_next_from_beginning() {
+    fn panicking_run_does_not_block_next_run() {
         let is_running = Arc::default();
-        let first = OnlyOne::begin(&is_running).expect("nobody runs");
+        let first = OnlyOne::begin(&is_running).expect("no run is in progress");
         assert!(OnlyOne::begin(&is_running).is_none());
         let fault = catch_unwind(AssertUnwindSafe(move || {
             let _first = first;
-            panic!("a fault of the run");
+            panic!("simulated failure");
         }));
         assert!(fault.is_err());
         assert!(OnlyOne::begin(&is_running).is_some());

@@ -1,4 +1,4 @@
-//! The reports of a server to operators about its cluster and its machine.
+//! The server's reports to operators about its cluster and its machine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::context::NodeContext;
 use crate::sys::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
 
 impl Server {
-    /// The cluster as this node sees it.
+    /// Returns the state of the cluster as this node sees it.
     pub(super) fn members(&self) -> MembersView {
         let now = self.context.now();
         let coordinator = self.context.operators.coordinator();
@@ -63,7 +63,8 @@ impl Server {
         members
     }
 
-    /// Looks at the health of this node's own machine. The disk may be slow, so a blocking task looks.
+    /// Checks the health of this node's machine. The checks run in a blocking task, because the
+    /// disk may be slow.
     pub(super) async fn health(&self) -> HealthView {
         let context = Arc::clone(&self.context);
         let looked = (self.context.executor)
@@ -108,7 +109,7 @@ fn name_in(view: Option<&View>, id: RootId) -> String {
     )
 }
 
-/// Checks the data directory and the object database, if the node has them. Blocks.
+/// Checks the data directory and the object database, if the node has them. This call blocks.
 fn check_data_dir(context: &NodeContext) -> Option<DataDirView> {
     let view = context.operators.data_dir.get()?.check();
     #[cfg(feature = "objects")]
@@ -120,7 +121,8 @@ fn check_data_dir(context: &NodeContext) -> Option<DataDirView> {
     Some(view)
 }
 
-/// The number of files and connections that this process has open; 0 where the system does not tell.
+/// Returns the number of file descriptors that this process has open, or 0 if the operating system
+/// does not report it.
 fn open_files() -> u64 {
     let open = std::fs::read_dir("/proc/self/fd").map(Iterator::count);
     open.map_or(0, |count| count as u64)

@@ -1,4 +1,4 @@
-//! The answers of a server to questions: from its own books, and from what the debtors of a resource say.
+//! Answers queries from the server's own ledgers and from the responses of a resource's debtors.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,17 +20,19 @@ use crate::peer::Peer;
 
 const LOG_TARGET: &str = "rm_net::server::answers";
 
-/// Debtors that are asked about one resource.
+/// Maximum number of debtors that are queried about one resource.
 const ASKED_MAX: usize = 64;
-/// A debtor that does not answer a question within so long is called silent; half of it where a creditor asks.
+/// How long to wait for a debtor's response before reporting it as unresponsive. Halved if the
+/// query came from a creditor.
 const ASKED_PATIENCE: Duration = Duration::from_millis(400);
-/// Questions that go over all resources and are answered at once. The others wait: each session has a few.
+/// Maximum number of concurrent queries that visit all resources. The others wait, and each session
+/// can have only a few of them.
 pub(super) const LONG_QUESTIONS_MAX: usize = 2;
 
 impl Server {
     pub(crate) fn on_question(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: Query) {
         let Ok(permit) = Arc::clone(&peer.questions).try_acquire_owned() else {
-            tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, "asks too much at once");
+            tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, "too many concurrent queries");
             return;
         };
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
@@ -47,7 +49,8 @@ impl Server {
         });
     }
 
-    /// Answers a question that goes over all resources, on a thread that may be kept busy: sessions live on the others.
+    /// Answers a query that visits all resources. It runs on a blocking thread so that it does not
+    /// delay sessions.
     async fn answer_aside(self: &Arc<Self>, peer: &Arc<Peer>, query: Query) -> Answer {
         let Ok(_turn) = self.long_questions.acquire().await else {
             return Answer::Unknown;
@@ -60,8 +63,8 @@ impl Server {
         answered.await.ok().flatten().unwrap_or(Answer::Unknown)
     }
 
-    /// Answers a question from the books, and from what debtors say. Without an asker it is this process that asks, and
-    /// may see everything.
+    /// Answers a query from the ledgers and the debtors' responses. If `asker` is `None`, the query
+    /// comes from this process, which may see everything.
     pub(crate) async fn answer(self: &Arc<Self>, asker: Option<&Peer>, query: Query) -> Answer {
         let Some(domain) = self.context.domain() else {
             return Answer::Unknown;
@@ -85,7 +88,7 @@ impl Server {
         }
     }
 
-    /// Answers what nobody else has to be asked about.
+    /// Answers a query that needs no information from other nodes.
     fn answer_from_books(&self, domain: &Domain, asker: Option<&Peer>, query: &Query) -> Answer {
         let names = |id| self.name_of(id);
         let is_visible = |type_id, key: &ResourceKey| {
@@ -115,8 +118,8 @@ impl Server {
         }
     }
 
-    /// Adds what the debtors of a resource say of their own holders and requests. What is not known since somebody was
-    /// not asked, or may not be, counts as left out.
+    /// Adds the holders and requests that a resource's debtors report. A debtor that was not
+    /// queried, or that refuses the query, counts as omitted.
     async fn ask_debtors(
         &self,
         mut view: ResourceView,
@@ -149,10 +152,10 @@ impl Server {
             match answer {
                 Ok(Answer::Show(Some(theirs))) => gathered.add(&peer.name, theirs),
                 Ok(Answer::Show(None)) => {}
-                // It answers, and does not tell.
+                // The debtor responded but withheld the information.
                 Ok(_) | Err(InspectError::NotAllowed { .. }) => gathered.omit(1),
                 Err(_) => {
-                    // While it has a connection it may just be busy, and renew.
+                    // A connected debtor may just be busy and may still renew its lease.
                     let left = (!peer.is_connected()).then(|| self.trusted_for(peer.id));
                     gathered.add_silent(&peer.name, left);
                 }
@@ -161,10 +164,10 @@ impl Server {
         gathered.finish()
     }
 
-    /// Says of debtors that have no connection when their leases end.
+    /// Adds the remaining lease time to the entries of disconnected debtors.
     fn note_leases(&self, view: &mut ResourceView, debtors: &[PeerId]) {
         let is_cache = |entry: &&mut Entry| entry.kind == EntryKind::Caches;
-        // Both are in the order of the book, and of the same moment.
+        // Both lists are in ledger order and come from the same snapshot.
         for (entry, &id) in view.entries.iter_mut().filter(is_cache).zip(debtors) {
             let peer = self.context.peers.get(id);
             if peer.is_none_or(|peer| !peer.is_connected()) {
@@ -201,7 +204,7 @@ impl Server {
     }
 }
 
-/// Returns whether the answer takes a look at all resources.
+/// Returns `true` if answering the query requires visiting all resources.
 const fn is_long(query: &Query) -> bool {
     matches!(
         query,
@@ -209,9 +212,11 @@ const fn is_long(query: &Query) -> bool {
     )
 }
 
-/// The time that debtors have to answer. Of a creditor's question part of the time is gone: with half of it, one silent debtor
-/// does not make its creditor late as well. Of two servers in the middle, one below the other, both have that half: the lower one
-/// may be called silent for the sake of its debtor.
+/// Returns how long debtors have to respond.
+///
+/// A query from a creditor gets half the time, so that one unresponsive debtor does not make this
+/// node miss its own deadline. Two stacked relays both use that half, so the lower relay may be
+/// reported as unresponsive because of its debtor.
 fn patience(asker: Option<&Peer>) -> Duration {
     match asker {
         Some(asker) if !asker.is_creditor() => ASKED_PATIENCE / 2,
@@ -219,13 +224,13 @@ fn patience(asker: Option<&Peer>) -> Duration {
     }
 }
 
-/// The knowledge of a resource while debtors still answer.
+/// The information about a resource that is collected while its debtors respond.
 ///
-/// **Bound.** No more than twice [`ENTRIES_MAX`] entries are kept, whatever they say.
+/// **Bound.** At most twice [`ENTRIES_MAX`] entries are kept, regardless of what the debtors send.
 #[derive(Debug)]
 struct PartialAnswer {
     view: ResourceView,
-    /// Where each request stands that waits here.
+    /// The index in `view.entries` of each waiting request.
     waits: HashMap<Order, usize>,
 }
 
@@ -239,13 +244,13 @@ impl PartialAnswer {
         gathered
     }
 
-    /// So many parties more are not told of.
+    /// Adds `parties` to the number of omitted entries.
     fn omit(&mut self, parties: usize) {
         let parties = u32::try_from(parties).unwrap_or(u32::MAX);
         self.view.omitted = self.view.omitted.saturating_add(parties);
     }
 
-    /// Adds what a debtor says of holders and requests at it and below it.
+    /// Adds the holders and requests that a debtor reports for itself and its own debtors.
     fn add(&mut self, debtor: &str, theirs: ResourceView) {
         self.view.omitted = self.view.omitted.saturating_add(theirs.omitted);
         for entry in theirs.entries {
@@ -254,7 +259,8 @@ impl PartialAnswer {
                 _ => None,
             };
             if let Some(&place) = known {
-                // It waits there too, and perhaps behind others of which nobody tells us.
+                // The request also waits at the debtor, possibly behind requests that only the
+                // debtor reports.
                 let known = &mut self.view.entries[place];
                 let news = entry.behind.into_iter().take(EDGES_MAX);
                 let news = news.filter(|order| !known.behind.contains(order));
@@ -271,7 +277,7 @@ impl PartialAnswer {
         }
     }
 
-    /// A debtor did not answer in time.
+    /// Records that a debtor did not respond in time.
     fn add_silent(&mut self, debtor: &str, lease_left: Option<Duration>) {
         let is_its = |e: &&Entry| e.kind == EntryKind::Caches && e.node == debtor;
         let cache = self.view.entries.iter().find(is_its).cloned();
@@ -305,7 +311,8 @@ impl PartialAnswer {
             .collect();
     }
 
-    /// Leaves out what is too much, beginning with what says least: who is in the way stays as long as there is room.
+    /// Drops excess entries, least informative first, so that blockers are kept as long as
+    /// possible.
     fn trim(&mut self) {
         self.view.entries.sort_by_key(|entry| match entry.kind {
             EntryKind::Holds => 0,
@@ -324,7 +331,7 @@ impl PartialAnswer {
     }
 }
 
-/// By way of whom a debtor's entry is known.
+/// Returns the chain of debtors through which an entry was reported.
 fn way(debtor: &str, entry: &Entry) -> String {
     if entry.node == debtor {
         return String::new();
@@ -397,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn however_many_wait_or_have_it_cached_the_holder_is_told_of_and_the_rest_counted() {
+    fn holder_is_reported_and_excess_entries_are_counted() {
         let waits = (0..ENTRIES_MAX as u64).map(wait).collect();
         let caches = vec![entry(EntryKind::Caches, "c"); ENTRIES_MAX];
         for crowd in [waits, caches] {
@@ -411,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_debtors_say_is_cut_while_it_comes_and_each_request_counts_once() {
+    fn debtor_entries_are_trimmed_incrementally_and_counted_once() {
         let mut gathered = PartialAnswer::new(view(vec![wait(0)]));
         for debtor in 0..64 {
             let theirs = (0..256).map(|number| wait(debtor * 256 + number));
@@ -424,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debtor_that_leaves_something_out_or_is_silent_is_known_to() {
+    fn omitted_entries_and_unresponsive_debtors_are_reported() {
         let mut theirs = view(Vec::new());
         theirs.omitted = u32::MAX;
         let mut gathered = PartialAnswer::new(view(Vec::new()));

@@ -1,5 +1,6 @@
-//! The log of refused callers, with a limit on its rate: they are refused before they are anybody, and their number is theirs to
-//! choose. So only some are logged, and the next line says how many were not.
+//! A rate limiter for logging refused callers. Callers are refused before they authenticate, so
+//! they could otherwise flood the log. Only some refusals are logged, and the next line reports how
+//! many were suppressed.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -7,12 +8,12 @@ use std::time::Duration;
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
-/// Lines in each [`PERIOD`].
+/// Maximum number of log lines per [`PERIOD`].
 pub(super) const LINES_MAX: u32 = 10;
-/// How long that counts.
+/// Length of the rate-limiting window.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// The latest lines of the log about refusals.
+/// Limits the rate of log lines about refusals.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalLog(Mutex<Period>);
 
@@ -20,7 +21,7 @@ pub(crate) struct RefusalLog(Mutex<Period>);
 struct Period {
     since: Time,
     lines: u32,
-    /// Since the last line.
+    /// Number of refusals suppressed since the last line.
     suppressed: u64,
 }
 
@@ -35,7 +36,8 @@ impl Default for Period {
 }
 
 impl RefusalLog {
-    /// One more. If it is to be logged: how many before it were not.
+    /// Counts a refusal. If it should be logged, returns the number of refusals suppressed before
+    /// it.
     #[must_use]
     pub(crate) fn note(&self, now: Time) -> Option<u64> {
         let mut period = self.0.lock().unpoisoned();
@@ -57,12 +59,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_fills_a_few_lines_and_the_next_one_tells_of_the_rest() {
+    fn flood_is_rate_limited_and_suppressed_count_is_reported() {
         let refusals = RefusalLog::default();
         let at = |seconds: u64| Time::from_nanos(seconds * 1_000_000_000);
         let said = (0..1_000).filter(|_| refusals.note(at(5)).is_some());
         assert_eq!(said.count(), LINES_MAX as usize);
         assert_eq!(refusals.note(at(20)), Some(1_000 - u64::from(LINES_MAX)));
-        assert_eq!(refusals.note(at(21)), Some(0), "they were told of");
+        assert_eq!(
+            refusals.note(at(21)),
+            Some(0),
+            "the suppressed count was already reported"
+        );
     }
 }

@@ -1,8 +1,8 @@
-//! The limits on wants that wait at a server: of one session, and of all.
+//! Limits on the number of waiting wants at a server, per session and in total.
 //!
-//! **Invariant.** Each want counts for its session and for the node, also one that is refused, and each grant or denial gives one
-//! back to both (`NodeContext::queue`). What is gone without an answer is found by counting anew
-//! ([`Quota`](rm_core::runtime::Quota)).
+//! **Invariant.** Every want, even a refused one, counts against both its session and the node.
+//! Every grant or denial decrements both counts (`NodeContext::queue`). A recount corrects for
+//! wants that disappear without a response ([`Quota`](rm_core::runtime::Quota)).
 
 use std::sync::Mutex;
 
@@ -15,13 +15,14 @@ use super::Server;
 use crate::peer::Peer;
 use crate::peer::role::is_operator;
 
-/// Wants of all sessions that wait at once, where nobody said otherwise; more are refused.
+/// Default limit on waiting wants across all sessions. Further wants are refused.
 pub(super) const WANTS_MAX: u64 = 4_194_304;
-/// Wants of one session that wait at once; more are refused.
+/// Limit on the waiting wants of one session. Further wants are refused.
 const SESSION_WANTS_MAX: u64 = 262_144;
 
 impl Server {
-    /// Returns whether a debtor may want one more thing at once.
+    /// Returns `true` if the debtor's message is within the limits. Counts the message if it is a
+    /// want.
     pub(super) fn has_room_for(&self, peer: &Peer, domain: &Domain, item: &Item) -> bool {
         let borrows = !is_operator(peer.name.as_bytes());
         match item.message {
@@ -35,7 +36,7 @@ impl Server {
         of_session && of_all
     }
 
-    /// Counts one more, and says whether there is room for it.
+    /// Counts one more want, and returns `true` if it is within the quota.
     fn take(&self, quota: &Mutex<Quota>, most: u64, recount: impl FnOnce() -> u64) -> bool {
         let lock = || quota.lock().unpoisoned();
         if lock().take(most) {
@@ -43,7 +44,8 @@ impl Server {
         }
         let now = self.context.now();
         let is_due = lock().is_due(now);
-        // Counting takes locks of resources, under which grants are counted here: so not under this one.
+        // Recount without holding the quota lock. Recounting takes resource locks, and grants take
+        // the quota lock while holding those.
         let count = is_due.then(recount);
         let mut quota = lock();
         if let Some(count) = count {

@@ -1,6 +1,7 @@
 //! Exponential backoff with jitter.
 //!
-//! Each pause is shorter by chance, so that the clients of a server that comes back do not all call at the same moment.
+//! Each pause is shortened by a random amount, so that the clients of a restarted server do not all
+//! reconnect at the same moment.
 
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ impl Backoff {
         pause
     }
 
-    /// Goes on as after a pause of that length.
+    /// Sets the next pause as if the previous one had been `pause`.
     pub(crate) fn go_on_after(&mut self, pause: Duration) {
         self.next = (2 * pause).min(self.max);
     }
@@ -44,12 +45,12 @@ impl Backoff {
     /// Returns the pause before the next attempt, shortened by up to half.
     pub(crate) fn pause(&self) -> Duration {
         let half = self.next / 2;
-        // Without randomness from the system clients come at the same moment, which is no more than a nuisance.
+        // Without system randomness, clients merely retry at the same moment, which is tolerable.
         let random = getrandom::u32().unwrap_or(u32::MAX);
         half + half.mul_f64(f64::from(random) / f64::from(u32::MAX))
     }
 
-    /// Begins with the shortest pause again, after a success.
+    /// Resets to the shortest pause. Call this after a success.
     pub(crate) const fn reset(&mut self) {
         self.next = self.min;
     }
@@ -62,7 +63,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn pauses_double_up_to_the_limit_and_lose_half_at_most() {
+    fn pauses_double_up_to_limit_with_at_most_half_jitter() {
         for _ in 0..200 {
             let mut backoff = Backoff::new(SECOND, 5 * SECOND);
             for longest in [1, 2, 4, 5, 5].map(Duration::from_secs) {
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_success_brings_back_the_shortest_pause() {
+    fn reset_restores_shortest_pause() {
         let mut backoff = Backoff::new(SECOND, 60 * SECOND);
         while backoff.next_pause() < 4 * SECOND {}
         backoff.reset();

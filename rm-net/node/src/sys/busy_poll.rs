@@ -1,21 +1,25 @@
-//! Adaptive busy polling: a thread of the library watches its sockets for a moment before it sleeps.
+//! Adaptive busy polling. A background thread polls its sockets briefly before it sleeps.
 //!
-//! To wake a thread on an idle processor takes longer than to grant a lock, above all in a virtual machine. Where requests and
-//! answers follow each other closely, the next message comes within [`WINDOW`], and finds the thread awake.
+//! Waking a thread on an idle CPU takes longer than granting a lock, especially in a virtual
+//! machine. If requests and responses follow each other closely, the next message arrives within
+//! [`WINDOW`] while the thread is still awake.
 //!
 //! ```text
-//! after 1 to 4 credit messages   poll the last 8 sockets that brought any, and yield the processor between two tries
-//! after more                     sleep: a batch shares its wake-up
-//! after none                     sleep: renewals of idle sessions cause no polling
+//! after 1 to 4 credit messages   poll the last 8 active sockets, yielding the CPU between polls
+//! after more                     sleep, because a batch amortizes its wakeup
+//! after none                     sleep, so renewals of idle sessions cause no polling
 //! ```
 //!
-//! **Cost.** A poll that ends within the window earns a quarter of the window; any other is paid for in full, from a
-//! [`PollBudget`] that also earns a hundredth of all time. So a thread polls while four polls in five succeed. Otherwise it does
-//! for a small part of its time, 1 % where all fail: behind a slow network, among many clients, on processors that others keep busy.
+//! **Cost.** Polling draws on a [`PollBudget`], which accrues 1% of elapsed time. A poll that
+//! succeeds within the window adds a quarter of the window to the budget, and any other poll is
+//! charged in full. A thread therefore keeps polling as long as four polls in five succeed.
+//! Otherwise it polls for a small fraction of its time, 1% if all polls fail. That happens on slow
+//! networks, with many clients, and on busy CPUs.
 //!
-//! **Invariant.** Nothing is read here. The runtime finds the same sockets ready afterwards, so polling changes when a thread
-//! sleeps and nothing else. Timers, other sockets and tasks that other threads wake wait for one poll at most: for the window, or
-//! for the time slice of a thread to which the processor was yielded.
+//! **Invariant.** This module reads no data. The runtime finds the same sockets ready afterwards,
+//! so polling changes only when a thread sleeps. Timers, other sockets and tasks woken by other
+//! threads are delayed by at most one poll. A poll lasts for the window, or for the time slice of a
+//! thread to which the CPU was yielded.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -33,15 +37,15 @@ use crate::sys::clock::look_at_clock;
 
 const LOG_TARGET: &str = "rm_net::busy_poll";
 
-/// The time after which a poll has failed.
+/// How long a poll lasts before it counts as failed.
 const WINDOW: Duration = Duration::from_micros(100);
-/// The most credit messages since the last sleep after which a thread polls.
+/// A thread polls only if it has received at most this many credit messages since it last slept.
 const MESSAGES_MAX: usize = 4;
-/// The most sockets that a thread polls.
+/// Maximum number of sockets that a thread polls.
 const SOCKETS_MAX: usize = 8;
-/// A thread may poll in vain for one part in so many of its time.
+/// A thread may spend at most `1 / WASTE_RATIO` of its time on failed polls.
 const WASTE_RATIO: u32 = 100;
-/// The most that a budget saves up, and the most that it owes.
+/// Maximum surplus and maximum deficit of a budget.
 const BALANCE_MAX: Duration = Duration::from_millis(5);
 
 static IS_ON: AtomicBool = AtomicBool::new(true);
@@ -50,25 +54,28 @@ thread_local! {
     static POLLER: RefCell<Poller> = const { RefCell::new(Poller::new()) };
 }
 
-/// Turns busy polling on or off, for all clients and nodes of this process. It is on by default.
+/// Enables or disables busy polling for all clients and nodes in this process. It is enabled by
+/// default.
 ///
-/// After a message about a lock, a thread of the library polls for the next one for up to 100 µs before it sleeps. That
-/// shortens requests that are not cached, and keeps a processor busy for as long as they follow each other so closely. A thread
-/// whose polls all fail spends 1 % of its time on them. There is no polling in a process that has one processor, nor for clients
-/// and nodes `without_thread`.
+/// After receiving a message about a lock, a background thread polls for the next one for up to 100
+/// µs before it sleeps. This reduces the latency of uncached requests, but keeps a CPU busy as long
+/// as messages arrive that quickly. If all polls fail, the thread spends 1% of its time on them.
+/// Busy polling is never used in a process with a single CPU, or by clients and nodes built with
+/// `without_thread`.
 pub fn set_busy_poll(is_on: bool) {
-    // Relaxed: one poll more or less does no harm.
+    // Relaxed: a stale value only adds or skips one poll.
     IS_ON.store(is_on, Ordering::Relaxed);
-    tracing::debug!(target: LOG_TARGET, is_on, "busy polling is set");
+    tracing::debug!(target: LOG_TARGET, is_on, "busy polling configured");
 }
 
-/// Notes that this thread has read so many credit messages from `socket`.
+/// Records that this thread has read `count` credit messages from `socket`.
 pub(crate) fn note_messages(socket: &Arc<impl AsFd + 'static>, count: usize) {
-    // A thread that is being torn down polls no more.
+    // A thread that is exiting no longer polls.
     let _ = POLLER.try_with(|poller| poller.borrow_mut().note(socket, count));
 }
 
-/// Polls, if that is likely to spare this thread a wake-up. A runtime calls it when the thread has run out of work.
+/// Polls if that is likely to avoid a wakeup. The runtime calls this when the thread runs out of
+/// work.
 pub(crate) fn before_sleep() {
     // Relaxed: see `set_busy_poll`.
     if IS_ON.load(Ordering::Relaxed) {
@@ -78,7 +85,7 @@ pub(crate) fn before_sleep() {
 
 /// The polling state of one thread.
 struct Poller {
-    /// The sockets that brought credit messages, the newest last.
+    /// The sockets that recently delivered credit messages, most recent last.
     sockets: VecDeque<Weak<dyn AsFd>>,
     /// The number of credit messages since the thread last ran out of work.
     messages: usize,
@@ -108,7 +115,8 @@ impl Poller {
         self.sockets.push_back(socket);
     }
 
-    /// Polls until a socket is ready or the window is over, where the messages and the budget allow it.
+    /// Polls until a socket is ready or the window has elapsed, if the message count and the budget
+    /// allow it.
     fn poll(&mut self, mut clock: impl FnMut() -> Time) {
         if !(1..=MESSAGES_MAX).contains(&mem::take(&mut self.messages)) {
             return;
@@ -122,21 +130,22 @@ impl Poller {
         let watched = open.iter().map(|socket| PollFd::new(socket, PollFlags::IN));
         let mut watched: SmallVec<[_; SOCKETS_MAX]> = watched.collect();
         while !watched.is_empty() {
-            // After an error the runtime has its turn as well.
+            // An error also ends the poll and returns control to the runtime.
             let is_ready = poll(&mut watched, Some(&Timespec::default())) != Ok(0);
             let spent = clock().since(start);
             if is_ready || spent >= WINDOW {
                 return self.budget.settle(spent);
             }
-            // A thread that was just woken may be waiting for this processor.
+            // A thread that was just woken may be waiting for this CPU.
             thread::yield_now();
         }
     }
 }
 
-/// A token bucket of the time that a thread may poll in vain.
+/// A token bucket for the time that a thread may spend on failed polls.
 ///
-/// It is kept as the moment from which polling is allowed: the further that lies back, the more is saved up.
+/// The balance is stored as the time from which polling is allowed. The earlier that time, the
+/// larger the balance.
 #[derive(Debug)]
 struct PollBudget {
     allowed_from: Time,
@@ -152,7 +161,7 @@ impl PollBudget {
         }
     }
 
-    /// Returns whether a poll may begin now.
+    /// Returns `true` if a poll may start now.
     fn allows(&mut self, now: Time) -> bool {
         if now < self.allowed_from {
             return false;
@@ -164,7 +173,8 @@ impl PollBudget {
         true
     }
 
-    /// Books a poll that took so long. One that lost its processor to another thread has failed, whatever it found then.
+    /// Accounts for a poll that took `spent`. A poll that overran the window because it lost the
+    /// CPU counts as failed, even if it then found data.
     fn settle(&mut self, spent: Duration) {
         self.allowed_from = if spent < WINDOW {
             before(self.allowed_from, WINDOW / 4 * WASTE_RATIO)
@@ -175,7 +185,7 @@ impl PollBudget {
     }
 }
 
-/// The time so long before `time`, or the start of the clock.
+/// Returns `time` minus `span`, saturating at the start of the clock.
 fn before(time: Time, span: Duration) -> Time {
     Time::ZERO.after(time.since(Time::ZERO).saturating_sub(span))
 }

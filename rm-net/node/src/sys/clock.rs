@@ -1,12 +1,13 @@
-//! The two clocks of a node, and what each may be used for.
+//! A node's two clocks and their permitted uses.
 //!
-//! * [`BootClock`] measures how long ago something was, the time in suspend included. Leases, deadlines and
-//!   ages rest on it. It says nothing about any other machine.
-//! * [`stamp_now`] is the wall clock. Nothing rests on it but the order of requests: a wrong one makes the
-//!   requests of its node wait longer or shorter than they should, and no more.
+//! * [`BootClock`] measures elapsed time, including time spent suspended. Leases, deadlines and
+//!   ages depend on it. Its values are meaningless on other machines.
+//! * [`stamp_now`] is the wall clock. It affects only the ordering of requests. If it is wrong, the
+//!   node's requests merely wait longer or shorter than they should.
 //!
-//! `std::time::Instant`, and with it every timer of the runtime, may stand still in suspend. So a timer only
-//! wakes somebody up; whether a time has come is asked here.
+//! `std::time::Instant`, and therefore every runtime timer, may stop while the machine is
+//! suspended. Timers are thus used only for wakeups, and deadlines are always checked against
+//! [`BootClock`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,42 +15,48 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rm_core::time::Time;
 use rustix::time::{ClockId, clock_gettime};
 
-/// A clock that never goes back, counts the time that the machine spends suspended, and runs at the rate of its hardware.
+/// A monotonic clock that includes time spent suspended and runs at the hardware rate.
 ///
-/// On Linux and Android it is `CLOCK_MONOTONIC_RAW` and the time in suspend: services that set the time may make all other
-/// clocks run up to 8 % faster or slower for hours, which is more than the margin of a lease. On Fuchsia and OpenBSD it is
-/// `CLOCK_BOOTTIME`. Elsewhere it is `CLOCK_MONOTONIC`, which counts suspend on Apple's systems. Other systems do not promise
-/// that: on them a machine that is suspended while it holds a lease may trust that lease too long, and only fencing protects.
+/// On Linux and Android, this is `CLOCK_MONOTONIC_RAW` plus the time spent suspended. Time services
+/// may slew all other clocks by up to 8% for hours, which exceeds the safety margin of a lease. On
+/// Fuchsia and OpenBSD, it is `CLOCK_BOOTTIME`. Elsewhere it is `CLOCK_MONOTONIC`, which includes
+/// suspended time on Apple platforms. Other systems do not guarantee that. On those, a machine that
+/// is suspended while it holds a lease may consider the lease valid for too long, and only fencing
+/// tokens protect against that.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct BootClock;
 
 impl BootClock {
-    /// The clock of this machine.
+    /// Returns this machine's clock.
     #[must_use]
     pub const fn new() -> Self {
         Self
     }
 
-    /// The time now, since a start that all processes of this machine share. It never waits.
+    /// Returns the current time, measured from an origin that all processes on this machine share.
+    /// Never blocks.
     #[must_use]
     pub fn now(self) -> Time {
-        // First the clock: so whoever reads a later time knows of no fewer suspensions.
+        // Read the clock before the suspended time, so that a later reading never includes fewer
+        // suspensions.
         let awake = nanos(CLOCK);
         Time::from_nanos(awake.saturating_add(suspended()))
     }
 }
 
-/// The lag of the recent time, if the clock was asked since: it is written no more often.
+/// Minimum interval between updates of `RECENT`. The cached time lags the latest clock reading by
+/// less than this.
 const RECENT_NANOS: u64 = 1_000_000;
 
-/// The time of the last look at the clock, in nanoseconds.
+/// The cached time of a recent clock reading, in nanoseconds.
 static RECENT: AtomicU64 = AtomicU64::new(0);
 
-/// Reads the clock that leases rest on.
+/// Reads the lease clock.
 pub(crate) fn look_at_clock() -> Time {
     let now = BootClock::new().now();
-    // Relaxed: any recent value will do. Seldom written, since all threads that pass gates ask for the time.
+    // Relaxed: any recent value is acceptable. Writes are kept rare, because every thread on the
+    // fast path reads the time.
     let recent = RECENT.load(Ordering::Relaxed);
     if now.as_nanos().saturating_sub(recent) >= RECENT_NANOS {
         RECENT.store(now.as_nanos(), Ordering::Relaxed);
@@ -57,13 +64,13 @@ pub(crate) fn look_at_clock() -> Time {
     now
 }
 
-/// The time of a recent [look at the clock](look_at_clock).
+/// Returns the time of a recent [clock reading](look_at_clock).
 pub(crate) fn recent() -> Time {
-    // Relaxed: any recent value will do.
+    // Relaxed: any recent value is acceptable.
     Time::from_nanos(RECENT.load(Ordering::Relaxed))
 }
 
-/// The time that a clock of the system shows.
+/// Reads a system clock, in nanoseconds.
 fn nanos(clock: ClockId) -> u64 {
     let now = clock_gettime(clock);
     // Neither part is negative, and the kernel keeps each of these clocks below 2^63 nanoseconds.
@@ -72,32 +79,35 @@ fn nanos(clock: ClockId) -> u64 {
     seconds.wrapping_mul(1_000_000_000).wrapping_add(nanos)
 }
 
-/// The time in suspend that [`CLOCK`] does not count, in nanoseconds.
+/// Returns the time spent suspended, which [`CLOCK`] does not include, in nanoseconds.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 fn suspended() -> u64 {
-    /// The clocks are read one after the other: so much may pass between.
+    /// Tolerance for the time that passes between reading two clocks.
     const GRAIN: u64 = 1_000_000;
     static KNOWN: AtomicU64 = AtomicU64::new(0);
-    /// The coarse wall clock before `KNOWN` was last found right.
+    /// The coarse wall clock reading from just before `KNOWN` was last verified.
     static KNOWN_AT: AtomicU64 = AtomicU64::new(0);
 
-    // That clock is read without a look at the hardware, and moves with each tick of the kernel and with each suspension.
+    // The coarse clock needs no hardware access, and changes with every kernel tick and every
+    // suspension.
     let tick = nanos(ClockId::RealtimeCoarse);
-    // Acquire pairs with the release below: `KNOWN` is at least what was found then.
+    // Acquire pairs with the release below, so `KNOWN` is at least the value that was verified
+    // then.
     if KNOWN_AT.load(Ordering::Acquire) == tick {
         return KNOWN.load(Ordering::Relaxed);
     }
     let suspended = loop {
-        // Both of these run at the same rate, whatever that is, so their difference is the time in suspend alone.
+        // These two clocks are slewed equally, so their difference is exactly the time spent
+        // suspended.
         let awake = nanos(ClockId::Monotonic);
         let all = nanos(ClockId::Boottime);
         let seen = all.saturating_sub(awake);
-        // Relaxed: the number is all there is to know.
+        // Relaxed: the value guards no other data.
         let known = KNOWN.load(Ordering::Relaxed);
         if seen <= known + GRAIN {
             break known;
         }
-        // A suspension, unless this thread was held up between both clocks.
+        // The difference is a suspension, unless this thread was preempted between the two reads.
         if nanos(ClockId::Monotonic) - awake < GRAIN {
             // Relaxed: as above.
             break KNOWN.fetch_max(seen, Ordering::Relaxed).max(seen);
@@ -121,7 +131,7 @@ pub const CLOCK_NAME: &str = if cfg!(any(target_os = "android", target_os = "lin
     "CLOCK_MONOTONIC"
 };
 
-/// Whether it counts the time that the machine is suspended.
+/// Whether [`BootClock`] includes time spent suspended on this system.
 pub const COUNTS_SUSPEND: bool = cfg!(any(
     target_os = "android",
     target_os = "fuchsia",
@@ -130,10 +140,10 @@ pub const COUNTS_SUSPEND: bool = cfg!(any(
     target_vendor = "apple"
 ));
 
-/// Nanoseconds since 1970 by the wall clock, for the stamps of requests and for nothing else.
+/// Returns the wall clock time since the Unix epoch. Use it only for request timestamps.
 ///
-/// Hand it to [`HybridClock`](rm_core::timestamp::HybridClock) only. The clock may be wrong and may go back;
-/// never compare it with [`BootClock::now`].
+/// Pass the result only to [`HybridClock`](rm_core::timestamp::HybridClock). The wall clock may be
+/// wrong and may go backwards, so never compare it with [`BootClock::now`].
 #[must_use]
 pub fn stamp_now() -> Time {
     let since_1970 = SystemTime::now()
@@ -142,7 +152,8 @@ pub fn stamp_now() -> Time {
     Time::ZERO.after(since_1970)
 }
 
-/// The time of [`stamp_now`] at the kernel's last tick, where that is had without a look at the hardware.
+/// Returns [`stamp_now`] as of the last kernel tick, on systems where that avoids a hardware clock
+/// read.
 pub(crate) fn recent_stamp() -> Time {
     #[cfg(any(target_os = "android", target_os = "linux"))]
     return Time::from_nanos(nanos(ClockId::RealtimeCoarse));
@@ -167,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_never_goes_back() {
+    fn clock_is_monotonic() {
         let clock = BootClock::new();
         let mut before = clock.now();
         for _ in 0..1_000 {
@@ -179,13 +190,13 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn on_linux_it_is_the_clock_that_nobody_slews_and_the_time_in_suspend() {
+    fn linux_clock_is_raw_monotonic_plus_suspended_time() {
         let between = |before: u64, now: u64, after: u64| (before..=after).contains(&now);
         let raw = || nanos(ClockId::MonotonicRaw) + suspended();
         let before = raw();
         let now = BootClock::new().now().as_nanos();
         assert!(between(before, now, raw()));
-        // The clocks are read one after the other: a millisecond is no suspension.
+        // Allow one millisecond, because the clocks are read one after the other.
         let awake = nanos(ClockId::Monotonic);
         let slept = nanos(ClockId::Boottime) - awake;
         assert!(
@@ -196,13 +207,13 @@ mod tests {
     }
 
     #[test]
-    fn stamps_are_counted_from_1970() {
+    fn timestamps_count_from_unix_epoch() {
         let start_of_2020 = 1_577_836_800_000_000_000;
         assert!(stamp_now().as_nanos() > start_of_2020);
     }
 
     #[test]
-    fn a_recent_stamp_is_by_the_clock_of_stamps() {
+    fn recent_timestamp_follows_wall_clock() {
         let (before, recent, after) = (stamp_now(), recent_stamp(), stamp_now());
         assert!(recent <= after && before.since(recent).as_secs() == 0);
     }

@@ -1,22 +1,25 @@
-//! The executor: threads of the library's own, on which the sessions of a process live.
+//! The executor, which runs a process's sessions on background threads.
 //!
-//! What keeps a session (renewals, reads from its sockets, timers) must go on whatever the program does with its own
-//! threads: a task that works for long, a runtime that nobody enters any more or that has ended. So all tasks of clients
-//! and nodes run here, and programs need no runtime of `tokio` for them.
+//! The work that keeps a session alive (renewals, socket reads and timers) must continue even if
+//! the application blocks its own threads, stops driving its runtime or shuts it down. All client
+//! and node tasks therefore run here, and applications do not need a tokio runtime.
 //!
 //! ```text
-//! rm-net     one thread for all clients of the process, and for its nodes that do not listen
-//! rm-serve   as many threads as processors, for its nodes that listen; those without work sleep
+//! rm-net     one thread for all clients in the process, and for nodes that do not listen
+//! rm-serve   one thread per CPU for nodes that listen; idle threads sleep
 //! ```
 //!
-//! Both start when they are first needed, and last as long as the process. Whoever makes a request writes to the socket
-//! itself, so no thread is woken on the way out, unless many are under way or a batch of grants has just come.
-//! Both kinds [poll](crate::sys::busy_poll) for a moment before they sleep.
+//! Both runtimes start on first use and last until the process exits. A thread that makes a request
+//! writes to the socket itself, so sending wakes no other thread, unless many requests are in
+//! flight or a batch of grants has just arrived. Threads of both runtimes
+//! [poll](crate::sys::busy_poll) briefly before they sleep.
 //!
-//! A program that wants no further thread says so (`without_thread`): then tasks run in its own runtime, and end with it.
+//! An application can opt out of background threads with `without_thread`. The tasks then run on
+//! its own runtime and end with it.
 //!
-//! **Invariant.** Timers here are those of the runtime that the tasks run in, never those of whoever awaits: so everything
-//! may be awaited in any runtime, or outside of one, and a clock that a test has paused pauses nothing here.
+//! **Invariant.** Timers always belong to the executor's runtime, never to the runtime of the
+//! awaiting task. Every future can therefore be awaited in any runtime or without one, and a test
+//! that pauses its own clock does not pause these timers.
 //!
 //! **Fork.** A forked child starts its own threads. It never polls, aborts or drops a task of its
 //! parent, because the task's sockets and the runtime's poller are shared with the parent.
@@ -37,13 +40,13 @@ use crate::sys::suspend::{SuspendWatch, Suspendable};
 
 const LOG_TARGET: &str = "rm_net::executor";
 
-/// The thread of clients.
+/// The executor for clients.
 static CLIENTS: ProcessLocal<LazyExecutor> = ProcessLocal::new(LazyExecutor::default);
-/// The threads of nodes that listen.
+/// The executor for listening nodes.
 static SERVERS: ProcessLocal<LazyExecutor> = ProcessLocal::new(LazyExecutor::default);
 
 thread_local! {
-    /// The mark of the thread of clients.
+    /// Whether this thread is the client executor's thread.
     static IS_FOR_CLIENTS: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -55,43 +58,44 @@ pub(crate) struct Executor {
     process: Process,
 }
 
-/// The threads on which sessions live.
+/// Selects the threads that run the sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Threads {
-    /// The library's.
+    /// The library's background threads.
     #[default]
     Own,
-    /// Those of the runtime in which the client or node is made.
+    /// The threads of the runtime in which the client or node is created.
     Present,
 }
 
 impl Executor {
-    /// For a client, or a node that does not listen.
+    /// Returns the executor for a client, or for a node that does not listen.
     ///
-    /// Where the system gives no thread, it is the present runtime, if there is one.
+    /// Falls back to the current runtime, if any, when no thread can be started.
     pub(crate) fn for_client(threads: Threads) -> io::Result<Self> {
         match threads {
             Threads::Own => CLIENTS.executor(start_one).or_else(|error| {
                 let present = Self::present().map_err(|_| refused(&error))?;
-                tracing::warn!(target: LOG_TARGET, "no thread can be started: sessions live in the program's runtime, and end with it");
+                tracing::warn!(target: LOG_TARGET, "no thread can be started: sessions run on the application's runtime and end with it");
                 Ok(present)
             }),
             Threads::Present => Self::present(),
         }
     }
 
-    /// For a node of this process alone, which cannot say that it did not start: where there is no thread for it, all that is
-    /// started here ends at once, and with it the node.
+    /// Returns the executor for an in-process node, whose constructor cannot return an error. If no
+    /// thread is available, the executor uses a runtime that has already shut down, so the node's
+    /// tasks end immediately and its requests fail.
     pub(crate) fn for_standalone(threads: Threads) -> Self {
         Self::for_client(threads).unwrap_or_else(|error| {
-            tracing::error!(target: LOG_TARGET, %error, "there is no thread for the node: all its requests fail");
+            tracing::error!(target: LOG_TARGET, %error, "no thread is available for the node: all its requests fail");
             let ended = Builder::new_current_thread().build();
-            let ended = ended.expect("it asks the system for nothing");
+            let ended = ended.expect("a runtime without drivers needs no system resources");
             Self::on(ended.handle().clone())
         })
     }
 
-    /// For a node that listens.
+    /// Returns the executor for a listening node.
     pub(crate) fn for_server(threads: Threads) -> io::Result<Self> {
         match threads {
             Threads::Own => SERVERS
@@ -101,9 +105,9 @@ impl Executor {
         }
     }
 
-    /// The runtime that the caller is in.
+    /// Returns an executor for the caller's runtime.
     fn present() -> io::Result<Self> {
-        let text = "`without_thread` wants a runtime of tokio to live in, and there is none here";
+        let text = "`without_thread` requires a tokio runtime, but none is running on this thread";
         let handle = Handle::try_current().map_err(|_| io::Error::other(text))?;
         Ok(Self::on(handle))
     }
@@ -123,12 +127,12 @@ impl Executor {
         self.process
     }
 
-    /// Sees to it that the sessions of `context` are woken when the machine was suspended.
+    /// Registers `context` to be woken when the machine resumes from suspend.
     pub(crate) fn wake_after_suspend(&self, context: Weak<dyn Suspendable>) {
         self.suspend.add(context, &self.handle);
     }
 
-    /// Starts a task. It goes on when the handle is dropped.
+    /// Spawns a task, which keeps running if its handle is dropped.
     pub(crate) fn spawn<F>(&self, future: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
@@ -142,7 +146,7 @@ impl Executor {
         })
     }
 
-    /// Runs `f` on a thread that may be kept busy.
+    /// Runs `f` on a thread where blocking is acceptable.
     pub(crate) fn spawn_blocking<R: Send + 'static>(
         &self,
         f: impl FnOnce() -> R + Send + 'static,
@@ -164,19 +168,22 @@ impl Executor {
             Some(Ok(output)) => Ok(output),
             Some(Err(error)) => match error.try_into_panic() {
                 Ok(panic) => panic::resume_unwind(panic),
-                Err(_) => Err(io::Error::other("the runtime that it lives in has ended")),
+                Err(_) => Err(io::Error::other(
+                    "the runtime that runs the sessions has shut down",
+                )),
             },
             None => Err(io::Error::other(INHERITED)),
         }
     }
 
-    /// Returns whether sessions live in that runtime.
+    /// Returns `true` if this executor runs on `runtime`.
     pub(crate) fn is_on(&self, runtime: &Handle) -> bool {
         self.handle.id() == runtime.id()
     }
 
-    /// Waits for `future`, wherever it is awaited, and no longer than `patience` by the clock here. `None`: it took longer, or
-    /// the runtime has ended, or the caller is a forked child.
+    /// Awaits `future` with a timeout that runs on this executor's clock, so it works in any
+    /// runtime. Returns `None` on timeout, if the executor's runtime has shut down, or in a forked
+    /// child.
     pub(crate) async fn within<F: Future>(
         &self,
         patience: Duration,
@@ -196,7 +203,7 @@ impl Executor {
     }
 }
 
-/// A task that ends with its owner.
+/// A task handle that aborts the task when dropped.
 pub(crate) struct AbortOnDrop<T>(ProcessBound<JoinHandle<T>>);
 
 impl<T> AbortOnDrop<T> {
@@ -204,7 +211,7 @@ impl<T> AbortOnDrop<T> {
         Self(ProcessBound::new(task))
     }
 
-    /// Waits for its end. May be asked again. Cancel safe.
+    /// Waits for the task to finish. May be called repeatedly. Cancel safe.
     pub(crate) async fn ended(&mut self) {
         if !self.0.is_finished() {
             let _ = (&mut *self.0).await;
@@ -220,7 +227,7 @@ impl<T> Drop for AbortOnDrop<T> {
     }
 }
 
-/// Threads of the library's own, once they were needed.
+/// A background executor that is started on first use.
 #[derive(Default)]
 struct LazyExecutor(Mutex<Option<Executor>>);
 
@@ -238,22 +245,24 @@ impl LazyExecutor {
 
 fn refused(error: &io::Error) -> io::Error {
     let text = format!(
-        "the system gives none ({error}): raise its limit of threads, or use `without_thread` in a runtime of tokio"
+        "cannot start a thread ({error}): raise the system's thread limit, or use \
+         `without_thread` in a tokio runtime"
     );
     io::Error::new(error.kind(), text)
 }
 
-/// One thread, which waits for sockets and timers and runs all tasks.
+/// Starts a single-threaded runtime, whose thread drives I/O and timers and runs all tasks.
 fn start_one() -> io::Result<Handle> {
     let (tell, told) = mpsc::sync_channel(1);
     let thread = thread::Builder::new().name("rm-net".into());
-    // The runtime is made there: where no thread can be started, there is none to drop here, which would panic within another.
+    // Build the runtime on the new thread. Otherwise a failed spawn would drop it here, which
+    // panics inside another runtime.
     thread.spawn(move || {
         IS_FOR_CLIENTS.set(true);
         let runtime = for_sessions(Builder::new_current_thread())
             .thread_name("rm-net-blocking")
             .build();
-        // Whoever starts it waits for the answer.
+        // The spawning thread is waiting for the result, so the send cannot fail.
         match runtime {
             Ok(runtime) => {
                 let _ = tell.send(Ok(runtime.handle().clone()));
@@ -265,28 +274,29 @@ fn start_one() -> io::Result<Handle> {
     told.recv().map_err(io::Error::other)?
 }
 
-/// Lets the program's threads have the processor, if this is the thread of clients. Any other thread has work of its own to do.
+/// Yields the CPU to the application's threads if this is the client executor's thread. Other
+/// threads have their own work and do not yield.
 pub(crate) fn yield_processor() {
     if IS_FOR_CLIENTS.get() {
         thread::yield_now();
     }
 }
 
-/// As many threads as processors, or as the system gives.
+/// Starts a runtime with one thread per CPU, or as many threads as the system allows.
 fn start_many() -> io::Result<Handle> {
-    // One more, for what waits for the disk.
+    // Reserve one extra thread for blocking disk I/O.
     let count = available(processors() + 1)? - 1;
     let runtime = for_sessions(Builder::new_multi_thread())
         .worker_threads(count)
         .thread_name("rm-serve")
         .build()?;
     let handle = runtime.handle().clone();
-    // It lasts as long as the process.
+    // The runtime lives until the process exits.
     std::mem::forget(runtime);
     Ok(handle)
 }
 
-/// Gives a runtime what sessions need: sockets, timers, and busy polling unless that would take the only processor.
+/// Enables I/O and timers, and enables busy polling if there is more than one CPU.
 fn for_sessions(mut builder: Builder) -> Builder {
     builder.enable_io().enable_time();
     if processors() > 1 {
@@ -295,13 +305,14 @@ fn for_sessions(mut builder: Builder) -> Builder {
     builder
 }
 
-/// The number of processors that this process may use, by its affinity and its quota.
+/// Returns the number of CPUs that this process may use, given its affinity and quota.
 fn processors() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-/// The number of threads that the system gives of so many: at least two of them, or its error. Libraries panic that cannot have
-/// their own.
+/// Returns how many of `wanted` threads the system allows this process to start. Fails if the
+/// system refuses the first or second thread. Call this before using a library that panics when it
+/// cannot start its threads.
 pub fn available(wanted: usize) -> io::Result<usize> {
     let before = threads();
     let all_there = Mutex::new(());
@@ -317,7 +328,8 @@ pub fn available(wanted: usize) -> io::Result<usize> {
         }
         Ok(wanted)
     });
-    // The system counts a thread for a moment after it has ended, and would refuse the next one.
+    // Wait for the probe threads to disappear. The system briefly counts a thread after it has
+    // exited, and could refuse the next one.
     for _ in 0..100 {
         if threads() <= before {
             break;
@@ -327,7 +339,7 @@ pub fn available(wanted: usize) -> io::Result<usize> {
     count
 }
 
-/// The number of threads that this process has, where the system tells.
+/// Returns the number of threads in this process, or 0 if the system does not report it.
 fn threads() -> usize {
     std::fs::read_dir("/proc/self/task").map_or(0, Iterator::count)
 }

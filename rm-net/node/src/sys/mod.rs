@@ -1,4 +1,4 @@
-//! Services of the operating system: clocks, threads, timers and durable files.
+//! Operating system services: clocks, threads, timers and durable files.
 
 pub(crate) mod backoff;
 pub(crate) mod busy_poll;

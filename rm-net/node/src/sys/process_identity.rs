@@ -1,4 +1,4 @@
-//! The identity of this process: the name of its host, and the secret of each run.
+//! The identity of this process: its host name and the secret ticket of each incarnation.
 
 use rm_core::session::Ticket;
 
@@ -6,7 +6,7 @@ use crate::sys::clock::stamp_now;
 
 const LOG_TARGET: &str = "rm_net::process_identity";
 
-/// The host's name, as far as the system knows one.
+/// Returns the host name, or `node` if the system has none.
 pub fn host_name() -> String {
     let name = rustix::system::uname()
         .nodename()
@@ -15,13 +15,14 @@ pub fn host_name() -> String {
     if name.is_empty() { "node".into() } else { name }
 }
 
-/// The secret of this run, from which its number is made: no other run has either.
+/// Returns a new secret ticket, from which the incarnation's boot ID is derived. Both are unique to
+/// the incarnation.
 pub(crate) fn fresh_ticket() -> Ticket {
     let mut ticket = Ticket::default();
     if getrandom::fill(&mut ticket.0).is_err() {
-        // Without randomness from the system: the clock and the process, which differ between runs of one machine, but
-        // which others may guess.
-        tracing::warn!(target: LOG_TARGET, "the system gives no random numbers: others may guess this run's ticket");
+        // Without system randomness, fall back to the clock and the process ID. These differ
+        // between incarnations on one machine, but can be guessed.
+        tracing::warn!(target: LOG_TARGET, "the system provides no random numbers: this process's ticket may be guessable");
         let seed = u128::from(stamp_now().as_nanos()) << 32 | u128::from(std::process::id());
         ticket.0 = seed.to_be_bytes();
     }

@@ -1,8 +1,9 @@
-//! Detection of a suspended machine, once for all sessions that live on the same threads.
+//! Detects that the machine was suspended. All sessions on the same executor share one detector.
 //!
-//! Timers of a runtime stand still while the machine is suspended; leases do not. So one task compares the clock of timers
-//! with the clock of leases. Where they moved apart it wakes all sessions and domains, which look at the clock of leases and
-//! do what is due. Nobody else has to wake up for that.
+//! Runtime timers stop while the machine is suspended, but leases keep running. One task therefore
+//! compares the timer clock with the lease clock. If they have diverged, it wakes all sessions and
+//! domains, which then check their deadlines against the lease clock. No other task has to wake up
+//! periodically for this.
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
@@ -13,29 +14,30 @@ use tokio::runtime::Handle;
 
 use crate::sys::clock::look_at_clock;
 
-/// Time between two comparisons.
+/// Interval between clock comparisons.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Difference that is no suspension: the clocks are read one after the other.
+/// Largest difference that is not treated as a suspension, since the clocks are read one after the
+/// other.
 const TOLERANCE: Duration = Duration::from_millis(50);
 
-/// A context whose timers stand still while the machine is suspended.
+/// A context that must be woken after a suspension, because its timers stopped.
 pub(crate) trait Suspendable: Send + Sync {
-    /// Looks at the clock of leases, and does what is due.
+    /// Checks the lease clock and handles any expired deadlines.
     fn look_at_time(&self);
 }
 
-/// A watch that wakes its contexts after the machine was suspended.
+/// A detector that wakes its registered contexts after the machine was suspended.
 #[derive(Debug, Default)]
 pub(crate) struct SuspendWatch(Mutex<Contexts>);
 
 #[derive(Debug, Default)]
 struct Contexts {
     all: Vec<Weak<dyn Suspendable>>,
-    /// Whether there is a task that compares the clocks.
+    /// Whether the task that compares the clocks is running.
     is_watched: bool,
 }
 
-/// Both clocks at one moment.
+/// Readings of both clocks, taken at the same moment.
 #[derive(Clone, Copy, Debug)]
 struct ClockPair {
     leases: Time,
@@ -50,7 +52,7 @@ impl ClockPair {
         }
     }
 
-    /// Returns whether the machine was suspended since `before`.
+    /// Returns `true` if the machine has been suspended since `before`.
     fn have_parted_since(&self, before: &Self) -> bool {
         let (leases, timers) = (
             self.leases.since(before.leases),
@@ -61,11 +63,11 @@ impl ClockPair {
 }
 
 impl SuspendWatch {
-    /// Wakes this context as well, as long as it lives.
+    /// Registers a context to be woken for as long as it exists.
     pub(crate) fn add(self: &Arc<Self>, context: Weak<dyn Suspendable>, runtime: &Handle) {
         let mut contexts = self.contexts();
         if contexts.all.len() == contexts.all.capacity() {
-            // Before the list grows, so that the cost of this is constant on average.
+            // Prune only when the list would grow, which keeps the amortized cost constant.
             contexts.all.retain(|context| context.strong_count() > 0);
         }
         contexts.all.push(context);
@@ -80,7 +82,8 @@ impl SuspendWatch {
         self.0.lock().unpoisoned()
     }
 
-    /// Returns whether there is a context left. If not, the next one starts another task.
+    /// Returns `true` if any context is left. Otherwise the task ends, and the next `add` starts a
+    /// new one.
     fn is_needed(&self) -> bool {
         let mut contexts = self.contexts();
         contexts.is_watched = contexts
@@ -118,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machine_was_suspended_where_timers_have_missed_time() {
+    fn suspension_is_detected_when_timers_lag() {
         let before = ClockPair::read();
         let after = |leases, timers| ClockPair {
             leases: before.leases.after(Duration::from_secs(leases)),
@@ -126,7 +129,7 @@ mod tests {
         };
         assert!(after(10, 1).have_parted_since(&before));
         assert!(!after(10, 10).have_parted_since(&before));
-        // A clock of timers that goes on in suspend, and was read later.
+        // The timer clock kept running during the suspension and was read later.
         assert!(!after(10, 11).have_parted_since(&before));
     }
 }

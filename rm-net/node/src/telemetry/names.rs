@@ -1,66 +1,69 @@
-//! The names of all metrics, with what they mean: the one place where they are written.
+//! The names and descriptions of all metrics.
 //!
-//! Names and units follow Prometheus' conventions: seconds, counters that end in `_total`. The labels are few and their values
-//! come from short lists (a resource type's name, its modes, outcomes, reasons). **The name of a resource is never a label**:
-//! there may be millions, and each would be a time series of its own.
+//! Names and units follow the Prometheus conventions: durations are in seconds, and counters end in
+//! `_total`. Labels have low cardinality (resource type, mode, outcome and reason). **A resource
+//! name is never used as a label**, because each of possibly millions of resources would create its
+//! own time series.
 
-/// One metric.
+/// The definition of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metric {
     /// The name of the metric.
     pub name: &'static str,
-    /// The way in which its values behave.
+    /// Whether the metric is a counter, gauge or histogram.
     pub kind: Kind,
-    /// The labels that it has, always all of them.
+    /// The metric's labels, all of which are always present.
     pub labels: &'static [&'static str],
-    /// The meaning of the metric, for people.
+    /// A human-readable description of the metric.
     pub help: &'static str,
 }
 
-/// The kind of a metric: how its values behave.
+/// The kind of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Kind {
-    /// It only rises.
+    /// A value that only increases.
     Counter,
-    /// It is what it is at the moment.
+    /// A current value that can increase or decrease.
     Gauge,
-    /// Spans, in seconds.
+    /// A distribution of durations, in seconds.
     Histogram,
 }
 
-/// The label of a resource type's name, such as `rw-lock`.
+/// The label for the name of the resource type, such as `rw-lock`.
 pub const TYPE: &str = "type";
-/// The label of a mode as its type calls it, such as `read`.
+/// The label for the lock mode, as named by the resource type, such as `read`.
 pub const MODE: &str = "mode";
-/// The label of what became of a request: see [`Outcome::name`](rm_core::runtime::Outcome::name).
+/// The label for the outcome of a request. See [`Outcome::name`](rm_core::runtime::Outcome::name).
 pub const OUTCOME: &str = "outcome";
-/// The label of why a hold was lost: see [`LostReason::name`](rm_core::error::LostReason::name).
+/// The label for the reason why a hold was lost. See
+/// [`LostReason::name`](rm_core::error::LostReason::name).
 pub const REASON: &str = "reason";
 
-/// The waits of requests that were granted.
+/// How long granted requests waited.
 pub const WAIT_SECONDS: Metric = Metric {
     name: "rm_lock_wait_seconds",
     kind: Kind::Histogram,
     labels: &[TYPE, MODE],
-    help: "How long requests waited that were granted and not served from the cache; conversions of guards, such as an upgrade, are requests here",
+    help: "Wait time of granted requests that were not served from the cache, including \
+     conversions such as upgrades",
 };
 
-/// The lengths of holds.
+/// How long locks were held.
 pub const HOLD_SECONDS: Metric = Metric {
     name: "rm_lock_hold_seconds",
     kind: Kind::Histogram,
     labels: &[TYPE, MODE],
-    help: "How long holds lasted that were released; without those that came and left by the gate",
+    help: "Duration of released holds, excluding those acquired and released on the fast path",
 };
 
-/// Requests that were not served from the cache, by what became of them.
+/// Requests that were not served from the cache, by outcome.
 pub const REQUESTS_TOTAL: Metric = Metric {
     name: "rm_lock_requests_total",
     kind: Kind::Counter,
     labels: &[TYPE, MODE, OUTCOME],
-    help: "Requests that were not served from the cache, by what became of them; conversions among them",
+    help: "Requests that were not served from the cache, including conversions, by outcome",
 };
 
 /// Requests that were served from the cache.
@@ -71,36 +74,37 @@ pub const CACHED_TOTAL: Metric = Metric {
     help: "Requests that were served from the cache, without a message or a wait",
 };
 
-/// Recalls that were sent.
+/// Recalls sent to debtors.
 pub const RECALLS_SENT_TOTAL: Metric = Metric {
     name: "rm_recalls_sent_total",
     kind: Kind::Counter,
     labels: &[],
-    help: "Recalls that were sent to debtors: somebody else needs what they were lent",
+    help: "Recalls sent to debtors because another request needs their credit",
 };
 
-/// Recalls that came.
+/// Recalls received from creditors.
 pub const RECALLS_RECEIVED_TOTAL: Metric = Metric {
     name: "rm_recalls_received_total",
     kind: Kind::Counter,
     labels: &[],
-    help: "Recalls that came from creditors: somebody else needs what was borrowed",
+    help: "Recalls received from creditors because another request needs the borrowed credit",
 };
 
-/// Requests that were denied in a deadlock of transactions.
+/// Requests that were denied to break a deadlock between lock transactions.
 pub const DEADLOCKS_TOTAL: Metric = Metric {
     name: "rm_deadlocks_total",
     kind: Kind::Counter,
     labels: &[],
-    help: "Requests of this process that were denied as the youngest in a deadlock of transactions",
+    help: "Requests of this process that were denied because their lock transaction was the \
+     youngest in a deadlock",
 };
 
-/// Looks for deadlocks that were sent.
+/// Deadlock probes sent to other nodes.
 pub const LOOKS_TOTAL: Metric = Metric {
     name: "rm_deadlock_looks_total",
     kind: Kind::Counter,
     labels: &[],
-    help: "Looks for deadlocks that were sent to other nodes, those of others that were passed on among them",
+    help: "Deadlock probes sent to other nodes, including forwarded probes",
 };
 
 /// Holds that were lost.
@@ -111,12 +115,12 @@ pub const LOST_TOTAL: Metric = Metric {
     help: "Holds that were lost before they were released",
 };
 
-/// Leases in jeopardy.
+/// The number of times that a lease was in jeopardy.
 pub const JEOPARDIES_TOTAL: Metric = Metric {
     name: "rm_lease_jeopardies_total",
     kind: Kind::Counter,
     labels: &[],
-    help: "How often the lease of what is borrowed was about to end without an answer",
+    help: "Number of times that a lease on borrowed credit was about to expire without a renewal",
 };
 
 /// The age of the oldest hold.
@@ -124,42 +128,42 @@ pub const OLDEST_HOLD_SECONDS: Metric = Metric {
     name: "rm_lock_oldest_hold_seconds",
     kind: Kind::Gauge,
     labels: &[TYPE],
-    help: "The age of the oldest hold of this process; 0 where there is none",
+    help: "Age of the oldest hold in this process; 0 if there is none",
 };
 
-/// The age of the oldest request that waits.
+/// The age of the oldest waiting request.
 pub const OLDEST_WAIT_SECONDS: Metric = Metric {
     name: "rm_lock_oldest_wait_seconds",
     kind: Kind::Gauge,
     labels: &[TYPE],
-    help: "How long the oldest request has waited that waits here; 0 where none does",
+    help: "Age of the oldest request waiting at this node; 0 if there is none",
 };
 
-/// Holds.
+/// The number of current holds.
 pub const HOLDS: Metric = Metric {
     name: "rm_lock_holds",
     kind: Kind::Gauge,
     labels: &[TYPE],
-    help: "Guards that hold in this process",
+    help: "Guards currently held in this process",
 };
 
-/// Requests that wait.
+/// The number of waiting requests.
 pub const WAITING: Metric = Metric {
     name: "rm_lock_waiting",
     kind: Kind::Gauge,
     labels: &[TYPE],
-    help: "Requests that wait here, those of debtors included",
+    help: "Requests waiting at this node, including those of debtors",
 };
 
-/// Resources.
+/// The number of resources for which the node keeps state.
 pub const RESOURCES: Metric = Metric {
     name: "rm_resources",
     kind: Kind::Gauge,
     labels: &[TYPE],
-    help: "Resources with any state here",
+    help: "Resources for which this node keeps state",
 };
 
-/// Loans.
+/// The number of outstanding loans.
 pub const LOANS: Metric = Metric {
     name: "rm_loans",
     kind: Kind::Gauge,
@@ -167,7 +171,7 @@ pub const LOANS: Metric = Metric {
     help: "Loans to debtors",
 };
 
-/// Sessions.
+/// The number of sessions.
 pub const SESSIONS: Metric = Metric {
     name: "rm_sessions",
     kind: Kind::Gauge,
@@ -175,12 +179,12 @@ pub const SESSIONS: Metric = Metric {
     help: "Sessions with creditors and debtors",
 };
 
-/// Transactions that are under way.
+/// The number of pending object transactions.
 pub const TXN_PENDING: Metric = Metric {
     name: "rm_txn_pending",
     kind: Kind::Gauge,
     labels: &[],
-    help: "Transactions over objects of this node that are under way",
+    help: "Pending transactions on objects of this node",
 };
 
 /// The age of the oldest pending transaction.
@@ -191,15 +195,15 @@ pub const TXN_OLDEST_PENDING_SECONDS: Metric = Metric {
     help: "Age of the oldest pending transaction at this node; 0 if there is none",
 };
 
-/// The ends of transactions.
+/// Object transactions, by outcome.
 pub const TXN_OUTCOMES_TOTAL: Metric = Metric {
     name: "rm_txn_outcomes_total",
     kind: Kind::Counter,
     labels: &[OUTCOME],
-    help: "Answers of this node to those who brought it transactions, by what became of them",
+    help: "Responses of this node to submitted transactions, by outcome",
 };
 
-/// All of them.
+/// All metrics.
 pub const ALL: [Metric; 20] = [
     WAIT_SECONDS,
     HOLD_SECONDS,
@@ -223,8 +227,8 @@ pub const ALL: [Metric; 20] = [
     TXN_OUTCOMES_TOTAL,
 ];
 
-/// The bounds of a histogram's buckets, in seconds: from a request that another thread held up for a moment to one that is stuck.
-/// For recorders that need to be told.
+/// Suggested histogram bucket bounds in seconds, for recorders that require them. They range from a
+/// brief delay caused by another thread to a request that is stuck.
 pub const BUCKETS_SECONDS: [f64; 14] = [
     0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0,
     60.0,

@@ -1,4 +1,5 @@
-//! The spans of requests in OpenTelemetry's terms, where the program has `tracing-opentelemetry`. Feature `opentelemetry`.
+//! OpenTelemetry integration for request spans, for applications that use `tracing-opentelemetry`.
+//! Requires the `opentelemetry` feature.
 
 use opentelemetry::trace::{
     SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState,
@@ -8,8 +9,10 @@ use rm_core::trace::TraceContext;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-/// A source that takes the trace context of requests from `tracing-opentelemetry`, and links the span of a request that waited to
-/// the span of the one that it waited for.
+/// A trace source that takes each request's trace context from `tracing-opentelemetry`. It links
+/// the span of a waiting request to the span of the request that blocked it.
+///
+/// # Examples
 ///
 /// ```
 /// # fn main() -> Result<(), rm_core::runtime::trace::AlreadySet> {
@@ -17,7 +20,7 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 /// # }
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
-#[expect(clippy::exhaustive_structs, reason = "it has nothing to set")]
+#[expect(clippy::exhaustive_structs, reason = "it has no settings")]
 pub struct OpenTelemetry;
 
 impl Source for OpenTelemetry {
@@ -36,7 +39,8 @@ impl Source for OpenTelemetry {
     }
 }
 
-/// A span of OpenTelemetry's as requests carry it; `None` where it is none.
+/// Converts an OpenTelemetry span context to the form that requests carry. Returns `None` if the
+/// context is invalid.
 #[must_use]
 pub fn trace_context(span: &SpanContext) -> Option<TraceContext> {
     let trace = u128::from_be_bytes(span.trace_id().to_bytes());

@@ -1,7 +1,7 @@
-//! Listeners: sockets that are listened on, and what becomes of a call until it can say hello.
+//! Listening sockets, and the setup of an accepted connection up to its hello.
 //!
-//! All sockets of a server are one: whoever accepts takes the next call from any of them, in turn, so that a flood on
-//! one does not starve another. What takes time, the handshake, is the business of the call's own task.
+//! A server accepts from all of its sockets in round-robin order, so that a flood on one socket
+//! cannot starve another. The slow part, the TLS handshake, runs in each connection's own task.
 
 use std::fmt::{self, Display, Formatter};
 use std::future::poll_fn;
@@ -25,28 +25,30 @@ use super::unix::{self, SocketFile};
 use super::{Address, Stream, Transport, resolve};
 use crate::error::StartError;
 
-/// Addresses that one server listens on.
+/// Maximum number of addresses that one server listens on.
 pub(crate) const LISTENERS_MAX: usize = 16;
 
-/// TLS handshakes under way at once, each some tens of KiB of memory: a few hundred MiB at most. Later ones wait, within the
-/// time in which a caller has to say hello.
+/// Maximum number of concurrent TLS handshakes. Each needs a few tens of KiB, so the total stays
+/// within a few hundred MiB. Further handshakes wait, and the wait counts against the hello
+/// timeout.
 #[cfg(feature = "tls")]
 pub(crate) const HANDSHAKES_MAX: usize = 8_192;
 
-/// From its turn on a handshake has so long, so that who only begins one soon makes room. So many have to fit into it as
-/// come at once when a server is back; with less, they would all fail and come again.
+/// Time limit for a handshake once it has a permit, so that a stalled handshake soon frees its
+/// slot. The limit must be long enough for the burst of handshakes after a server restart.
+/// Otherwise they would all fail and be retried.
 #[cfg(feature = "tls")]
 const HANDSHAKE_TIME: Duration = Duration::from_millis(2_500);
 
 #[cfg(feature = "tls")]
 static HANDSHAKES: ProcessLocal<Semaphore> = ProcessLocal::new(|| Semaphore::new(HANDSHAKES_MAX));
 
-/// All that a server listens on.
+/// All sockets that a server listens on.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     sockets: ProcessBound<Vec<Listener>>,
     addresses: Vec<Address>,
-    /// Whose turn it is.
+    /// Round-robin counter that selects the socket to poll first.
     turn: AtomicUsize,
     #[cfg(feature = "tls")]
     transport: Transport,
@@ -55,10 +57,10 @@ pub(crate) struct Listeners {
 #[derive(Debug)]
 enum Listener {
     Tcp(TcpListener),
-    /// With its file, if it has one.
+    /// A Unix socket listener.
     Unix {
         socket: UnixListener,
-        /// Unless its name is abstract. Removed with it.
+        /// The socket file, which is removed on drop. `None` for an abstract socket.
         _file: Option<SocketFile>,
     },
 }
@@ -73,7 +75,7 @@ impl Drop for Listener {
     }
 }
 
-/// A caller that was not spoken with yet.
+/// An accepted connection on which nothing has been exchanged yet.
 #[derive(Debug)]
 pub(crate) struct Caller {
     socket: Socket,
@@ -88,18 +90,18 @@ enum Socket {
     Unix(UnixStream),
 }
 
-/// The origin of a call, for people.
+/// The origin of a connection, for logs.
 #[derive(Clone, Debug)]
 pub(crate) enum CallerAddress {
     Tcp(SocketAddr),
     Unix,
 }
 
-/// The refusal of a caller: nothing can be said to it, or nothing but that.
+/// The error returned when an accepted connection cannot be set up.
 #[derive(Debug)]
 pub(crate) struct Unopened {
     pub(crate) why: String,
-    /// Where it is understood if it is said.
+    /// The stream on which to send the reason, if the caller would understand it.
     pub(crate) stream: Option<Stream>,
 }
 
@@ -107,16 +109,17 @@ impl Display for CallerAddress {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(address) => address.fmt(f),
-            Self::Unix => f.write_str("a process of this machine"),
+            Self::Unix => f.write_str("a local process"),
         }
     }
 }
 
 impl Listeners {
-    /// The addresses of one server.
+    /// Parses a server's listen addresses.
     ///
     /// # Errors
-    /// Where one of them is none, or there are too many.
+    ///
+    /// Fails if an address is invalid or there are too many.
     pub(crate) fn parse(texts: &[String]) -> Result<Vec<Address>, StartError> {
         if texts.len() > LISTENERS_MAX {
             let most = LISTENERS_MAX;
@@ -128,10 +131,12 @@ impl Listeners {
         addresses.collect()
     }
 
-    /// Listens on all of them.
+    /// Listens on all of the addresses in `texts`.
     ///
     /// # Errors
-    /// Where one of them is no address, cannot be listened on, or would let strangers in.
+    ///
+    /// Fails if an address is invalid, cannot be bound, or would expose the server to untrusted
+    /// peers.
     pub(crate) async fn bind(
         texts: &[String],
         mode: u32,
@@ -164,12 +169,12 @@ impl Listeners {
         })
     }
 
-    /// The addresses that it listens on: ports are known by now.
+    /// Returns the bound addresses, with the actual port numbers.
     pub(crate) fn addresses(&self) -> &[Address] {
         &self.addresses
     }
 
-    /// The first that is TCP.
+    /// Returns the first TCP address.
     pub(crate) fn tcp(&self) -> Option<SocketAddr> {
         self.sockets.iter().find_map(|socket| match socket {
             Listener::Tcp(socket) => socket.local_addr().ok(),
@@ -177,7 +182,7 @@ impl Listeners {
         })
     }
 
-    /// Waits for the next call. Cancel safe.
+    /// Accepts the next connection. Cancel safe.
     pub(crate) async fn accept(&self) -> io::Result<Caller> {
         let (socket, from) = poll_fn(|cx| self.poll_accept(cx)).await?;
         Ok(Caller {
@@ -189,7 +194,7 @@ impl Listeners {
     }
 
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Socket, CallerAddress)>> {
-        // Relaxed: only fairness rests on it.
+        // Relaxed: the counter affects only fairness.
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         for index in 0..self.sockets.len() {
             let accepted = match &self.sockets[first.wrapping_add(index) % self.sockets.len()] {
@@ -213,8 +218,8 @@ impl Caller {
         self.from.clone()
     }
 
-    /// Waits until packets can be read: for the handshake, where there is one. Says who it is, as far as that was proved. How
-    /// long that may take is for whoever asks to say.
+    /// Completes the TLS handshake, if any, and returns the stream and the peer's authenticated
+    /// identity. This method has no overall timeout, so the calling code must apply one.
     pub(crate) async fn open(self) -> Result<(Stream, Identity), Unopened> {
         let failed = |error: io::Error| Unopened {
             why: error.to_string(),
@@ -241,14 +246,16 @@ async fn open_tls(
 ) -> Result<(Stream, Identity), Unopened> {
     let unopened = |why: String| Unopened { why, stream: None };
     let _ = stream.set_nodelay(true);
-    // Before anything is set aside for it.
+    // Peek at the first byte before allocating any TLS state.
     let mut first = [0];
     let peeked = stream.peek(&mut first).await;
     match peeked.map_err(|error| unopened(error.to_string()))? {
         0 => return Err(unopened("the connection ended before a handshake".into())),
-        // The length of a hello is below 2^24, and no record of TLS starts so.
+        // A plaintext hello starts with a zero byte, because its length is below 2^24. No TLS
+        // record does.
         _ if first[0] == 0 => {
-            let why = "this port speaks TLS: give the authority that signs its certificate with --tls-ca, and a certificate with --tls-cert and --tls-key";
+            let why = "this port speaks TLS: specify the CA that signed its certificate with --tls-ca, \
+             and a client certificate with --tls-cert and --tls-key";
             return Err(Unopened {
                 why: why.into(),
                 stream: Some(Stream::tcp(stream)),
@@ -264,9 +271,9 @@ async fn open_tls(
     Ok((Stream::tls(stream), identity))
 }
 
-/// The reason why an address is not listened on.
+/// The reason why an address could not be bound.
 enum ListenError {
-    /// Others could reach it, and nobody would have to prove who it is.
+    /// The node would be reachable from other machines without authentication.
     Strangers,
     System(io::Error),
 }

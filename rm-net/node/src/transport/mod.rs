@@ -1,23 +1,23 @@
-//! The transport of bytes from one process to another: plain TCP, TLS over TCP, or a Unix socket.
+//! Byte transport between processes, over plain TCP, TLS or Unix sockets.
 //!
 //! ```text
-//! address   where a server is, as text
-//! resolve   the addresses of a host
-//! stream    one connection, whatever it is made of; written and read without waiting, from any thread
-//! listener  sockets that are listened on; who calls, and as whom
-//! unix      the files of Unix sockets: their mode, and whose they are
-//! tls       certificates, handshakes, records; what is wrong with whose certificate, in a sentence
+//! resolve   host name resolution
+//! stream    a connection of any kind, with non-blocking I/O from any thread
+//! listener  listening sockets, and the identity of callers
+//! unix      Unix socket files, their permissions and their ownership
+//! tls       certificates, handshakes, records and error diagnostics
 //! ```
 //!
-//! **Who may be spoken to.** Plain text stays on this machine: TCP to loopback addresses, and Unix sockets. To other
-//! machines only TLS is spoken, unless the caller says that the network itself is trusted ([`Transport::insecure`]). Where
-//! authorities are configured, every TCP connection is TLS: there is no falling back to plain text.
+//! **Plaintext.** By default, plaintext is allowed only within this machine, over loopback TCP and
+//! Unix sockets. Connections to other machines require TLS, unless the network is declared trusted
+//! with [`Transport::insecure`]. If CAs are configured, every TCP connection uses TLS, with no
+//! fallback to plaintext.
 //!
-//! **Who is there.** A client's certificate makes it somebody ([`Identity`]), and so does the user id that the kernel tells
-//! of the other end of a Unix socket. Everybody else is anonymous.
+//! **Identity.** A client's [`Identity`] comes from its certificate, or from the user ID that the
+//! kernel reports for a Unix socket. All other clients are anonymous.
 //!
-//! **Bounds.** A handshake is part of the time in which a caller has to say hello. Nothing is set aside for a
-//! handshake before its first byte has come, and no more than 1,024 are under way.
+//! **Bounds.** The handshake counts against the hello timeout. No memory is allocated for a
+//! handshake until its first byte arrives, and at most 8,192 handshakes run concurrently.
 //!
 //! [`Identity`]: rm_core::access::Identity
 
@@ -46,7 +46,12 @@ pub use self::tls::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFi
 pub use self::unix::SOCKET_MODE_DEFAULT;
 pub use crate::address::{Address, AddressError, HostPort, UNIX_PATH_BYTES_MAX};
 
-/// The settings by which connections are made and accepted. By default in plain text, and on this machine alone.
+/// Settings for making and accepting connections.
+///
+/// The default allows only plaintext connections within this machine. Use [`tls`](Self::tls) or
+/// [`insecure`](Self::insecure) to connect to other machines.
+///
+/// # Examples
 ///
 /// ```no_run
 /// use rm_net::{TlsConfig, TlsFiles, Transport};
@@ -64,30 +69,31 @@ pub struct Transport {
     sockets: Vec<FixedPath>,
 }
 
-/// The range in which plain text may be spoken.
+/// Where plaintext connections are allowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Plain {
-    /// Where it does not leave the machine.
+    /// Only within this machine.
     #[default]
     Local,
     Anywhere,
 }
 
-/// The reason why there is no connection.
+/// An error returned when dialing fails.
 #[derive(Debug, Error)]
 pub(crate) enum DialError {
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error(
-        "it is on another machine, and plain text is neither encrypted nor authenticated: configure TLS (--tls-ca), or say that the network itself is trusted (--insecure)"
+        "it is on another machine, and plain text is neither encrypted nor authenticated: \
+         configure TLS (--tls-ca), or add --insecure if the network itself is trusted"
     )]
     Plain,
     #[error(transparent)]
     System(#[from] io::Error),
-    /// The system does not let this user connect to a Unix socket.
+    /// The operating system denied this user access to a Unix socket.
     #[error("this user may not open the socket: {0}")]
     Socket(io::Error),
-    /// It does not let this process connect to an address of the network.
+    /// The operating system did not allow this process to connect to a network address.
     #[error("this process may not connect there: {0}")]
     Network(io::Error),
     #[cfg(feature = "tls")]
@@ -96,7 +102,7 @@ pub(crate) enum DialError {
 }
 
 impl DialError {
-    /// Returns what a caller is told where trying again at once is of no use.
+    /// Returns the error to report if an immediate retry cannot succeed, or `None` if it might.
     pub(crate) fn decided(&self, endpoint: &str) -> Option<ConnectError> {
         let endpoint = endpoint.to_owned();
         match self {
@@ -120,7 +126,7 @@ impl DialError {
     }
 }
 
-/// Returns what is wrong with a TLS connection, if that is what the error says.
+/// Returns the TLS diagnosis that `error` contains, if any.
 pub(crate) fn problem(error: &io::Error) -> Option<String> {
     #[cfg(feature = "tls")]
     {
@@ -146,7 +152,8 @@ async fn dial_unix(path: impl AsRef<Path>) -> Result<Stream, DialError> {
 }
 
 impl Transport {
-    /// Speaks TLS over TCP: to servers if there are authorities, with callers if there is a certificate.
+    /// Enables TLS over TCP. Outgoing connections use TLS if `config` has CAs, and incoming
+    /// connections use it if `config` has a certificate.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(mut self, config: TlsConfig) -> Self {
@@ -154,15 +161,17 @@ impl Transport {
         self
     }
 
-    /// Speaks plain text also with other machines, where there is no TLS. Whoever is on the way can read and change
-    /// everything, and whoever reaches a server can take any lock: for networks that are trusted themselves.
+    /// Allows plaintext connections to and from other machines when TLS is not configured.
+    ///
+    /// Use this only on a trusted network. Anyone on the network path can read or modify the
+    /// traffic, and anyone who can reach a server can take any lock.
     #[must_use]
     pub const fn insecure(mut self) -> Self {
         self.plain = Plain::Anywhere;
         self
     }
 
-    /// The transport's certificates and authorities.
+    /// Returns the TLS configuration, if any.
     #[cfg(feature = "tls")]
     #[must_use]
     pub const fn tls_config(&self) -> Option<&TlsConfig> {
@@ -182,7 +191,7 @@ impl Transport {
         }
     }
 
-    /// Connects. Cancel safe. How long that may take is for the caller to say.
+    /// Connects to `endpoint`. The caller must apply a timeout. Cancel safe.
     pub(crate) async fn dial(&self, endpoint: &str) -> Result<Stream, DialError> {
         // Dropping an unfinished connection in a forked child would deregister the parent's socket.
         let dialed = Process::current().confine(self.dial_address(endpoint.parse()?));
@@ -235,13 +244,13 @@ impl Transport {
             .into())
     }
 
-    /// Returns whether the transport speaks TLS with whoever calls over TCP.
+    /// Returns `true` if incoming TCP connections use TLS.
     #[cfg(feature = "tls")]
     fn answers_by_tls(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.server().is_some())
     }
 
-    /// The handshake with whoever called.
+    /// Performs the server side of the TLS handshake.
     #[cfg(feature = "tls")]
     async fn answer(
         &self,
@@ -249,12 +258,12 @@ impl Transport {
     ) -> Result<(tls::TlsStream, rm_core::access::Identity), String> {
         match &self.tls {
             Some(tls) => tls.answer(stream).await,
-            None => Err("there is no certificate any more".into()),
+            None => Err("no certificate is configured".into()),
         }
     }
 
-    /// Logs what has to change in certificates and keys, and takes new ones from their files whenever these change, until
-    /// told to stop.
+    /// Logs warnings about the certificates and keys, and spawns a task that reloads them when
+    /// their files change, until `ended` is canceled.
     pub(crate) fn keep_fresh(&self, executor: &Executor, ended: &CancellationToken) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -266,7 +275,7 @@ impl Transport {
         let _ = (executor, ended);
     }
 
-    /// Returns whether whoever calls over TCP has to prove who it is.
+    /// Returns `true` if TCP callers must present a certificate.
     pub(crate) fn knows_callers(&self) -> bool {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -275,12 +284,13 @@ impl Transport {
         false
     }
 
-    /// Returns whether a server may listen beyond this machine.
+    /// Returns `true` if a server may listen on addresses other than loopback.
     pub(crate) fn is_open_to_strangers(&self) -> bool {
         self.knows_callers() || self.trusts_network()
     }
 
-    /// Returns whether plain text, or TLS with whoever calls, is allowed everywhere.
+    /// Returns `true` if plaintext, and TLS without client certificates, are allowed on any
+    /// address.
     fn trusts_network(&self) -> bool {
         self.plain == Plain::Anywhere
     }

@@ -1,7 +1,7 @@
-//! Addresses of a host, as the system resolves its name.
+//! Host name resolution through the system resolver.
 //!
-//! The system's resolver blocks, so it is asked on a thread of its own; where none can be started, on the present one. (The
-//! runtime's own lookup would panic there.)
+//! The system resolver blocks, so each lookup runs on its own thread. If no thread can be started,
+//! the lookup runs on the current thread, whereas tokio's lookup would panic.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::{io, thread};
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::HostPort;
 
-/// All addresses of a host. Cancel safe.
+/// Returns all addresses of a host. Cancel safe.
 pub(super) async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(socket) = address.as_str().parse() {
         return Ok(vec![socket]);
@@ -20,13 +20,13 @@ pub(super) async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     let (tell, told) = oneshot::channel();
     let thread = thread::Builder::new().name("rm-resolve".into());
     let asked = thread.spawn(move || {
-        // Whoever asked may have given up.
+        // The caller may have stopped waiting.
         let _ = tell.send(look_up(&text));
     });
     if asked.is_err() {
         return look_up(address.as_str());
     }
-    let gone = |_| io::Error::other("the lookup of the host has failed");
+    let gone = |_| io::Error::other("the host name lookup failed");
     told.await.map_err(gone)?
 }
 
@@ -34,7 +34,7 @@ fn look_up(text: &str) -> io::Result<Vec<SocketAddr>> {
     text.to_socket_addrs().map(Vec::from_iter)
 }
 
-/// Connects to a host, at the first of its addresses that answers. Cancel safe.
+/// Connects to the first address of a host that accepts the connection. Cancel safe.
 pub(super) async fn connect(address: &HostPort) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     for socket in resolve(address).await? {
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn numbers_are_addresses_and_names_are_looked_up() {
+    async fn ip_addresses_are_parsed_and_names_are_resolved() {
         let resolved = resolve(&host("[::1]:7")).await.expect("an address");
         assert_eq!(resolved, ["[::1]:7".parse().expect("an address")]);
         let resolved = resolve(&host("localhost:7")).await.expect("a name");

@@ -1,9 +1,11 @@
-//! One connection, whatever it is made of.
+//! A connection over TCP, TLS or a Unix socket.
 //!
-//! It is written from whichever thread has something to say, and read by one task; both try, and wait only where the
-//! socket is not ready. **Invariant:** after [`Stream::try_read_buf`] nothing that was read stays behind in the stream
-//! unless [`Stream::readable`] says at once that there is something; after [`Stream::try_flush`] nothing that was written
-//! stays behind at all.
+//! Any thread may write to a stream, and one task reads from it. Both attempt the I/O first and
+//! wait only if the socket is not ready.
+//!
+//! **Invariant.** If input remains buffered in the stream after [`Stream::try_read_buf`], then
+//! [`Stream::readable`] completes immediately. After a successful [`Stream::try_flush`], no output
+//! remains buffered.
 //!
 //! **Fork.** A forked child shares the socket and its registration with the poller. The child can
 //! therefore neither use nor drop an inherited stream. The parent shuts the socket down before it
@@ -27,10 +29,10 @@ use tokio::net::{TcpStream, UnixStream};
 use super::tls::TlsStream;
 use crate::error::INHERITED;
 
-/// What [`Stream::read_buf`] reads at most.
+/// Maximum number of bytes that [`Stream::read_buf`] reads per call.
 const ONE_READ_BYTES: usize = 4 << 10;
 
-/// A connection. All of its methods may be used from several threads at once.
+/// A connection. All methods may be called concurrently from several threads.
 #[derive(Debug)]
 pub(crate) struct Stream(ProcessBound<StreamKind>);
 
@@ -43,7 +45,7 @@ enum StreamKind {
 }
 
 impl Stream {
-    /// Plain TCP.
+    /// Wraps a plaintext TCP stream.
     pub(crate) fn tcp(stream: TcpStream) -> Self {
         let _ = stream.set_nodelay(true);
         Self(ProcessBound::new(StreamKind::Tcp(stream)))
@@ -71,7 +73,8 @@ impl Stream {
         Ok(&self.0)
     }
 
-    /// The addresses of its ends, this one first; `None` where they have none.
+    /// Returns the local and remote addresses, or `None` if they are unavailable, as for a Unix
+    /// socket.
     pub(crate) fn ends(&self) -> Option<(SocketAddr, SocketAddr)> {
         let socket = match &*self.0 {
             StreamKind::Tcp(stream) => stream,
@@ -79,18 +82,19 @@ impl Stream {
             #[cfg(feature = "tls")]
             StreamKind::Tls(stream) => stream.socket(),
         };
-        // One that listens to both families has the older in the clothes of the newer.
+        // A dual-stack listener reports IPv4 addresses as IPv4-mapped IPv6 addresses.
         let plain = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
         let ends = (socket.local_addr().ok()?, socket.peer_addr().ok()?);
         Some((plain(ends.0), plain(ends.1)))
     }
 
-    /// The number of files and connections that the process has open at least: a new one gets the lowest number that is free.
+    /// Returns a lower bound on the number of open file descriptors. This relies on a new
+    /// descriptor getting the lowest free number.
     pub(crate) fn open_files(&self) -> u64 {
         u64::try_from(self.as_fd().as_raw_fd()).unwrap_or(0)
     }
 
-    /// The name in the other side's certificate, and until when it is good; if it showed one.
+    /// Returns the name and the expiry time of the peer's certificate, if it presented one.
     pub(crate) fn certificate(&self) -> Option<(String, SystemTime)> {
         match &*self.0 {
             StreamKind::Tcp(_) | StreamKind::Unix(_) => None,
@@ -99,7 +103,8 @@ impl Stream {
         }
     }
 
-    /// Returns the identity that a dialed server has proved, by the same means as a caller.
+    /// Returns the authenticated identity of a dialed server, determined in the same way as a
+    /// caller's.
     #[cfg(feature = "objects")]
     pub(crate) fn server_identity(&self) -> Identity {
         match &*self.0 {
@@ -121,7 +126,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Waits until there may be something to read. Cancel safe.
+    /// Waits until the stream may be readable. Cancel safe.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         match self.usable()? {
             StreamKind::Tcp(stream) => stream.readable().await,
@@ -131,7 +136,7 @@ impl Stream {
         }
     }
 
-    /// Waits until something may be written. Cancel safe.
+    /// Waits until the stream may be writable. Cancel safe.
     pub(crate) async fn writable(&self) -> io::Result<()> {
         match self.usable()? {
             StreamKind::Tcp(stream) => stream.writable().await,
@@ -141,8 +146,8 @@ impl Stream {
         }
     }
 
-    /// Reads what there is, without waiting, up to `room` bytes; of what is encrypted, as many more as came in one record.
-    /// 0 is the end.
+    /// Reads up to `room` available bytes without blocking. With TLS, it may exceed `room` by the
+    /// rest of one record. Returns 0 at the end of the stream.
     pub(crate) fn try_read_buf(&self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
         match self.usable()? {
             StreamKind::Tcp(stream) => {
@@ -158,7 +163,7 @@ impl Stream {
         }
     }
 
-    /// Takes some of `bytes` to write, without waiting. Some of what it took may stay behind until the next
+    /// Writes a prefix of `bytes` without blocking. Some of it may stay buffered until the next
     /// [`try_flush`](Self::try_flush).
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self.usable()? {
@@ -169,7 +174,7 @@ impl Stream {
         }
     }
 
-    /// Hands the system what stayed behind, without waiting.
+    /// Writes buffered output to the socket without blocking.
     pub(crate) fn try_flush(&self) -> io::Result<()> {
         match self.usable()? {
             StreamKind::Tcp(_) | StreamKind::Unix(_) => Ok(()),
@@ -178,12 +183,12 @@ impl Stream {
         }
     }
 
-    /// Nothing more is written: the other side sees the end.
+    /// Shuts down writing, so that the peer sees the end of the stream.
     pub(crate) fn finish(&self) {
         self.shut(Shutdown::Write);
     }
 
-    /// Nothing more is written or read.
+    /// Shuts down reading and writing.
     pub(crate) fn close(&self) {
         self.shut(Shutdown::Both);
     }
@@ -192,7 +197,7 @@ impl Stream {
         let Ok(kind) = self.usable() else {
             return;
         };
-        // A connection that broke is closed already.
+        // Ignore errors, because a broken connection is already closed.
         let _ = match kind {
             StreamKind::Tcp(stream) => shutdown(stream, how),
             StreamKind::Unix(stream) => shutdown(stream, how),
@@ -204,11 +209,11 @@ impl Stream {
         };
     }
 
-    /// Waits for something to read, and reads it. 0 is the end. Cancel safe.
+    /// Waits for data and reads it. Returns 0 at the end of the stream. Cancel safe.
     ///
-    /// Against a peer that talks without end the socket is always ready, and whoever reads in a loop would never wait: no
-    /// timeout around it would be looked at, and this thread of the runtime would do nothing else. So each try is a part of
-    /// the task's budget.
+    /// Each attempt consumes some of the task's cooperative scheduling budget. Otherwise a peer
+    /// that sends continuously would keep the socket ready, so a read loop would never yield.
+    /// Enclosing timeouts would then never fire, and the loop would monopolize the runtime thread.
     pub(crate) async fn read_buf(&self, input: &mut BytesMut) -> io::Result<usize> {
         loop {
             tokio::task::consume_budget().await;
@@ -220,7 +225,8 @@ impl Stream {
         }
     }
 
-    /// Writes all of it. Not cancel safe: some of it may have been written.
+    /// Writes all of `bytes`. Not cancel safe, because part of the data may already have been
+    /// written.
     pub(crate) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         loop {
             let wrote = if bytes.is_empty() {
@@ -257,13 +263,14 @@ impl AsFd for Stream {
     }
 }
 
-/// One read, which says that it would have to wait where nothing is left to read.
+/// A single read, which returns `WouldBlock` if it leaves the socket empty.
 type Read<'a> = &'a mut dyn FnMut() -> io::Result<()>;
 
-/// Reads up to `room` bytes off a socket.
+/// Reads up to `room` bytes from a socket.
 ///
-/// A read that did not fill its room has emptied the socket. The runtime is told so, by way of `try_io`, which spares the next
-/// read, that would find nothing. The room is the thread's, so `input` grows by what has come and no more.
+/// A short read means that the socket is empty. Reporting `WouldBlock` to `try_io` in that case
+/// clears the runtime's readiness flag and avoids a useless second read. The read uses a
+/// thread-local buffer, so `input` grows only by the number of bytes received.
 fn drain(
     socket: &impl AsFd,
     try_io: impl FnOnce(Read<'_>) -> io::Result<()>,
@@ -273,7 +280,7 @@ fn drain(
     thread_local! {
         static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     }
-    // A thread that is being torn down has none any more.
+    // The buffer is unavailable while the thread is exiting.
     let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
     if buffer.len() < room {
         buffer = vec![0; room];
@@ -303,7 +310,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_read_takes_memory_for_what_has_come_and_not_for_its_room() {
+    async fn read_allocates_only_for_received_bytes() {
         let (mut theirs, ours) = UnixStream::pair().expect("sockets");
         theirs.write_all(b"hello").await.expect("written");
         let (stream, mut input) = (Stream::unix(ours), BytesMut::new());

@@ -1,12 +1,13 @@
-//! Unix sockets: their files, and who is at the other end.
+//! Unix socket files and peer credentials.
 //!
-//! **Whose the file is.** A file beside the socket, with `.lock` behind its name, is locked for as long as somebody
-//! listens; the kernel lets go of it when the process ends, however it ends. Only whoever has that lock takes the place of
-//! a socket that was left behind, and only if nobody answers there and it is a socket. The lock's file stays: were it
-//! removed, two servers could each have a lock of their own. The socket's file is removed when listening ends, unless
-//! another one is there by then.
+//! **Ownership.** A listening server holds a lock on a file that has the socket's name plus
+//! `.lock`. The kernel releases that lock when the process exits for any reason. Only the lock
+//! holder may replace a leftover file, and only if it is a socket that refuses connections. The
+//! lock file is never removed, because two servers could then each lock a different file. The
+//! socket file is removed when the server stops listening, unless it has been replaced by then.
 //!
-//! **Who may connect** is what its mode says: the file has it before anybody can connect.
+//! **Access.** The socket file's permissions control who can connect. They are set before the
+//! socket starts listening.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -22,20 +23,20 @@ use rm_process::{FixedPath, Process};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
-/// The mode of a Unix socket, unless configured: its user alone may connect.
+/// The default permissions of a Unix socket, which allow only its owner to connect.
 pub const SOCKET_MODE_DEFAULT: u32 = 0o600;
 
-/// Connections that wait to be accepted.
+/// Maximum number of connections waiting to be accepted.
 const BACKLOG: u32 = 1024;
 
-/// The file of a socket that is listened on. The process that created it removes it on drop.
+/// The file of a listening socket. The process that created the file removes it on drop.
 #[derive(Debug)]
 pub struct SocketFile {
     path: FixedPath,
     owner: Process,
-    /// Device and number of the file.
+    /// The device and inode of the socket file.
     id: (u64, u64),
-    /// Locked.
+    /// The lock file, which stays locked until drop.
     lock: File,
 }
 
@@ -53,7 +54,7 @@ impl Drop for SocketFile {
     }
 }
 
-/// Listens at `path`. The file goes with what is returned.
+/// Listens at `path`. Dropping the returned [`SocketFile`] removes the file.
 pub(crate) async fn listen(path: &Path, mode: u32) -> io::Result<(UnixListener, SocketFile)> {
     let bind = |path: &Path| {
         let socket = UnixSocket::new_stream()?;
@@ -64,7 +65,8 @@ pub(crate) async fn listen(path: &Path, mode: u32) -> io::Result<(UnixListener, 
     Ok((socket.listen(BACKLOG)?, file))
 }
 
-/// Makes the file of a socket, which `bind` binds and which does not listen yet.
+/// Creates the socket file at `path` with permissions `mode`. `bind` must bind the socket without
+/// starting to listen.
 pub async fn place<S>(
     path: &Path,
     mode: u32,
@@ -81,28 +83,30 @@ pub async fn place<S>(
         id: (file.dev(), file.ino()),
         lock,
     };
-    // Nobody can connect before it listens, and nobody else can put something else there.
+    // This is race free. No client can connect before the socket listens, and no other user can
+    // replace the file.
     fs::set_permissions(path, Permissions::from_mode(mode))?;
     Ok((socket, file))
 }
 
-/// Listens at an abstract name.
+/// Listens on an abstract socket.
 pub(crate) fn listen_abstract(name: &str) -> io::Result<UnixListener> {
     UnixListener::bind(abstract_path(name))
 }
 
-/// The path by which the system calls know an abstract name.
+/// Returns the NUL-prefixed path that represents an abstract name in system calls.
 pub(crate) fn abstract_path(name: &str) -> PathBuf {
     let bytes = [b"\0", name.as_bytes()].concat();
     OsStr::from_bytes(&bytes).into()
 }
 
-/// The user at the other end.
+/// Returns the identity of the peer's user.
 pub(crate) fn identity(stream: &UnixStream) -> io::Result<Identity> {
     Ok(Identity::unix(stream.peer_cred()?.uid()))
 }
 
-/// Refuses a directory in which everybody may put another file in the place of the socket.
+/// Fails if any user could replace the socket at `path`, because its directory is world-writable
+/// and not sticky.
 pub fn check_directory(path: &Path) -> io::Result<()> {
     let parent = path
         .parent()
@@ -110,7 +114,8 @@ pub fn check_directory(path: &Path) -> io::Result<()> {
     let mode = fs::metadata(parent.unwrap_or(Path::new(".")))?.mode();
     let (others_may_write, is_sticky) = (mode & 0o002 != 0, mode & 0o1000 != 0);
     if others_may_write && !is_sticky {
-        let text = "everybody may replace files in its directory: take the right to write from others, or set the sticky bit";
+        let text = "any user can replace files in its directory: remove write permission for others, or \
+         set the sticky bit";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }
     Ok(())
@@ -121,7 +126,7 @@ fn lock(path: &Path) -> io::Result<File> {
     name.push(".lock");
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(false).mode(0o600);
-    // Where all may make files, somebody may have made a link there.
+    // In a world-writable directory, another user may have planted a symbolic link.
     options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
     let file = options.open(&name)?;
     flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
@@ -134,18 +139,18 @@ fn lock(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Removes a socket that nobody listens on. Whoever calls has the lock.
+/// Removes a leftover socket file that has no listener. The caller must hold the lock.
 async fn remove_stale(path: &Path) -> io::Result<()> {
     let file = match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file?,
     };
     if !file.file_type().is_socket() {
-        let text = "something else than a socket is there, and is left alone";
+        let text = "the path exists but is not a socket, and is left alone";
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
     }
     match UnixStream::connect(path).await {
-        // A server that knows nothing of the lock.
+        // A server that does not use the lock file is listening.
         Ok(_) => Err(in_use()),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path),
         Err(error) => Err(error),
@@ -161,7 +166,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_socket_has_its_mode_and_goes_with_whoever_listens() {
+    async fn socket_has_its_mode_and_is_removed_with_listener() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         let (listener, file) = listen(&path, 0o660).await.expect("listens");
@@ -172,17 +177,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_was_left_behind_is_taken_over() {
+    async fn leftover_socket_is_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         drop(std::os::unix::net::UnixListener::bind(&path).expect("bound"));
         assert!(path.exists(), "as after a crash");
         let (_listener, _file) = listen(&path, 0o600).await.expect("taken over");
-        UnixStream::connect(&path).await.expect("somebody listens");
+        UnixStream::connect(&path)
+            .await
+            .expect("the socket accepts connections");
     }
 
     #[tokio::test]
-    async fn a_socket_in_use_is_left_to_its_server() {
+    async fn socket_in_use_is_not_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let (ours, theirs) = (dir.path().join("ours"), dir.path().join("theirs"));
         let _listens = listen(&ours, 0o600).await.expect("listens");
@@ -198,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_is_no_socket_is_left_alone() {
+    async fn non_socket_file_is_not_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         fs::write(&path, "precious").expect("written");
@@ -208,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_is_not_made_where_everybody_may_replace_it_and_its_lock_is_no_link() {
+    async fn world_writable_directory_and_symlinked_lock_are_rejected() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         let set_mode = |mode| fs::set_permissions(dir.path(), Permissions::from_mode(mode));
@@ -226,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_successor_keeps_its_socket_when_the_former_server_goes() {
+    async fn successor_keeps_its_socket_when_previous_server_stops() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         let (_former, file) = listen(&path, 0o600).await.expect("listens");

@@ -1,14 +1,17 @@
-//! The sessions of one borrower with its cluster: one with each member of the view.
+//! A borrower's sessions with its cluster, one for each member of the view.
 //!
-//! A client starts with addresses and no view. It opens a session with whoever answers there, and is told the view; from
-//! then on that session is the one with that member. A node in the middle of a tree knows no view: then it is the one
-//! creditor of everything. A member's borrower has no addresses, and is given its view.
+//! A client starts with a list of endpoints and no view. It opens a session with whichever server
+//! responds and receives the view from it. That session then becomes the session with that member.
+//! A relay has no view to send, so it becomes the sole creditor for all resources. A member's
+//! borrower has no endpoints and gets its view from the member.
 //!
-//! Views arrive over any session and are adopted one at a time, by one task: resources are visited, and wakers woken,
-//! with no lock held. Packets of a newer epoch wait for that.
+//! Views can arrive over any session. One task adopts them one at a time, and holds no lock while
+//! it visits resources and runs wakers. Packets from a newer epoch wait until their view has been
+//! adopted.
 //!
-//! **Cancellation.** The sessions end when their node is told to stop, and say goodbye. Those with members that left the view
-//! are dropped without a word: nothing rests on them.
+//! **Cancellation.** When the node is asked to stop, its sessions disconnect in an orderly way.
+//! Sessions with members that have left the view are dropped without a `Bye`, because nothing
+//! depends on them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,46 +38,49 @@ use crate::upstream::supervisor::{ATTEMPT, ClientPhase, Supervisor};
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
 
-/// Without any session for so long, the addresses are asked for a view: all members may be others by now, or the only one in a
-/// later life. After each time in vain the pause is twice as long.
+/// After this long without any session, the endpoints are asked for a view. All members may have
+/// been replaced by then, or a standalone server may have restarted. The pause doubles after each
+/// unsuccessful attempt.
 const ASK_AFTER_MIN: Duration = Duration::from_millis(50);
-/// The longest such pause.
+/// Maximum pause between requests for a view.
 const ASK_AFTER_MAX: Duration = Duration::from_secs(2);
 
-/// Whoever ends waits at least so long until it has claimed everything.
+/// Minimum timeout for sending all claims before a client closes.
 const SETTLE_MIN: Duration = Duration::from_secs(5);
-/// The pause between two looks whether everything is claimed.
+/// How often to check whether all claims have been sent.
 const SETTLED_EVERY: Duration = Duration::from_millis(20);
 
-/// Endpoints are given so long to say which cluster they belong to.
+/// How long endpoints have to report which cluster they belong to.
 const LOOK_PATIENCE: Duration = Duration::from_millis(250);
 
-/// The sessions of one borrower, and what they share.
+/// A borrower's sessions and their shared state.
 #[derive(Debug)]
 pub(crate) struct ClusterSessions {
     context: Arc<NodeContext>,
-    /// How connections are made.
+    /// The connection settings.
     transport: Transport,
-    /// Where to ask for a view.
+    /// The endpoints to ask for a view.
     endpoints: Vec<String>,
-    /// The newest view that was heard of.
+    /// The newest view received.
     newest: watch::Sender<Option<Arc<View>>>,
-    /// How the borrower stands.
+    /// The borrower's overall connection phase.
     phase: watch::Sender<ClientPhase>,
-    /// How each session stands.
+    /// The connection phase of each member's session.
     sessions: Mutex<BTreeMap<RootId, ClientPhase>>,
-    /// With whom there are sessions, and what ends each when that one is a member no more.
+    /// The members with which sessions are kept. Each token is canceled when its member leaves the
+    /// view.
     members: Mutex<BTreeMap<RootId, CancellationToken>>,
-    /// What a node in the middle lends by.
+    /// For a relay, the server through which it lends.
     below: Option<Arc<Server>>,
-    /// Of a member: its lender, which tells the others.
+    /// For a cluster member, its lender, which exchanges reports with the other members.
     lender: Mutex<Option<Arc<Server>>>,
-    /// A task keeps the domain until everything is claimed.
+    /// Set while a task keeps the domain alive until all claims have been sent.
     stays: AtomicBool,
 }
 
 impl ClusterSessions {
-    /// The sessions of a client, or of a node in the middle, that asks these addresses; or with none, of a member.
+    /// Creates the sessions of a client or relay that connects to `endpoints`. A cluster member
+    /// passes no endpoints.
     pub(crate) fn new(
         context: Arc<NodeContext>,
         transport: Transport,
@@ -103,20 +109,20 @@ impl ClusterSessions {
         self.sessions.lock().unpoisoned()
     }
 
-    /// The node's lender, where these are the sessions of a member.
+    /// Returns the node's lender, if the node is a registered cluster member.
     pub(crate) fn lender(&self) -> Option<Arc<Server>> {
         let lender = self.lender.lock();
         lender.unpoisoned().clone()
     }
 
-    /// The lender of the member whose borrower it is, while that is registered.
+    /// Sets this member's lender, or clears it when the registration ends.
     #[cfg(feature = "etcd")]
     pub(crate) fn set_lender(&self, lender: Option<Arc<Server>>) {
         let place = self.lender.lock();
         *place.unpoisoned() = lender;
     }
 
-    /// A view was heard of.
+    /// Records a received view if it is newer than the current one.
     pub(crate) fn on_view(&self, view: Arc<View>) {
         self.newest.send_if_modified(|newest| {
             let is_newer = newest
@@ -129,10 +135,10 @@ impl ClusterSessions {
         });
     }
 
-    /// The session with that member stands so.
+    /// Records the phase of the session with member `root`.
     pub(crate) fn note(&self, root: RootId, left: &CancellationToken, phase: ClientPhase) {
         let mut sessions = self.sessions();
-        // Who leaves does so before its session is taken out.
+        // `left` is canceled before the session is removed, so this check prevents reinserting it.
         if left.is_cancelled() {
             return;
         }
@@ -144,11 +150,11 @@ impl ClusterSessions {
         }
     }
 
-    /// The session with a member that has left stands no more.
+    /// Removes the phase of the session with a member that has left.
     fn forget(&self, root: RootId) {
         let mut sessions = self.sessions();
         sessions.remove(&root);
-        let last = "the members of the view are being connected to".into();
+        let last = "connecting to the members of the view".into();
         let phase = overall(&sessions).unwrap_or(ClientPhase::Connecting {
             last,
             refused: None,
@@ -157,20 +163,20 @@ impl ClusterSessions {
         self.phase.send_replace(phase);
     }
 
-    /// Returns whether the view has several members.
+    /// Returns `true` if the view has more than one member.
     pub(crate) fn has_many(&self) -> bool {
         let view = self.newest.borrow();
         view.as_ref().is_some_and(|view| view.members().len() > 1)
     }
 
-    /// The address of that member, by its own word, if it is not the only one.
+    /// Returns the advertised address of a member, unless it is the only member.
     pub(crate) fn address(&self, root: Option<RootId>) -> Option<String> {
         let view = self.newest.borrow().clone()?;
         let member = view.member(root?)?;
         (view.members().len() > 1).then(|| member.address.clone())
     }
 
-    /// The session with that member.
+    /// Returns the peer ID of the session with member `root`, if it is connected.
     pub(crate) fn peer(&self, root: RootId) -> Option<PeerId> {
         match self.sessions().get(&root) {
             Some(ClientPhase::Connected { peer, .. }) => Some(*peer),
@@ -178,13 +184,14 @@ impl ClusterSessions {
         }
     }
 
-    /// The first session, with whoever answered, turned out to be that with a member. Returns what ends it.
+    /// Registers the initial session as the session with member `root`. Returns the token that is
+    /// canceled when that member leaves.
     pub(crate) fn enlist(&self, root: RootId) -> CancellationToken {
         let mut members = self.members.lock().unpoisoned();
         members.entry(root).or_default().clone()
     }
 
-    /// Runs until the node is told to stop.
+    /// Maintains the sessions until the node is asked to stop.
     pub(crate) async fn run(self: Arc<Self>) {
         let _end = EndOfSessions(&self);
         let mut tasks = JoinSet::new();
@@ -194,15 +201,15 @@ impl ClusterSessions {
             tasks.spawn(first.run());
         }
         self.follow(&mut tasks).await;
-        // They say goodbye by themselves.
+        // The supervisors disconnect on their own.
         while tasks.join_next().await.is_some() {}
-        // Requests that wait would wait for ever.
+        // Fail the pending requests, which would otherwise wait forever.
         if let Some(domain) = self.context.domain() {
             domain.shut_down();
         }
     }
 
-    /// Asks the addresses, one after the other, until one knows a view.
+    /// Asks each endpoint in turn until one returns a view.
     async fn ask_all(&self) {
         for endpoint in &self.endpoints {
             if let Ok(Ok(Some(view))) = tokio::time::timeout(
@@ -216,10 +223,10 @@ impl ClusterSessions {
         }
     }
 
-    /// Looks whether the endpoints lead to one cluster, as far as they answer at once.
+    /// Checks that all endpoints that respond promptly belong to the same cluster.
     ///
-    /// Two views without a common node are those of different clusters: a cluster does not change all its members between two
-    /// questions.
+    /// Two views without a common node belong to different clusters, because a cluster does not
+    /// replace all of its members between two queries.
     pub(crate) async fn look_for_clusters(self: Arc<Self>) -> Result<(), ConnectError> {
         if self.endpoints.len() < 2 {
             return Ok(());
@@ -257,19 +264,21 @@ impl ClusterSessions {
         compared.unwrap_or(Ok(()))
     }
 
-    /// Waits until each creditor has heard what is claimed of it, and no longer than half of the lease. Cancel safe.
+    /// Waits until every creditor has received this node's claims, for at most half the lease or
+    /// [`SETTLE_MIN`], whichever is longer. Cancel safe.
     ///
-    /// Whoever ends before that, while a server is down or has just joined, is waited for by all others for as long as its lease
-    /// would have lasted.
+    /// If a client exits without sending its claims while a server is down or has just joined, all
+    /// other clients must wait until its lease would have expired.
     pub(crate) async fn settle(&self) {
         if self.is_settled() || !self.context.has_session() {
             return;
         }
-        // A member that dies is out of the view after a third of the lease, or a little later.
+        // A dead member is removed from the view after about a third of the lease.
         let view = self.context.domain().and_then(|domain| domain.view());
         let lease = view.map_or(Duration::ZERO, |view| view.lease().length());
         let (within, started) = (SETTLE_MIN.max(lease / 2), Instant::now());
-        // Twice in a row: a new session is there for a moment before anything is claimed over it.
+        // Require two consecutive successes, because a new session briefly exists before any claim
+        // is queued on it.
         let mut looks = 0;
         while looks < 2 && started.elapsed() < within {
             let pause = std::future::pending::<()>();
@@ -282,10 +291,10 @@ impl ClusterSessions {
         self.context.has_session() && self.context.has_claimed()
     }
 
-    /// Keeps the domain of a client until everything is claimed, though its program may drop it before: to be called when something
-    /// moved, or a connection broke.
+    /// Keeps a client's domain alive until all claims have been sent, even if the application drops
+    /// the client earlier. Call this when the view changes or a connection breaks.
     pub(crate) fn stay_until_settled(self: &Arc<Self>) {
-        // Relaxed: whoever comes while another one stays finds that one looking.
+        // Relaxed: if the flag is already set, the task that set it is still checking.
         if self.endpoints.is_empty() || self.stays.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -297,7 +306,7 @@ impl ClusterSessions {
         });
     }
 
-    /// Waits until there has been no session for the next pause. Cancel safe.
+    /// Waits until there has been no session for the next backoff pause. Cancel safe.
     async fn lost(&self, backoff: &mut Backoff) {
         let mut phase = self.phase.subscribe();
         let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
@@ -305,7 +314,7 @@ impl ClusterSessions {
             if is_connected(&phase.borrow()) {
                 backoff.reset();
             }
-            // The sender is ours: it does not go away.
+            // This cannot fail, because `self` owns the sender.
             let _ = phase.wait_for(|phase| !is_connected(phase)).await;
             let back = phase.wait_for(is_connected);
             if tokio::time::timeout(backoff.pause(), back).await.is_err() {
@@ -315,7 +324,7 @@ impl ClusterSessions {
         }
     }
 
-    /// Keeps a session with each member of the newest view.
+    /// Maintains a session with each member of the newest view.
     async fn follow(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
         let mut views = self.newest.subscribe();
         views.mark_changed();
@@ -349,7 +358,7 @@ impl ClusterSessions {
         let Some(domain) = self.context.domain() else {
             return;
         };
-        // What is claimed and asked for from here on goes under the new epoch.
+        // Later claims and wants carry the new epoch.
         self.context.standing.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {
             tracing::info!(target: LOG_TARGET, %view, "adopted");
@@ -357,7 +366,7 @@ impl ClusterSessions {
         self.context.standing.set_adopted(view.epoch());
     }
 
-    /// Ends the sessions with those who left, and begins those with newcomers.
+    /// Ends the sessions with members that have left, and starts sessions with new members.
     fn connect(self: &Arc<Self>, view: &View, tasks: &mut JoinSet<()>) {
         let mut members = self.members.lock().unpoisoned();
         members.retain(|root, left| {
@@ -373,7 +382,8 @@ impl ClusterSessions {
             let root = member.id();
             members.entry(root).or_insert_with(|| {
                 let left = CancellationToken::new();
-                // The only one is where it was asked, whatever it calls that place.
+                // Reach a sole member through the configured endpoints, regardless of its
+                // advertised address.
                 let endpoints = if is_only {
                     self.endpoints.clone()
                 } else {
@@ -386,13 +396,13 @@ impl ClusterSessions {
         }
     }
 
-    /// The newest view that was heard of.
+    /// Subscribes to the newest view received.
     #[cfg(feature = "etcd")]
     pub(crate) fn newest(&self) -> watch::Receiver<Option<Arc<View>>> {
         self.newest.subscribe()
     }
 
-    /// The transport by which connections are made.
+    /// Returns the connection settings.
     pub(crate) const fn transport(&self) -> &Transport {
         &self.transport
     }
@@ -406,7 +416,8 @@ impl ClusterSessions {
     }
 }
 
-/// A guard that tells whoever waits for the end of the sessions that it has come, also where their runtime ended with them.
+/// A guard that signals the end of the sessions to all waiters, even if the sessions ended because
+/// their runtime shut down.
 struct EndOfSessions<'a>(&'a ClusterSessions);
 
 impl Drop for EndOfSessions<'_> {
@@ -416,14 +427,14 @@ impl Drop for EndOfSessions<'_> {
     }
 }
 
-/// The phase of a borrower whose sessions stand so: connected if any is.
+/// Returns the borrower's overall phase, which is connected if any session is.
 fn overall(sessions: &BTreeMap<RootId, ClientPhase>) -> Option<ClientPhase> {
     let connected = |phase: &&ClientPhase| matches!(phase, ClientPhase::Connected { .. });
     let best = sessions.values().find(connected);
     best.or_else(|| sessions.values().next()).cloned()
 }
 
-/// Asks an address for the newest view it knows, if it knows one.
+/// Asks an endpoint for its newest view. Returns `None` if it has none.
 async fn ask_for_view(
     context: &NodeContext,
     transport: &Transport,
@@ -431,7 +442,7 @@ async fn ask_for_view(
 ) -> std::io::Result<Option<Arc<View>>> {
     let dialled = transport.dial(endpoint).await;
     let stream = dialled.map_err(std::io::Error::other)?;
-    // Perhaps itself.
+    // The endpoint may be this node itself.
     let _call = context.self_connections.note(&stream);
     let hello = Hello {
         version: WIRE_VERSION,

@@ -1,4 +1,4 @@
-//! The borrowing side of a node: its sessions with the servers above it.
+//! The borrowing side of a node: its sessions with upstream servers.
 //!
 //! Clients, relays and cluster members all borrow. [`cluster_sessions`] keeps one session with each
 //! member of the view, and a [`supervisor`] keeps each session connected.

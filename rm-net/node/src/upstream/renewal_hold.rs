@@ -1,4 +1,5 @@
-//! Holds on the renewals of debtors: a node in the middle promises nothing while a session with its own creditor cannot go on.
+//! Suspends lease renewals for a relay's debtors while one of the relay's own creditor sessions
+//! cannot continue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::context::NodeContext;
 use crate::peer::Peer;
 
-/// A hold on renewals, which each session with a creditor has: while that session cannot go on, no debtor is promised anything.
+/// A switch that suspends renewals for all debtors. Each creditor session has one, which is on
+/// while that session cannot continue.
 #[derive(Clone)]
 pub(crate) struct RenewalHold {
     context: Arc<NodeContext>,
@@ -21,7 +23,7 @@ impl RenewalHold {
         }
     }
 
-    /// No renewal is answered from here on.
+    /// Stops answering renewals.
     pub(crate) fn withhold(&self) {
         if !self.withholds.swap(true, Ordering::AcqRel) {
             // Release pairs with the acquire in `membership`.
@@ -32,7 +34,7 @@ impl RenewalHold {
         }
     }
 
-    /// Withdraws this hold's objection to renewals. If nobody else has one, what waited for that is answered.
+    /// Lifts this suspension. If it was the last one, pending renewals are answered.
     pub(crate) fn allow(&self) {
         let was_last = self.withholds.swap(false, Ordering::AcqRel)
             && self
@@ -49,11 +51,12 @@ impl RenewalHold {
         }
     }
 
-    /// Ends the sessions with all debtors that there are, to whom nothing is promised from here on: each is over once the
-    /// debtor has said so or its lease has run out.
+    /// Suspends renewals and ends the sessions of all current debtors. Each session ends when its
+    /// debtor confirms or its lease expires.
     ///
-    /// A session that comes later is not among them, and need not be: whoever promised before renewals were withheld had
-    /// put its session in the table before, and the table is looked at after.
+    /// Later sessions are not included, and do not need to be. Any session that got a renewal
+    /// before the suspension was added to the peer table first, and the table is read after the
+    /// suspension.
     pub(crate) fn let_debtors_go(&self) -> DismissedDebtors {
         self.withhold();
         let mut debtors = self.context.peers.all();
@@ -63,18 +66,18 @@ impl RenewalHold {
     }
 }
 
-/// Debtors that were told to go.
+/// The debtors whose sessions were asked to end.
 pub(crate) struct DismissedDebtors {
     debtors: Vec<Arc<Peer>>,
 }
 
 impl DismissedDebtors {
-    /// Returns whether none of them trusts anything any more.
+    /// Returns `true` if none of the debtors has a valid lease anymore.
     pub(crate) fn is_over(&self) -> bool {
         self.debtors.iter().all(|peer| peer.over.is_cancelled())
     }
 
-    /// Waits for that. Cancel safe.
+    /// Waits until none of the debtors has a valid lease. Cancel safe.
     pub(crate) async fn over(&self) {
         for peer in &self.debtors {
             peer.over.cancelled().await;

@@ -1,18 +1,21 @@
-//! The supervisor, which keeps a client connected, or a node in the middle of a tree: one session after the other.
+//! The supervisor, which keeps a client or relay connected by opening one session after another.
 //!
-//! **Connections.** A session outlives its connections. Where one breaks, the supervisor makes another; so it does where nothing
-//! is heard for half a lease, since a middlebox may have forgotten the connection. One [`Backoff`] paces all attempts.
+//! **Connections.** A session outlives its connections. The supervisor reconnects when a connection
+//! breaks. It also reconnects after half a lease without incoming traffic, because a middlebox may
+//! have dropped the connection. One [`Backoff`] paces all attempts.
 //!
-//! **Sessions.** The next session begins when the one before is void, since opening
-//! it tells the server that the former was dropped. So where a session cannot go on, because the server stopped or
-//! knows nothing of it, a wait follows until what is held is released or its deadline has passed; where nothing is held,
-//! the next session is opened at once. A session whose server is not there is given up in the same way if there are
-//! other endpoints, after a while and if nothing is held.
+//! **Sessions.** A new session starts only after the previous one is terminated, because opening it
+//! tells the server that the previous one was dropped. A session cannot continue if the server has
+//! stopped or no longer knows it. The supervisor then waits until all locks are released or the
+//! lease expires, and opens the next session immediately if no lock is held. If the server stays
+//! unreachable for a while, other endpoints exist and no lock is held, the session is abandoned in
+//! the same way.
 //!
-//! **Debtors.** A node in the middle lends what it has borrowed. When its session cannot go on, or it is to stop, it lets
-//! its debtors go at once, and promises nothing to new ones. Neither is a session ended before its deadline, nor is the
-//! next one opened, until none of these debtors trusts anything: either would free what they still use. A connection
-//! that breaks is nothing to them.
+//! **Debtors.** A relay lends what it has borrowed. If its session cannot continue or it is asked
+//! to stop, it immediately dismisses its debtors and grants no leases to new ones. While any
+//! dismissed debtor has a valid lease, the relay neither ends its session early nor opens the next
+//! one, because either would free credit that is still in use. A broken connection alone does not
+//! affect the debtors.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,41 +46,45 @@ mod events;
 
 const LOG_TARGET: &str = "rm_net::supervisor";
 
-/// One attempt at a connection, and the wait for a welcome.
+/// Timeout for one connection attempt, and for the welcome that follows.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(3);
-/// The first pause between attempts; each further one is twice as long.
+/// Initial pause between attempts. Each further pause is twice as long.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The longest pause between attempts.
+/// Maximum pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// After a lease ran out: opening the next session tells the server that the former was dropped, upon which it
-/// lends again. What a lost holder set in motion, such as the end of a process, is given so long to happen.
+/// Delay before opening a new session after a lease has expired. The new session tells the server
+/// that the previous one was dropped, so the server lends its credit again. The delay gives a
+/// holder time to finish reacting to the loss, for example by killing a process.
 const AFTERMATH: Duration = Duration::from_millis(250);
-/// While a session cannot go on and locks are held, the client looks this often whether they still are.
+/// How often to check whether locks are still held while a session cannot continue.
 const LOOK: Duration = Duration::from_millis(100);
-/// A server that could not be reached for so long is given up, if there are others and nothing is held.
+/// A server that has been unreachable for this long is abandoned if other endpoints exist and no
+/// lock is held.
 const FRUITLESS_MAX: Duration = Duration::from_secs(1);
-/// A client that is to stop while its connection is broken waits so long for another one, if the server has not heard all
-/// that was written here.
+/// How long a stopping client with a broken connection waits to reconnect, if the server has not
+/// received all locally written values.
 const LAST_CALL: Duration = Duration::from_secs(5);
 
-/// The phase of a client.
+/// The connection phase of a client.
 #[derive(Clone, Debug)]
 pub(crate) enum ClientPhase {
-    /// It is over.
+    /// The client has shut down.
     Closed,
-    /// There is a session, and its lease was acknowledged.
+    /// A session exists, and its lease was acknowledged.
     Connected { peer: PeerId, lease: Duration },
-    /// There is none.
+    /// No session is connected.
     Connecting {
-        /// What went wrong last.
+        /// The most recent error.
         last: String,
-        /// Of all endpoints none was willing, and one refused: trying again at once is of no use.
+        /// Set if no endpoint accepted the client and at least one refused it, so an immediate
+        /// retry would not help.
         refused: Option<ConnectError>,
     },
 }
 
 impl ClientPhase {
-    /// Returns whether there is no use in waiting for another one.
+    /// Returns `true` if the connection attempt has a final result, so waiting for another phase is
+    /// pointless.
     pub(crate) fn is_decided(&self) -> bool {
         match self {
             Self::Closed | Self::Connected { .. } => true,
@@ -91,11 +98,11 @@ impl ClientPhase {
 /// The outcome of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SessionOutcome {
-    /// Its lease ran out.
+    /// The session's lease expired.
     Expired,
-    /// It was established, and ended otherwise.
+    /// The session was established and ended for another reason.
     Established,
-    /// It ended before its first lease.
+    /// The session ended before it obtained its first lease.
     NeverEstablished,
 }
 
@@ -104,30 +111,31 @@ pub(crate) struct Supervisor {
     context: Arc<NodeContext>,
     endpoints: Vec<String>,
     phase: watch::Sender<ClientPhase>,
-    /// Sessions so far.
+    /// Number of sessions opened so far.
     sessions: u64,
-    /// The creditor of the last session, and its run.
+    /// The name and boot ID of the last session's creditor.
     creditor: Option<(Vec<u8>, Boot)>,
-    /// What a node in the middle lends by, and answers questions by.
+    /// For a relay, the server that lends its credit and answers queries.
     server: Option<Arc<Server>>,
     cluster: Arc<ClusterSessions>,
-    /// What it has to say on what a node in the middle promises.
+    /// Lets this supervisor suspend renewals for a relay's debtors.
     renewals: RenewalHold,
-    /// The member of a view with which its sessions are; without one, with whoever answers.
+    /// The cluster member that this supervisor connects to. If `None`, it connects to whichever
+    /// endpoint responds.
     member: Option<SupervisedMember>,
 }
 
-/// A member whose sessions a supervisor keeps.
+/// The cluster member that a supervisor connects to.
 #[derive(Clone, Debug)]
 struct SupervisedMember {
     root: RootId,
-    /// It is a member no more.
+    /// Canceled when the member leaves the view.
     left: CancellationToken,
 }
 
 impl Supervisor {
-    /// The first of a borrower: with whoever answers at one of these addresses. If that is a member of a view, it becomes
-    /// the one of that member.
+    /// Creates a borrower's initial supervisor, which connects to whichever endpoint responds. If
+    /// that server is a member of a view, the supervisor becomes that member's supervisor.
     pub(crate) fn first(
         cluster: &Arc<ClusterSessions>,
         endpoints: Vec<String>,
@@ -146,7 +154,7 @@ impl Supervisor {
         }
     }
 
-    /// The one of a member, until that has left.
+    /// Creates a supervisor for one member, which runs until the member leaves.
     pub(crate) fn of_member(
         cluster: &Arc<ClusterSessions>,
         root: RootId,
@@ -160,12 +168,12 @@ impl Supervisor {
         }
     }
 
-    /// Runs until the client is closed, or nobody uses it, or the member has left.
+    /// Runs until the client is closed or dropped, or the member has left.
     pub(crate) async fn run(mut self) {
         let stopping = self.context.stopping.clone();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut turn = 0;
-        // By the first endpoint that refused in this round.
+        // The most significant refusal in the current round of endpoints.
         let mut refused = None;
         while !stopping.is_cancelled() && !self.has_left() {
             let endpoint = self.endpoints[turn % self.endpoints.len()].clone();
@@ -187,7 +195,7 @@ impl Supervisor {
                 refused = None;
                 backoff.reset();
             }
-            // Not before all were asked: where one refuses, another may be willing.
+            // Report a refusal only after trying all endpoints, because another one may accept.
             if turn % self.endpoints.len() == 0
                 && let Some(refused) = refused.take()
             {
@@ -212,7 +220,8 @@ impl Supervisor {
         }
     }
 
-    /// Makes one connection. The error has the reason for people, and the refusal if there was one.
+    /// Makes one connection attempt. The error contains a human-readable reason and the refusal, if
+    /// there was one.
     async fn dial(&self, endpoint: &str) -> Result<Stream, (String, Option<ConnectError>)> {
         match tokio::time::timeout(ATTEMPT, self.cluster.transport().dial(endpoint)).await {
             Ok(dialled) => dialled.map_err(|error| (error.to_string(), error.decided(endpoint))),
@@ -220,7 +229,7 @@ impl Supervisor {
         }
     }
 
-    /// Offers the session another connection whenever it has none. Never ends.
+    /// Offers the session a new connection whenever it has none. Never returns.
     async fn redial(
         &self,
         peer: &Peer,
@@ -230,11 +239,11 @@ impl Supervisor {
         let endpoint = &peer.name;
         let mut seen = connectivity.subscribe();
         loop {
-            // The sender is ours: it does not go away.
+            // This cannot fail, because the sender outlives this call.
             let _ = seen
                 .wait_for(|now| matches!(now, Connectivity::Broken(_)))
                 .await;
-            // Only a session that was welcomed can break: the attempt before was a success.
+            // Only an established session can break, so the previous attempt was a success.
             backoff.reset();
             while matches!(*seen.borrow(), Connectivity::Broken(_)) {
                 tokio::time::sleep(backoff.next_pause()).await;
@@ -258,7 +267,7 @@ impl Supervisor {
         PendingConnection::dialled(&self.context.self_connections, stream)
     }
 
-    /// Makes the next session, which is named after its endpoint.
+    /// Creates the next session, named after its endpoint.
     fn next_peer(&mut self, endpoint: &str) -> Arc<Peer> {
         self.sessions += 1;
         let context = &self.context;
@@ -280,13 +289,14 @@ impl Supervisor {
         Peer::new(&context.standing, id, Party::default(), known, session)
     }
 
-    /// Returns whether this supervisor works for a member that has left the cluster: nothing rests on its sessions.
+    /// Returns `true` if this supervisor's member has left the cluster, so that nothing depends on
+    /// its sessions.
     fn has_left(&self) -> bool {
         let left = self.member.as_ref().map(|member| &member.left);
         left.is_some_and(CancellationToken::is_cancelled)
     }
 
-    /// Publishes how it stands, for whoever asks.
+    /// Publishes the new phase and returns the previous one.
     fn set(&self, phase: ClientPhase) -> ClientPhase {
         set(&self.phase, &self.cluster, self.member.as_ref(), phase)
     }
@@ -297,13 +307,14 @@ impl Supervisor {
             last,
             refused: None,
         });
-        // Once for each time that something else goes wrong: it is tried many times a minute.
+        // Log only when the error changes, because connecting is retried many times per minute.
         if !matches!(former, ClientPhase::Connecting { last, .. } if last == text) {
             tracing::info!(target: LOG_TARGET, endpoints = ?self.endpoints, why = text, "no connection");
         }
     }
 
-    /// One session, until it is void: what became of it, and why the server refused, if it did.
+    /// Runs one session until it is terminated. Returns its outcome and the server's refusal, if
+    /// any.
     async fn session(
         &mut self,
         stream: Stream,
@@ -325,13 +336,14 @@ impl Supervisor {
         self.context.peers.remove(peer.id);
         self.become_member(&events);
         if self.has_left() {
-            // Debtors that were to go for its sake need not any more.
+            // The member is gone, so its session no longer needs to suspend renewals.
             self.renewals.allow();
         } else if events.outcome != SessionOutcome::NeverEstablished {
             let departure = departure.unwrap_or_else(|| self.renewals.let_debtors_go());
             tokio::select! {
                 () = departure.over() => {
-                    // Nobody below has anything of that member any more, and it is not the only one.
+                    // No debtor holds credit from this member anymore, and other members may still
+                    // lend.
                     if self.member.is_some() {
                         self.renewals.allow();
                     }
@@ -343,7 +355,8 @@ impl Supervisor {
         (events.outcome, events.refused)
     }
 
-    /// The first session turned out to be that with a member, and so are all that follow.
+    /// If the initial session turned out to be with a cluster member, binds all later sessions to
+    /// that member.
     fn become_member(&mut self, events: &ClientHandler) {
         if self.member.is_none() && events.member.is_some() {
             self.member.clone_from(&events.member);
@@ -354,8 +367,9 @@ impl Supervisor {
         }
     }
 
-    /// Ends a session that is of no more use: when told to stop, and when it cannot go on and nothing is held. Either
-    /// way debtors go first. `departure` has those that were told to. Never ends.
+    /// Ends the session when the node is asked to stop, or when the session cannot continue and no
+    /// lock is held. In both cases the debtors are dismissed first and stored in `departure`. Never
+    /// returns.
     async fn watch(
         &self,
         peer: &Peer,
@@ -371,7 +385,7 @@ impl Supervisor {
             }
             let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
             if told.is_none() && !self.gives_up(connectivity, is_member) {
-                // It goes on after all. Those who were let go come back.
+                // The session continues after all, so dismissed debtors may reconnect.
                 if departure.take().is_some() {
                     self.renewals.allow();
                 }
@@ -392,20 +406,22 @@ impl Supervisor {
                 }
                 self.end(peer, "the client is done");
             } else if !is_held() {
-                self.end(peer, "the session cannot go on, and nothing was held");
+                self.end(peer, "the session cannot continue, and no lock was held");
             }
         }
     }
 
-    /// Returns whether the session is of no more use, as soon as nothing is held.
+    /// Returns `true` if the session should be abandoned as soon as no lock is held.
     fn gives_up(&self, connectivity: Connectivity, is_member: bool) -> bool {
-        // The other addresses are those of other members, unless all lead to one.
+        // In a cluster with several members, the other endpoints lead to different members and are
+        // not alternatives.
         let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
         connectivity == Connectivity::Over
             || (elsewhere && connectivity.broken_for() >= Some(FRUITLESS_MAX))
     }
 
-    /// Returns whether the connection is broken, so that a goodbye would leave behind what was written here.
+    /// Returns `true` if the connection is broken and disconnecting now would lose locally written
+    /// values.
     fn waits_to_be_heard(&self, peer: &Peer, connectivity: Connectivity) -> bool {
         connectivity.broken_for().is_some() && {
             self.return_values();
@@ -431,7 +447,8 @@ impl Supervisor {
     }
 }
 
-/// Returns the refusal that counts of two: the first, unless only the other one is for good.
+/// Returns the more significant of two refusals. That is the first one, unless only the second is
+/// permanent.
 fn weightier(one: Option<ConnectError>, other: Option<ConnectError>) -> Option<ConnectError> {
     match one {
         Some(one) if one.may_pass() => other.filter(|other| !other.may_pass()).or(Some(one)),
@@ -439,7 +456,8 @@ fn weightier(one: Option<ConnectError>, other: Option<ConnectError>) -> Option<C
     }
 }
 
-/// Waits until a session is to be looked at again: not while it is connected, unless it is to end.
+/// Waits until the session should be checked again. A connected session is checked only if it is
+/// ending.
 async fn look_again(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     if !is_ending {
         // The sender outlives the session.
@@ -448,7 +466,7 @@ async fn look_again(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     tokio::time::sleep(LOOK).await;
 }
 
-/// Publishes how a session stands, for whoever asks.
+/// Publishes a session's new phase and returns the previous one.
 fn set(
     own: &watch::Sender<ClientPhase>,
     cluster: &ClusterSessions,
@@ -461,14 +479,14 @@ fn set(
     own.send_replace(phase)
 }
 
-/// Makes the channel that tells how the sessions with one member stand. It begins as `Connecting`.
+/// Creates the channel for the phase of one member's sessions. The initial phase is `Connecting`.
 fn own_phase() -> watch::Sender<ClientPhase> {
     let last = "no connection yet".into();
     let refused = None;
     watch::Sender::new(ClientPhase::Connecting { last, refused })
 }
 
-/// Waits until the member whose session it is has left, if it is one's.
+/// Waits until the session's member has left. Never completes if the session is not with a member.
 async fn has_left(mut left: watch::Receiver<Option<CancellationToken>>) {
     let token = match left.wait_for(Option::is_some).await {
         Ok(token) => token.clone(),

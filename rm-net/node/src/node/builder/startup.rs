@@ -55,7 +55,7 @@ impl NodeBuilder {
         }
         let is_root = self.creditors.is_empty();
         let data_dir = self.data_dir.clone().filter(|_| is_root);
-        // First, so that a start that fails here leaves the directory as it was.
+        // Bind first, so that a failure to bind leaves the data directory unchanged.
         let listeners = self.bind().await?;
         let context = self.context(&name, executor);
         let opened = match data_dir {
@@ -76,8 +76,8 @@ impl NodeBuilder {
         }
     }
 
-    /// Opens the objects of the node, if it is to have any. A relay locks the directory here,
-    /// and every other node has done so already.
+    /// Opens the node's object store, if one is configured. A relay locks the data directory here.
+    /// Every other node has already locked it.
     #[cfg(feature = "objects")]
     async fn keep_objects(
         &mut self,
@@ -89,8 +89,8 @@ impl NodeBuilder {
         };
         let dir = self.data_dir.clone().ok_or(StartError::NoDataDir)?;
         if context.name.contains(':') {
-            let text =
-                "objects are called NODE:KEY, so a node that keeps some has no colon in its name";
+            let text = "the name of a node that stores objects must not contain a colon, because \
+                 objects are named NODE:KEY";
             return Err(std::io::Error::other(text).into());
         }
         settings.address = self.advertise.clone().unwrap_or_else(|| first(addresses));
@@ -98,15 +98,15 @@ impl NodeBuilder {
         let opened = tokio::task::spawn_blocking(move || {
             let home = ObjectHome::open(&context, transport, &dir, settings)?;
             let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
-            // Before anybody can call.
+            // Set this before any connection is accepted.
             let _ = context.objects.set(home);
             Ok(())
         });
         opened.await.map_err(std::io::Error::other)?
     }
 
-    /// Records the node's name in the locked data directory, and reports the directory's health
-    /// from now on.
+    /// Records the node's name in the locked data directory, and starts monitoring the directory's
+    /// health.
     async fn claim_data_dir(&self, context: &NodeContext) {
         if let Some(dir) = self.data_dir.clone() {
             let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
@@ -175,7 +175,7 @@ impl NodeBuilder {
         let store = Box::new(store);
         let place = TreePosition::Root { store, lender };
         let server = Server::new(Arc::clone(&context), config, place, self.limits);
-        // Nobody else can become the root.
+        // No other node can become the root, so this membership never expires.
         server.on_good_until(Time::from_nanos(u64::MAX));
         let _ = server.adopt(&view);
         context
@@ -195,11 +195,14 @@ impl NodeBuilder {
         })
     }
 
-    /// A member of a cluster.
+    /// Starts the node as a cluster member.
     #[cfg(feature = "etcd")]
     #[cfg_attr(
         not(feature = "objects"),
-        expect(unused_mut, reason = "only objects are taken out of it")
+        expect(
+            unused_mut,
+            reason = "`self` is mutated only to take the object settings"
+        )
     )]
     async fn start_member(
         mut self,
@@ -271,7 +274,7 @@ impl NodeBuilder {
         })
     }
 
-    /// A node that borrows what it lends.
+    /// Starts the node as a relay.
     fn start_middle(
         self,
         context: Arc<NodeContext>,
@@ -286,7 +289,8 @@ impl NodeBuilder {
             Role::Debtor,
             &self.types,
         );
-        // Of this run alone: what it lends ends with it.
+        // The registration is unique to this process incarnation, because a relay's loans end when
+        // it exits.
         let config = self.creditor_config(&context, terms, context.party.boot.0);
         let place = TreePosition::Middle {
             creditor: self.creditors.join(","),
@@ -332,14 +336,14 @@ impl NodeBuilder {
     }
 }
 
-/// The server's timer.
+/// Spawns the server's maintenance task.
 fn spawn_maintenance(server: &Arc<Server>) {
     let maintained = Arc::clone(server);
     maintenance::run(&server.context, move || maintained.periodic_maintenance());
 }
 
-/// The view of a server that is the only member, and what it is in it. If it is the first there is, nobody can trust
-/// anything from before.
+/// Returns a view with this server as the only member, and the server's ID in that view. `is_first`
+/// means that no earlier server existed, so no earlier lease can still be valid.
 fn only_member(
     context: &NodeContext,
     terms: LeaseTerms,
@@ -360,7 +364,7 @@ fn only_member(
     Ok((Arc::new(view.founded_in(founded)), me))
 }
 
-/// The address at which others reach it, unless it says otherwise: by TCP, if that can be.
+/// Returns the default advertised address: the first TCP address, or else the first address.
 fn first(addresses: &[Address]) -> String {
     let tcp = |address: &&Address| matches!(address, Address::Tcp(_));
     let best = addresses.iter().find(tcp).or_else(|| addresses.first());

@@ -1,4 +1,5 @@
-//! The stop of a cluster's last member, which saves its ledgers because no member can take them.
+//! Shutdown of a cluster's last member, which saves its ledgers because no other member can take
+//! them over.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -26,7 +27,7 @@ impl ClusterMember {
         if roots.map(|member| member.id()).eq([registration.me]) {
             registration.server.context.leave_clients_waiting();
             let within = RECALL_MAX.min(within / 4);
-            // Loans that stay out are saved with the ledgers.
+            // Loans that remain outstanding are saved with the ledgers.
             let _ = registration.domain.wind_up(Scope::Everything, within).await;
         }
     }
@@ -53,7 +54,7 @@ impl ClusterMember {
         }
     }
 
-    /// Writes the ledgers that were kept to the data directory. Blocks.
+    /// Writes the retained ledgers to the data directory. This call blocks.
     pub(crate) fn write_ledgers(&self) {
         if let Some(dir) = &self.plan.dir {
             dir.save_ledgers();

@@ -1,10 +1,10 @@
 //! The task that keeps a member's data directory up to date with the coordinator.
 //!
 //! A member grants nothing until the task has tried to record its first view. Later views are
-//! recorded in the background, so that a slow disk never delays a failover; a reset skips
-//! [`EPOCH_MARGIN`](rm_core::coordination::EPOCH_MARGIN) epochs to make up for that. A failed write
-//! is logged and repeated in full. It stops the member from granting only while the directory
-//! records no cluster at all, because a restart would then look like that of a new member.
+//! recorded in the background, so that a slow disk never delays a failover. To compensate, a reset
+//! skips [`EPOCH_MARGIN`](rm_core::coordination::EPOCH_MARGIN) epochs. A failed write is logged and
+//! retried in full. It prevents the member from granting only while the directory has no record of
+//! any cluster, because after a restart the member would then appear to be new.
 
 use std::io;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) enum Recording {
     Ended,
 }
 
-/// Records each new view and registration until `stopping` is cancelled.
+/// Records each new view and registration until `stopping` is canceled.
 pub(super) async fn record(
     dir: Arc<MemberDir>,
     mut states: watch::Receiver<State>,

@@ -1,4 +1,4 @@
-//! Tests of busy polling, by a clock that moves only when it is read.
+//! Tests of busy polling, using a clock that advances only when it is read.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -14,21 +14,21 @@ const START: Time = Time::ZERO.after(Duration::from_secs(3_600));
 /// The time between two readings of the clock.
 const STEP: Duration = Duration::from_micros(10);
 
-/// Held by the tests that depend on [`set_busy_poll`], which is for the whole process.
+/// Serializes the tests that depend on the process-wide [`set_busy_poll`] setting.
 static SWITCH: Mutex<()> = Mutex::new(());
 
-/// Returns whether this thread has ever polled.
+/// Returns `true` if this thread has ever polled.
 fn has_polled() -> bool {
     POLLER.with_borrow(|poller| poller.budget.polled_at > Time::ZERO)
 }
 
-/// A socket, and its other end.
+/// Returns a connected socket pair.
 fn socket() -> (Arc<UnixStream>, UnixStream) {
     let (here, there) = UnixStream::pair().expect("sockets");
     (Arc::new(here), there)
 }
 
-/// The time for which `poller` polls from `start` on.
+/// Runs `poller` from `start` and returns how long it polled.
 fn polled(poller: &mut Poller, start: Time) -> Duration {
     let mut readings = 0;
     poller.poll(|| {
@@ -38,7 +38,8 @@ fn polled(poller: &mut Poller, start: Time) -> Duration {
     STEP * readings.saturating_sub(1)
 }
 
-/// The share of a minute that is spent polling, where a poll is wanted every 50 µs and the `n`th takes `spent(n)`.
+/// Returns the fraction of one minute spent polling, if a poll is attempted every 50 µs and the
+/// `n`th poll takes `spent(n)`.
 fn share_of_time(spent: impl Fn(u32) -> Duration) -> f64 {
     let minute = Duration::from_secs(60);
     let (mut budget, mut now) = (PollBudget::new(), START);
@@ -56,14 +57,14 @@ fn share_of_time(spent: impl Fn(u32) -> Duration) -> f64 {
 }
 
 #[test]
-fn a_poll_of_silent_sockets_ends_with_its_window() {
+fn poll_of_idle_sockets_ends_after_window() {
     let (mut poller, (here, _there)) = (Poller::new(), socket());
     poller.note(&here, 1);
     assert_eq!(polled(&mut poller, START), WINDOW);
 }
 
 #[test]
-fn a_poll_ends_when_an_earlier_socket_is_ready_and_leaves_its_bytes() {
+fn poll_ends_when_any_socket_is_ready_without_reading_it() {
     let (mut poller, (here, mut there), (later, _open)) = (Poller::new(), socket(), socket());
     poller.note(&here, 1);
     poller.note(&later, 1);
@@ -74,7 +75,7 @@ fn a_poll_ends_when_an_earlier_socket_is_ready_and_leaves_its_bytes() {
 }
 
 #[test]
-fn a_thread_sleeps_at_once_after_a_renewal_and_after_a_batch() {
+fn thread_does_not_poll_after_renewal_or_batch() {
     let (mut poller, (here, _there)) = (Poller::new(), socket());
     for messages in [0, MESSAGES_MAX + 1] {
         poller.note(&here, messages);
@@ -91,7 +92,7 @@ fn one_message_causes_one_poll() {
 }
 
 #[test]
-fn a_thread_without_budget_sleeps_at_once() {
+fn thread_without_budget_does_not_poll() {
     let (mut poller, (here, _there)) = (Poller::new(), socket());
     assert!(poller.budget.allows(START));
     poller.budget.settle(2 * BALANCE_MAX);
@@ -100,7 +101,7 @@ fn a_thread_without_budget_sleeps_at_once() {
 }
 
 #[test]
-fn a_thread_keeps_few_sockets_and_does_not_poll_closed_ones() {
+fn poller_limits_sockets_and_skips_closed_ones() {
     let mut poller = Poller::new();
     for _ in 0..10 * SOCKETS_MAX {
         poller.messages = 0;
@@ -111,7 +112,7 @@ fn a_thread_keeps_few_sockets_and_does_not_poll_closed_ones() {
 }
 
 #[test]
-fn a_socket_that_brings_much_is_not_pushed_out_by_many_that_bring_little() {
+fn busy_socket_is_not_displaced_by_many_quiet_ones() {
     let (mut poller, (busy, mut there)) = (Poller::new(), socket());
     there.write_all(b"x").expect("room");
     for (other, _open) in (0..2 * SOCKETS_MAX).map(|_| socket()) {
@@ -122,8 +123,8 @@ fn a_socket_that_brings_much_is_not_pushed_out_by_many_that_bring_little() {
 }
 
 #[test]
-fn polls_that_fail_take_a_hundredth_of_the_time() {
-    // The second is a poll that gave its processor to a thread that does not give it back.
+fn failed_polls_take_one_percent_of_time() {
+    // The second case is a poll that yielded the CPU to a thread that kept it.
     for spent in [WINDOW, 30 * WINDOW] {
         let share = share_of_time(|_| spent);
         assert!((0.009..0.011).contains(&share), "{spent:?}: {share}");
@@ -131,14 +132,14 @@ fn polls_that_fail_take_a_hundredth_of_the_time() {
 }
 
 #[test]
-fn polling_goes_on_while_four_polls_in_five_succeed() {
+fn polling_continues_while_four_in_five_polls_succeed() {
     let failing_one_in = |count| share_of_time(|n| if n % count == 0 { WINDOW } else { STEP });
     assert!(failing_one_in(5) > 0.3, "{}", failing_one_in(5));
     assert!(failing_one_in(3) < 0.03, "{}", failing_one_in(3));
 }
 
 #[test]
-fn a_process_that_was_stopped_in_a_poll_polls_again_at_once() {
+fn process_stopped_during_poll_polls_again_immediately() {
     let (mut budget, stop) = (PollBudget::new(), Duration::from_secs(10));
     assert!(budget.allows(START));
     budget.settle(stop);
@@ -146,7 +147,7 @@ fn a_process_that_was_stopped_in_a_poll_polls_again_at_once() {
 }
 
 #[test]
-fn no_thread_polls_while_it_is_turned_off() {
+fn no_thread_polls_while_disabled() {
     let _alone = SWITCH.lock();
     let (here, _there) = socket();
     let have_polled = [false, true].map(|is_on| {
@@ -159,7 +160,7 @@ fn no_thread_polls_while_it_is_turned_off() {
 }
 
 #[test]
-fn the_threads_of_clients_and_servers_poll_where_there_are_several_processors() {
+fn client_and_server_threads_poll_on_multiple_cpus() {
     let _alone = SWITCH.lock();
     let dir = tempfile::tempdir().expect("a directory");
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());

@@ -1,4 +1,5 @@
-//! Explanations of what went wrong in a handshake or after it: with whose certificate, and what to do.
+//! Human-readable explanations of TLS errors, which identify the certificate at fault and suggest a
+//! remedy.
 
 use std::io;
 use std::time::SystemTime;
@@ -11,7 +12,7 @@ use super::super::DialError;
 use super::Loaded;
 use super::files::{CertificateRole, Validity};
 
-/// The end of a connection that this one is.
+/// The local side of a TLS connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TlsSide {
     Client,
@@ -30,7 +31,7 @@ impl TlsSide {
     }
 }
 
-/// A handshake that failed.
+/// Converts a handshake failure into a [`DialError`].
 pub(super) fn of_handshake(error: io::Error, side: TlsSide, loaded: &Loaded) -> DialError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     if let Some(inner) = inner {
@@ -45,28 +46,30 @@ pub(super) fn of_handshake(error: io::Error, side: TlsSide, loaded: &Loaded) -> 
     }
 }
 
-/// An error of TLS.
+/// Explains a TLS error.
 pub(super) fn explain(error: &Error, side: TlsSide, loaded: &Loaded) -> String {
     let other = side.other();
     match error {
         Error::InvalidCertificate(why) => theirs(why, side, loaded),
         Error::NoCertificatesPresented => {
-            "the client has no certificate: it is to give --tls-cert and --tls-key".into()
+            "the client has no certificate: it must specify --tls-cert and --tls-key".into()
         }
         Error::InvalidMessage(_) if side == TlsSide::Client => {
-            "what answers there does not speak TLS: is the port right, and does the server have a certificate (--tls-cert)?".into()
+            "the server does not speak TLS: is the port right, and does the server have a \
+             certificate (--tls-cert)?"
+                .into()
         }
-        Error::InvalidMessage(_) => "what the client says is no TLS".into(),
+        Error::InvalidMessage(_) => "the client sent data that is not TLS".into(),
         Error::AlertReceived(alert) => ours(*alert, side, loaded),
         Error::NoApplicationProtocol => OTHER_PROTOCOL.into(),
         Error::PeerIncompatible(why) => {
-            format!("the {other} speaks no TLS 1.3 that this side understands: {why:?}")
+            format!("the {other} does not support a compatible TLS 1.3 configuration: {why:?}")
         }
-        why => format!("the {other} breaks the rules of TLS: {why}"),
+        why => format!("the {other} violated the TLS protocol: {why}"),
     }
 }
 
-/// Explains what this side has against the other's certificate.
+/// Explains why this side rejected the peer's certificate.
 fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
     let whose = format!("the {}'s certificate", side.other());
     match why {
@@ -77,7 +80,7 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
         CertificateError::Expired => format!("{whose} has expired: renew it"),
         CertificateError::NotValidYetContext { not_before, .. } => {
             let at = utc(not_before.as_secs());
-            format!("{whose} is good from {at} on: compare the clocks of both machines")
+            format!("{whose} is not valid until {at}: compare the clocks of both machines")
         }
         CertificateError::UnknownIssuer => {
             let (file, flag) = match side {
@@ -88,7 +91,8 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
                 .as_ref()
                 .map_or_else(String::new, |file| file.given().display().to_string());
             format!(
-                "{whose} is signed by none of the authorities in {file}: give the one that signed it with {flag}"
+                "{whose} is not signed by any CA in {file}: specify the CA that signed it \
+                 with {flag}"
             )
         }
         CertificateError::NotValidForNameContext {
@@ -100,7 +104,8 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
                 name => name.to_str().into_owned(),
             };
             format!(
-                "{whose} is not for {expected} but for {}: dial a name that it is for, or say which with --tls-server-name",
+                "{whose} is not for {expected} but for {}: connect using one of those names, \
+                 or specify one with --tls-server-name",
                 presented.join(", ")
             )
         }
@@ -115,7 +120,7 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
     }
 }
 
-/// Explains what the other side has against this one.
+/// Explains why the peer rejected this side.
 fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
     let other = side.other();
     let own = loaded
@@ -128,7 +133,7 @@ fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
     };
     match alert {
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
-            format!("the {other} wants a certificate: give one with --tls-cert and --tls-key")
+            format!("the {other} requires a certificate: specify one with --tls-cert and --tls-key")
         }
         AlertDescription::UnknownCA => {
             let flag = match side {
@@ -136,38 +141,41 @@ fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
                 TlsSide::Server => "--tls-ca",
             };
             format!(
-                "the {other} does not know the authority that signed {mine}: have it added to the {other}'s {flag}, or give a certificate that is signed by one of those"
+                "the {other} does not trust the CA that signed {mine}: add that CA to the \
+                 {other}'s {flag}, or use a certificate signed by a CA that it trusts"
             )
         }
         AlertDescription::CertificateExpired => {
             let until =
                 own.and_then(|own| own.not_after.duration_since(SystemTime::UNIX_EPOCH).ok());
             let until = until.map_or_else(String::new, |until| {
-                format!(" (good until {})", utc(until.as_secs()))
+                format!(" (valid until {})", utc(until.as_secs()))
             });
             format!(
-                "the {other} says that {mine}{until} has expired, or is not good yet: renew it, and compare the clocks"
+                "the {other} reports that {mine}{until} has expired or is not valid yet: \
+                 renew it, and compare the clocks"
             )
         }
         AlertDescription::CertificateRevoked => {
-            format!("the {other} says that {mine} is revoked: get another")
+            format!("the {other} reports that {mine} is revoked: obtain a new one")
         }
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::AccessDenied
         | AlertDescription::DecryptError => {
-            format!("the {other} does not accept {mine}: its log says why")
+            format!("the {other} does not accept {mine}: see its log for the reason")
         }
         AlertDescription::ProtocolVersion => {
-            format!("the {other} speaks no TLS 1.3, and older ones are not spoken here")
+            format!("the {other} does not support TLS 1.3, which is the only supported version")
         }
         AlertDescription::NoApplicationProtocol => OTHER_PROTOCOL.into(),
         alert => format!("the {other} ended the TLS connection: {alert:?}"),
     }
 }
 
-/// One's own certificate that others refuse at that moment.
+/// Returns a warning if one of this process's own certificates is expired or not yet valid at
+/// `now`.
 pub(super) fn out_of_date(span: &Validity, now: SystemTime) -> Option<String> {
     let at = |moment: SystemTime| {
         let since = moment.duration_since(SystemTime::UNIX_EPOCH);
@@ -178,7 +186,7 @@ pub(super) fn out_of_date(span: &Validity, now: SystemTime) -> Option<String> {
         span.subject,
         span.file.display()
     );
-    let trouble = "others refuse this process";
+    let trouble = "peers reject this process";
     if now > span.not_after {
         let at = at(span.not_after);
         return Some(format!(
@@ -188,16 +196,17 @@ pub(super) fn out_of_date(span: &Validity, now: SystemTime) -> Option<String> {
     (now < span.not_before).then(|| {
         let at = at(span.not_before);
         format!(
-            "{whose} is good from {at} on, and until then {trouble}: set the clock if that is wrong"
+            "{whose} is not valid until {at}, and until then {trouble}: set the clock if \
+             that is wrong"
         )
     })
 }
 
-/// A moment in seconds since 1970, as people write it.
+/// Formats a Unix timestamp as a UTC date and time.
 fn utc(seconds: u64) -> String {
     let moment = i64::try_from(seconds).ok();
     let Some(moment) = moment.and_then(|moment| ASN1Time::from_timestamp(moment).ok()) else {
-        return format!("second {seconds} since 1970");
+        return format!("Unix time {seconds}");
     };
     let moment = moment.to_datetime();
     format!(

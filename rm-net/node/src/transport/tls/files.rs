@@ -1,6 +1,6 @@
-//! The contents of the files of certificates and keys.
+//! Loading and parsing of certificate and key files.
 //!
-//! Files are read whole, up to a limit; nothing of a key is ever printed.
+//! Files are read completely, up to a size limit. Key material is never printed.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -19,15 +19,15 @@ use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::{TlsError, hints};
 
-/// The most bytes of a file.
+/// Maximum file size in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The most certificates in a file.
+/// Maximum number of certificates in a file.
 const CERTIFICATES_MAX: usize = 512;
 
-/// The facts by which a file is known to be the same as before: when it was written, its size, its device and number.
+/// The metadata used to detect that a file has changed: modification time, size, device and inode.
 pub(super) type Stamp = (i64, i64, u64, u64, u64);
 
-/// `None`: there is none.
+/// Returns the file's change-detection metadata, or `None` if it cannot be read.
 pub(super) fn stamp(file: &Path) -> Option<Stamp> {
     let file = fs::metadata(file).ok()?;
     Some((
@@ -43,40 +43,40 @@ pub(super) fn stamp(file: &Path) -> Option<Stamp> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CertificateRole {
-    /// It says who this process is.
+    /// The certificate that identifies this process.
     Own,
-    /// It signs those of servers.
+    /// A CA that signs server certificates.
     Authority,
-    /// It signs those of clients.
+    /// A CA that signs client certificates.
     ClientAuthority,
 }
 
-/// A certificate, for people.
+/// A summary of a certificate, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CertificateView {
-    /// Its purpose.
+    /// The purpose of the certificate.
     pub role: CertificateRole,
-    /// The file in which it is.
+    /// The file that contains the certificate.
     pub file: PathBuf,
-    /// The identity that it names.
+    /// The identity that the certificate names.
     pub subject: String,
-    /// The time at which it is of no use any more.
+    /// The time at which the certificate expires.
     pub not_after: SystemTime,
 }
 
-/// A certificate with those that lead to its authority, and its key. They go together.
+/// This process's certificate chain and the matching private key.
 pub(super) struct OwnCertificate {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
-    /// From when to when each of the chain is good.
+    /// The validity period of each certificate in the chain.
     pub(super) spans: Vec<Validity>,
-    /// The file of the key, where every user of the machine can read it.
+    /// The path of the key file, if it is world-readable.
     pub(super) open_key: Option<PathBuf>,
 }
 
 impl OwnCertificate {
-    /// An error that only the library finds in them.
+    /// Wraps an error that rustls reported for this certificate or key.
     pub(super) fn unusable(&self, error: &rustls::Error) -> TlsError {
         let file = self.spans.first().map(|span| span.file.clone());
         TlsError::Useless {
@@ -86,7 +86,7 @@ impl OwnCertificate {
     }
 }
 
-/// The time in which a certificate is good.
+/// The validity period of a certificate.
 #[derive(Clone, Debug)]
 pub(super) struct Validity {
     pub(super) file: PathBuf,
@@ -95,7 +95,7 @@ pub(super) struct Validity {
     pub(super) not_after: SystemTime,
 }
 
-/// A certificate and its key.
+/// Loads a certificate chain and its private key.
 pub(super) fn own(
     cert: &FixedPath,
     key: &FixedPath,
@@ -119,7 +119,7 @@ pub(super) fn own(
     })
 }
 
-/// Checks that others can follow the chain, and that its first certificate is that of the key.
+/// Checks that peers can process the chain, and that its first certificate matches the key.
 fn go_together(
     chain: &[CertificateDer<'_>],
     cert: &Path,
@@ -138,7 +138,7 @@ fn go_together(
         if is_of_key && place.is_none() {
             place = Some(index);
         }
-        // A root at the end of the chain is passed over by others, whatever its version.
+        // Peers ignore a root certificate at the end of the chain, so its version does not matter.
         let is_root = index > 0 && parsed.subject() == parsed.issuer();
         if parsed.version() != X509Version::V3 && !is_root {
             return Err(useless(cert, hints::old_version(&named_until(&parsed).0)));
@@ -164,7 +164,7 @@ fn go_together(
     }
 }
 
-/// The authorities in a file.
+/// Loads the CA certificates from a file.
 pub(super) fn authorities(
     path: &FixedPath,
     role: CertificateRole,
@@ -175,7 +175,12 @@ pub(super) fn authorities(
     for certificate in certificates(path)? {
         views.push(view(&certificate, role, file)?);
         let added = store.add(certificate);
-        added.map_err(|error| useless(file, format!("it holds no authority: {error}")))?;
+        added.map_err(|error| {
+            useless(
+                file,
+                format!("it contains no usable CA certificate: {error}"),
+            )
+        })?;
     }
     Ok(store)
 }
@@ -241,7 +246,7 @@ fn view(
     })
 }
 
-/// The name in a certificate, and until when it is good, if it can be read.
+/// Returns the name and the expiry time of a certificate, or `None` if it cannot be parsed.
 pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<(String, SystemTime)> {
     parse(certificate).ok().map(|parsed| named_until(&parsed))
 }
@@ -255,17 +260,19 @@ fn named_until(certificate: &X509Certificate<'_>) -> (String, SystemTime) {
     (subject, not_after)
 }
 
-/// A moment in seconds since 1970. Before that: over, whenever it was.
+/// Converts a Unix timestamp. Times before 1970 are clamped, since they are in the past either way.
 fn moment(seconds: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }
 
-/// The identity that a verified certificate names: the first URI, else the first name of the DNS, else the common name.
+/// Returns the identity in a verified certificate: the first URI, or else the first DNS name, or
+/// else the common name.
 pub(super) fn identity(certificate: &CertificateDer<'_>) -> Result<Identity, String> {
     let parsed = parse(certificate)?;
     let name = names(&parsed).next();
     let name = name.ok_or(
-        "the client's certificate names nobody: issue it with a URI, a name of the DNS or a common name",
+        "the client's certificate contains no identity: issue it with a URI, a DNS name or a \
+         common name",
     )?;
     Identity::certified(name).map_err(|error| error.to_string())
 }

@@ -1,17 +1,18 @@
-//! TLS 1.3 with certificates on both sides.
+//! TLS 1.3 with mutual authentication.
 //!
 //! ```text
-//! files     what is in the files: certificates, keys, until when they are good, whom they name
-//! mend      what else is in them, and the command that makes of it what is wanted
-//! recheck   whether the certificate of an open connection is still accepted
-//! stream    one connection: records in, bytes out, from any thread
-//! words     what went wrong with whose certificate, and what to do
+//! diagnosis  explanations of TLS errors, with remedies
+//! files      loading of certificates and keys, with their validity periods and identities
+//! hints      hints for files in the wrong format, with the command that converts them
+//! recheck    checks that the certificate of an open connection is still accepted
+//! stream     a TLS connection that can be used from any thread
 //! ```
 //!
-//! **Rotation.** A [`TlsConfig`] is read from files, and read again when they change ([`TlsConfig::reload`]). What is read
-//! is used for every handshake from then on; connections that stand go on. Files that make no sense change nothing: what
-//! was there before is kept. A certificate whose authority is taken out of the file is refused from the next handshake
-//! on: sessions are not resumed within TLS, and there is no early data, so every connection has a whole handshake.
+//! **Rotation.** A [`TlsConfig`] is loaded from files and reloaded when they change
+//! ([`TlsConfig::reload`]). All later handshakes use the new configuration, and established
+//! connections stay open. If the new files are invalid, the previous configuration is kept. TLS
+//! session resumption and early data are disabled, so every connection performs a full handshake. A
+//! certificate whose CA was removed from the file is therefore rejected from the next handshake on.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Once, RwLock};
@@ -43,13 +44,13 @@ pub(crate) use self::stream::{TlsProblem, TlsStream};
 
 const LOG_TARGET: &str = "rm_net::transport::tls";
 
-/// What both sides speak above TLS.
+/// The ALPN identifier of the application protocol.
 const ALPN: &[u8] = b"rm/1";
 
-/// The files are looked at this often.
+/// How often the files are checked for changes.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// The paths of certificates and keys. All are in PEM form.
+/// The paths of the PEM files that contain certificates and keys.
 ///
 /// A relative path is resolved when it is set, so a reload reads the same file even if the working
 /// directory has changed.
@@ -62,29 +63,34 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Sets who this process is: its certificate, those between it and its authority after it, and its key. Servers need it;
-    /// clients where the server wants to know them. Both files change together.
+    /// Sets this process's certificate and private key. The certificate file contains the process's
+    /// own certificate, followed by any intermediates.
+    ///
+    /// Servers always need an identity. Clients need one if the server requires client
+    /// certificates. When rotating the identity, replace both files together.
     #[must_use]
     pub fn identity(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some((FixedPath::new(cert), FixedPath::new(key)));
         self
     }
 
-    /// The authorities that sign the certificates of servers. With them, every server over TCP is spoken to by TLS.
+    /// Sets the file with the CAs that sign server certificates. If it is set, all outgoing TCP
+    /// connections use TLS.
     #[must_use]
     pub fn ca(mut self, file: impl Into<PathBuf>) -> Self {
         self.ca = Some(FixedPath::new(file));
         self
     }
 
-    /// The authorities that sign the certificates of clients. With them, whoever calls over TCP needs a certificate.
+    /// Sets the file with the CAs that sign client certificates. If it is set, all incoming TCP
+    /// connections must present a certificate.
     #[must_use]
     pub fn client_ca(mut self, file: impl Into<PathBuf>) -> Self {
         self.client_ca = Some(FixedPath::new(file));
         self
     }
 
-    /// The name in the certificates of servers. By default the host that is dialled.
+    /// Sets the name to expect in server certificates. The default is the host being connected to.
     #[must_use]
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
@@ -98,7 +104,25 @@ impl TlsFiles {
     }
 }
 
-/// Certificates, keys and authorities, as they are at the moment. Cheap to clone: all clones are one.
+/// A loaded TLS configuration, consisting of certificates, a private key and CAs.
+///
+/// Clients and nodes reload the configuration automatically when its files change. Clones are cheap
+/// and share the same state, so a reload affects all of them.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// use rm_net::{Client, TlsConfig, TlsFiles};
+///
+/// let files = TlsFiles::default().ca("ca.pem").identity("web-1.pem", "web-1.key");
+/// let client = Client::builder()
+///     .endpoint("locks.example.org:7600")
+///     .tls(TlsConfig::load(files)?)
+///     .connect()
+///     .await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
 pub struct TlsConfig {
     shared: Arc<TlsState>,
@@ -109,35 +133,36 @@ struct TlsState {
     files: TlsFiles,
     name: Option<ServerName<'static>>,
     loaded: RwLock<Arc<Loaded>>,
-    /// The files at the last attempt to read them. Held while they are read, by blocking tasks alone.
+    /// The files' metadata at the last load attempt. The lock is held while the files are read, so
+    /// only blocking tasks take it.
     stamps: Mutex<Vec<Option<Stamp>>>,
 }
 
-/// The contents of the files.
+/// The parsed contents of the files.
 pub(crate) struct Loaded {
     client: Option<Arc<ClientConfig>>,
     server: Option<Arc<ServerConfig>>,
-    /// The CAs of servers and of clients.
+    /// The server CAs and the client CAs.
     #[cfg(feature = "objects")]
     roots: [Option<rustls::RootCertStore>; 2],
     certificates: Vec<CertificateView>,
     files: TlsFiles,
-    /// Its own certificate, and those that lead to its authority.
+    /// The validity periods of this process's certificate and its intermediates.
     chain: Vec<Validity>,
-    /// The file of its key, where every user of the machine can read it.
+    /// The path of the key file, if it is world-readable.
     open_key: Option<PathBuf>,
-    /// Told what is no error and has to change all the same.
+    /// Ensures that the warnings about these files are logged only once.
     told: Once,
 }
 
 impl std::fmt::Debug for Loaded {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not what is in them.
+        // Print only the paths, never the contents.
         self.files.fmt(f)
     }
 }
 
-/// The error of files that cannot be used.
+/// An error returned when loading TLS files.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -146,50 +171,56 @@ pub enum TlsError {
     Read {
         /// The file that cannot be read.
         file: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A file has not what it should.
-    #[error("{file} is no use: {why}", file = file.display())]
+    /// A file does not have the expected content.
+    #[error("{file} is unusable: {why}", file = file.display())]
     Useless {
-        /// The file that is of no use.
+        /// The unusable file.
         file: PathBuf,
-        /// The fault of the file, and what it should have.
+        /// The cause and the remedy.
         why: String,
     },
-    /// The certificate is not that of the key.
-    #[error("the key in {key} is not that of the certificate in {cert}: name the key that it was issued for, or have a certificate issued for this one, with 'openssl req -new -key {key}'", key = key.display(), cert = cert.display())]
+    /// The private key does not match the certificate.
+    #[error("the key in {key} does not match the certificate in {cert}: specify the key that the \
+     certificate was issued for, or request a certificate for this key with 'openssl req \
+     -new -key {key}'", key = key.display(), cert = cert.display())]
     Mismatch {
-        /// The file with the certificate.
+        /// The certificate file.
         cert: PathBuf,
-        /// The file with the key.
+        /// The key file.
         key: PathBuf,
     },
-    /// A name that no certificate can have.
+    /// The server name is neither a DNS name nor an IP address.
     #[error(
-        "'{name}' can be in no certificate: give a name of the DNS or an IP address with --tls-server-name"
+        "'{name}' is not a valid server name: specify a DNS name or an IP address with \
+         --tls-server-name"
     )]
     BadServerName {
-        /// The value that was given.
+        /// The rejected name.
         name: String,
     },
-    /// Neither of them makes sense alone.
+    /// Client CAs were configured without a server certificate and key.
     #[error(
-        "authorities for clients are of no use without a certificate and key of this server: give --tls-cert and --tls-key too"
+        "a client CA requires a certificate and key for this server: also specify --tls-cert \
+         and --tls-key"
     )]
     NoIdentity,
-    /// Nothing was given.
+    /// No files were configured.
     #[error(
-        "no file was given: a server needs a certificate and a key, a client the authority that signs the server's"
+        "no file was given: a server needs a certificate and a key, and a client needs the \
+         CA that signed the server's certificate"
     )]
     Nothing,
 }
 
 impl TlsConfig {
-    /// Reads the files. Blocks for as long as that takes.
+    /// Loads the configuration from `files`. This function blocks on file I/O.
     ///
     /// # Errors
-    /// Where one of them cannot be read, or they do not go together.
+    ///
+    /// Fails if a file cannot be read or parsed, or if the files are inconsistent with each other.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
         let name = files.server_name.clone().map(|name| {
             let known = ServerName::try_from(name.clone());
@@ -207,14 +238,18 @@ impl TlsConfig {
         Ok(Self { shared })
     }
 
-    /// Reads the files again. Handshakes from now on use what is in them; connections that stand go on. Blocks for as
-    /// long as that takes. It is done anyway a few seconds after a file has changed.
+    /// Reloads the files. Later handshakes use the new configuration, and established connections
+    /// stay open. This method blocks on file I/O.
+    ///
+    /// Clients and nodes also reload automatically within a few seconds after a file changes.
     ///
     /// # Errors
-    /// As [`load`](Self::load). Then nothing has changed.
+    ///
+    /// Fails for the same reasons as [`load`](Self::load). The previous configuration then stays in
+    /// use.
     pub fn reload(&self) -> Result<(), TlsError> {
         let mut stamps = self.shared.stamps.lock().unpoisoned();
-        // Before they are read: what changes meanwhile is read again.
+        // Record the metadata before reading, so that a concurrent change triggers another reload.
         *stamps = self.stamps();
         let loaded = Arc::new(Loaded::read(&self.shared.files)?);
         let place = self.shared.loaded.write();
@@ -224,14 +259,14 @@ impl TlsConfig {
         Ok(())
     }
 
-    /// The certificates in use, and until when they are good.
+    /// Returns the certificates in use, with their expiry times.
     #[must_use]
     pub fn certificates(&self) -> Vec<CertificateView> {
         self.loaded().certificates.clone()
     }
 
-    /// Logs, once for what was read, what is no error and has to change all the same. Not while it is read: a daemon reads
-    /// its files before it has a log.
+    /// Logs warnings about the loaded files, once per load. This is separate from loading, because
+    /// a daemon loads its files before logging is set up.
     pub(crate) fn remark(&self) {
         let loaded = self.loaded();
         loaded.told.call_once(|| {
@@ -239,7 +274,8 @@ impl TlsConfig {
                 if is_refused {
                     tracing::error!(target: LOG_TARGET, "{text}");
                 } else {
-                    // The one remark for which nobody is refused is that of an open key.
+                    // The only warning that does not cause rejections is the one about a
+                    // world-readable key.
                     let file = loaded.open_key.as_ref().map(|key| key.display());
                     tracing::warn!(target: LOG_TARGET, file = file.map(tracing::field::display), "{text}");
                 }
@@ -247,7 +283,7 @@ impl TlsConfig {
         });
     }
 
-    /// The file of its key, where every user of the machine can read it.
+    /// The path of the key file, if it is world-readable.
     pub(crate) fn open_key(&self) -> Option<PathBuf> {
         self.loaded().open_key.clone()
     }
@@ -269,12 +305,12 @@ impl TlsConfig {
         self.loaded().server.clone()
     }
 
-    /// Returns whether whoever calls needs a certificate.
+    /// Returns `true` if callers must present a certificate.
     pub(super) fn knows_callers(&self) -> bool {
         self.shared.files.client_ca.is_some()
     }
 
-    /// Looks at the files until told to stop, and reads them again when they have changed.
+    /// Checks the files periodically and reloads them when they change, until `ended` is canceled.
     pub(super) async fn watch(self, ended: CancellationToken) {
         loop {
             tokio::select! {
@@ -282,12 +318,12 @@ impl TlsConfig {
                 () = ended.cancelled() => return,
             }
             let this = self.clone();
-            // It reads from the disk.
+            // The check blocks on file I/O.
             let _ = tokio::task::spawn_blocking(move || this.look()).await;
         }
     }
 
-    /// Reads the files again if they have changed.
+    /// Reloads the files if they have changed.
     pub(crate) fn look(&self) {
         let known = self.shared.stamps.lock();
         if *known.unpoisoned() == self.stamps() {
@@ -301,7 +337,7 @@ impl TlsConfig {
         }
     }
 
-    /// The handshake with a server.
+    /// Performs the client side of the handshake.
     pub(super) async fn call(
         &self,
         client: Arc<ClientConfig>,
@@ -331,7 +367,7 @@ impl TlsConfig {
         ))
     }
 
-    /// The handshake with whoever called, and who that is.
+    /// Performs the server side of the handshake, and returns the stream and the client's identity.
     pub(super) async fn answer(&self, stream: TcpStream) -> Result<(TlsStream, Identity), String> {
         let loaded = self.loaded();
         let server = loaded.server.clone().ok_or("there is no certificate")?;
@@ -353,7 +389,7 @@ impl TlsConfig {
     }
 }
 
-/// The accepted versions of TLS.
+/// The accepted TLS versions.
 const VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
 impl Loaded {
@@ -430,7 +466,8 @@ impl Loaded {
         })
     }
 
-    /// Things that have to change though they are no error, each with whether others refuse this process for it.
+    /// Returns warnings about the loaded files. Each comes with a flag that is `true` if the
+    /// problem makes peers reject this process.
     fn remarks(&self, now: SystemTime) -> Vec<(bool, String)> {
         let out_of_date = |span: &Validity| diagnosis::out_of_date(span, now);
         let dates = self.chain.iter().filter_map(out_of_date);
@@ -443,7 +480,8 @@ impl Loaded {
     }
 }
 
-/// The error of what cannot be but by a fault of this program: its algorithms go together.
+/// Wraps an error that only a bug can cause, since the built-in algorithms are compatible with each
+/// other.
 fn unusable(error: impl std::fmt::Display) -> TlsError {
     TlsError::Useless {
         file: PathBuf::new(),

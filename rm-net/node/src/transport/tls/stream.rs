@@ -1,14 +1,16 @@
-//! One TLS connection.
+//! A TLS connection.
 //!
-//! The state of TLS is in a mutex beside the socket. Whoever writes encrypts under it and hands the records to the socket
-//! as far as that takes them; whoever reads decrypts under it. It is held for such moments alone, never across an
-//! `.await`, and nothing but TLS and the socket is called under it.
+//! The TLS state is protected by a mutex. Writers hold it to encrypt and to write as many records
+//! as the socket accepts, and readers hold it to decrypt. The mutex is held only briefly and never
+//! across `.await`. Only rustls and the socket are called while it is held.
 //!
-//! **Bounds.** Plain text is taken only when all records before it have gone, and then up to the limit of the library
-//! (64 KiB); what was read is handed out at once, so no more than one read of records is kept.
+//! **Bounds.** Plaintext is accepted only after all earlier records have been written, and then
+//! only up to the rustls buffer limit (64 KiB). Decrypted data is returned immediately, so at most
+//! one read's worth of records is buffered.
 //!
-//! **The end.** A side that closes says so, if the socket takes it. A connection that ends without that was cut off: an
-//! error for whoever reads. The session above loses nothing by it; what was not acknowledged comes again.
+//! **Closing.** The closing side sends `close_notify` if the socket accepts it. A connection that
+//! ends without it was truncated, which the reader sees as an error. The session loses no data,
+//! because unacknowledged messages are resent.
 
 use std::io::{self, BufRead as _, IoSlice, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -23,23 +25,23 @@ use tokio::net::TcpStream;
 use super::diagnosis::{self, TlsSide};
 use super::{Loaded, files};
 
-/// So much is taken off the socket by one read: what records hold is less, and of some of them nothing is handed out at all,
-/// but each is work.
+/// Maximum number of bytes taken from the socket per read call. This bounds the work, since records
+/// yield less plaintext than their size, and some yield none.
 const READ_BYTES: usize = 64 << 10;
 
-/// A TLS connection whose handshake is over.
+/// A TLS connection that has completed its handshake.
 #[derive(Debug)]
 pub(crate) struct TlsStream {
     socket: TcpStream,
     tls: Mutex<Connection>,
     pub(super) side: TlsSide,
-    /// What the handshake was made with.
+    /// The configuration that was used for the handshake.
     loaded: Arc<Loaded>,
     #[cfg(feature = "objects")]
     pub(super) accepted: Mutex<Option<super::recheck::AcceptedCertificate>>,
 }
 
-/// The description of what is wrong with the connection, and what to do. An [`io::Error`] carries it.
+/// A description of a TLS failure and its remedy, carried inside an [`io::Error`].
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub(crate) struct TlsProblem(pub(crate) String);
@@ -65,7 +67,7 @@ impl TlsStream {
         &self.socket
     }
 
-    /// The name in the other side's certificate, and until when it is good; if it showed one.
+    /// Returns the name and the expiry time of the peer's certificate, if it presented one.
     pub(in crate::transport) fn certificate(&self) -> Option<(String, SystemTime)> {
         files::validity(self.tls().peer_certificates()?.first()?)
     }
@@ -74,9 +76,9 @@ impl TlsStream {
         self.tls.lock().unpoisoned()
     }
 
-    /// Waits until there may be something to read. Cancel safe.
+    /// Waits until the stream may be readable. Cancel safe.
     pub(in crate::transport) async fn readable(&self) -> io::Result<()> {
-        // What came with the end of the handshake is not in the socket any more.
+        // Data that arrived with the end of the handshake has already been read from the socket.
         let has_some = self.tls().reader().fill_buf().is_ok();
         if has_some {
             return Ok(());
@@ -84,7 +86,8 @@ impl TlsStream {
         self.socket.readable().await
     }
 
-    /// Reads what there is, without waiting, until there are `room` bytes, or what came with the last of them. 0 is the end.
+    /// Reads available data without blocking, until it has `room` bytes plus the rest of the last
+    /// decrypted chunk. Returns 0 at the end of the stream.
     pub(in crate::transport) fn try_read_buf(
         &self,
         input: &mut BytesMut,
@@ -96,7 +99,7 @@ impl TlsStream {
         let ended = loop {
             let mut plain = tls.reader();
             match plain.fill_buf() {
-                // The other side has said that this is the end.
+                // The peer sent `close_notify`.
                 Ok([]) => break Ok(0),
                 Ok(bytes) => {
                     let count = bytes.len();
@@ -105,11 +108,12 @@ impl TlsStream {
                     continue;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // It was cut off.
+                // The connection was truncated.
                 Err(error) => break Err(error),
             }
             if input.len() - before >= room || taken >= READ_BYTES {
-                // There may be more, and the socket says so at once. Nothing that was handed out is not the end.
+                // More data may be available, in which case the socket is still ready. Use
+                // `WouldBlock`, so that an empty result is not mistaken for the end of the stream.
                 break Err(io::ErrorKind::WouldBlock.into());
             }
             match tls.read_tls(&mut Wire(&self.socket)) {
@@ -117,19 +121,19 @@ impl TlsStream {
                 Err(error) => break Err(error),
             }
             if let Err(error) = tls.process_new_packets() {
-                // The other side is told why, if the socket takes it.
+                // Send the alert to the peer if the socket accepts it.
                 let _ = push(&mut tls, &self.socket);
                 return Err(self.problem(&error));
             }
         };
         match input.len() - before {
             0 => ended,
-            // The end shows again at the next read.
+            // The next read reports the end of the stream again.
             count => Ok(count),
         }
     }
 
-    /// Encrypts some of `bytes`, and writes it as far as the socket takes it.
+    /// Encrypts a prefix of `bytes`, and writes as much of it as the socket accepts.
     pub(in crate::transport) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         let mut tls = self.tls();
         push(&mut tls, &self.socket)?;
@@ -141,12 +145,12 @@ impl TlsStream {
         }
     }
 
-    /// Writes the records that are left.
+    /// Writes any buffered records.
     pub(in crate::transport) fn try_flush(&self) -> io::Result<()> {
         push(&mut self.tls(), &self.socket)
     }
 
-    /// Says that nothing more is said, if the socket takes it.
+    /// Sends `close_notify` if the socket accepts it.
     pub(in crate::transport) fn say_end(&self) {
         let mut tls = self.tls();
         tls.send_close_notify();
@@ -159,7 +163,7 @@ impl TlsStream {
     }
 }
 
-/// Hands the socket all records that there are.
+/// Writes all pending records to the socket.
 fn push(tls: &mut Connection, socket: &TcpStream) -> io::Result<()> {
     while tls.wants_write() {
         if tls.write_tls(&mut Wire(socket))? == 0 {
@@ -169,7 +173,7 @@ fn push(tls: &mut Connection, socket: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// The socket as the library reads and writes it.
+/// Adapts the socket to the `Read` and `Write` traits that rustls uses.
 struct Wire<'a>(&'a TcpStream);
 
 impl Read for Wire<'_> {

@@ -1,4 +1,4 @@
-//! Tests of certificates: whom one names, and what is wrong with files.
+//! Tests of certificate identities and of the diagnostics for invalid files.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::files::identity;
 use super::{CertificateRole, TlsConfig, TlsError, TlsFiles};
 
-/// A certificate of X.509 version 1, as `openssl x509 -req` makes it where no extension is asked for.
+/// An X.509 version 1 certificate, which `openssl x509 -req` creates if no extension is requested.
 const OF_VERSION_1: &str = "\
 -----BEGIN CERTIFICATE-----
 MIIBFzCBvwIUOoAchc8zNZKtXM9uyBRdj3QAbUQwCgYIKoZIzj0EAwIwDjEMMAoG
@@ -39,7 +39,7 @@ fn files() -> (TempDir, PathBuf, PathBuf) {
 }
 
 #[test]
-fn a_uri_names_before_a_host_and_a_host_before_the_common_name() {
+fn identity_prefers_uri_then_host_then_common_name() {
     let uri = "spiffe://prod/web";
     let host = "web.example.org";
     let both = [host, uri];
@@ -49,15 +49,15 @@ fn a_uri_names_before_a_host_and_a_host_before_the_common_name() {
 }
 
 #[test]
-fn a_certificate_that_names_nobody_or_somebody_else_is_nobody() {
-    let error = named(&[], None).expect_err("nobody");
-    assert!(error.contains("names nobody"), "{error}");
+fn certificate_without_name_or_with_reserved_name_is_rejected() {
+    let error = named(&[], None).expect_err("no identity");
+    assert!(error.contains("contains no identity"), "{error}");
     assert!(named(&[], Some("unix:uid=0")).is_err());
     assert!(named(&[], Some("anonymous")).is_err());
 }
 
 #[test]
-fn files_that_do_not_suffice_are_told_what_is_missing() {
+fn incomplete_configuration_reports_what_is_missing() {
     let (dir, cert, key) = files();
     let error = |files: TlsFiles| TlsConfig::load(files).expect_err("refused").to_string();
     let missing = dir.path().join("missing.pem");
@@ -76,7 +76,7 @@ fn files_that_do_not_suffice_are_told_what_is_missing() {
     ));
 }
 
-/// The reason for which a certificate and a key with these texts are refused.
+/// Returns the error from loading a certificate file and a key file with these contents.
 fn refused(cert: &str, key: &str) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let files = (dir.path().join("a.pem"), dir.path().join("a.key"));
@@ -89,16 +89,16 @@ fn refused(cert: &str, key: &str) -> String {
 }
 
 #[test]
-fn a_certificate_of_version_1_is_told_with_the_command_that_signs_it_again() {
+fn version_1_certificate_error_suggests_signing_again() {
     let key = SelfSigned::new(&[], Some("a")).key;
     let error = refused(OF_VERSION_1, &key);
-    assert!(error.contains("a.pem is no use"), "{error}");
-    assert!(error.contains("old in it is of X.509 version 1"), "{error}");
+    assert!(error.contains("a.pem is unusable"), "{error}");
+    assert!(error.contains("old is X.509 version 1"), "{error}");
     assert!(error.contains("openssl x509 -req -extfile"), "{error}");
 }
 
 #[test]
-fn an_encrypted_key_is_told_with_the_command_that_decrypts_it() {
+fn encrypted_key_error_suggests_decrypting() {
     let certificate = SelfSigned::new(&[], Some("a"));
     let today =
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
@@ -106,7 +106,7 @@ fn an_encrypted_key_is_told_with_the_command_that_decrypts_it() {
     for key in [today, of_old] {
         let error = refused(&certificate.pem, key);
         assert!(
-            error.contains("a.key is no use: its private key is encrypted"),
+            error.contains("a.key is unusable: its private key is encrypted"),
             "{error}"
         );
         assert!(error.contains("openssl pkey -in"), "{error}");
@@ -114,29 +114,29 @@ fn an_encrypted_key_is_told_with_the_command_that_decrypts_it() {
 }
 
 #[test]
-fn a_chain_whose_first_certificate_is_not_that_of_the_key_is_told_from_another_key() {
+fn misordered_chain_is_distinguished_from_wrong_key() {
     let own = SelfSigned::new(&[], Some("own"));
     let above = SelfSigned::new(&[], Some("above"));
     let (right, wrong) = (own.pem.clone() + &above.pem, above.pem + &own.pem);
     let error = refused(&wrong, &own.key);
     assert!(
-        error.contains("the wrong order: the one of the key, own, is number 2"),
+        error.contains("the wrong order: the key's certificate, own, is number 2"),
         "{error}"
     );
     let stranger = SelfSigned::new(&[], Some("stranger"));
     let error = refused(&right, &stranger.key);
-    assert!(error.contains("is not that of the certificate"), "{error}");
+    assert!(error.contains("does not match the certificate"), "{error}");
 }
 
 #[test]
-fn what_is_in_a_file_instead_is_told_with_what_to_do() {
+fn wrong_file_type_is_reported_with_remedy() {
     let certificate = SelfSigned::new(&[], Some("a"));
     let (cert, key) = (certificate.pem, certificate.key);
     let part = |label: &str| format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
     for (text, told) in [
         (String::new(), "begins with -----BEGIN CERTIFICATE-----"),
         (key.clone(), "but a private key"),
-        (part("CERTIFICATE REQUEST"), "but a request for one"),
+        (part("CERTIFICATE REQUEST"), "but a certificate request"),
         (part("TRUSTED CERTIFICATE"), "openssl x509 -in"),
         (part("PKCS7"), "openssl pkcs7 -print_certs"),
         ("0\u{1}".into(), "openssl x509 -inform der"),
@@ -147,10 +147,10 @@ fn what_is_in_a_file_instead_is_told_with_what_to_do() {
     for (text, told) in [
         (String::new(), "begins with -----BEGIN PRIVATE KEY-----"),
         (cert.clone(), "but a certificate"),
-        (part("PUBLIC KEY"), "but a public one"),
-        (part("OPENSSH PRIVATE KEY"), "but one of OpenSSH"),
+        (part("PUBLIC KEY"), "but a public key"),
+        (part("OPENSSH PRIVATE KEY"), "but an OpenSSH key"),
         (key[..key.len() / 2].into(), "is damaged"),
-        (part("PRIVATE KEY"), "of a kind that is not used here"),
+        (part("PRIVATE KEY"), "unsupported algorithm"),
         ("0\u{1}".into(), "openssl pkey -inform der"),
     ] {
         let error = refused(&cert, &text);
@@ -159,7 +159,7 @@ fn what_is_in_a_file_instead_is_told_with_what_to_do() {
 }
 
 #[test]
-fn what_is_no_error_and_has_to_change_is_told_with_whether_others_refuse_it() {
+fn warnings_state_whether_peers_reject_the_process() {
     let (_dir, cert, key) = files();
     let load = || {
         let config = TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
@@ -176,10 +176,10 @@ fn what_is_no_error_and_has_to_change_is_told_with_whether_others_refuse_it() {
         "{remarks:?}"
     );
     set_mode(0o600).expect("its mode");
-    // The library makes them good from 1975 to 4096.
+    // Generated certificates are valid from 1975 to 4096.
     let remarks = load().remarks(SystemTime::UNIX_EPOCH);
     assert!(
-        remarks[0].0 && remarks[0].1.contains("is good from 1975-01-01"),
+        remarks[0].0 && remarks[0].1.contains("is not valid until 1975-01-01"),
         "{remarks:?}"
     );
     let remarks = load().remarks(now + Duration::from_secs(3_000 * 366 * 24 * 60 * 60));
@@ -190,11 +190,11 @@ fn what_is_no_error_and_has_to_change_is_told_with_whether_others_refuse_it() {
 }
 
 #[test]
-fn a_file_beyond_the_limit_is_not_read_into_memory() {
+fn oversized_file_is_not_read_into_memory() {
     let (dir, ..) = files();
     let huge = dir.path().join("huge.pem");
     let file = std::fs::File::create(&huge).expect("created");
-    file.set_len(1 << 30).expect("a hole");
+    file.set_len(1 << 30).expect("a sparse file");
     let error = TlsConfig::load(TlsFiles::default().ca(&huge)).expect_err("refused");
     assert!(
         error.to_string().contains("more than 1048576 bytes"),
@@ -203,7 +203,7 @@ fn a_file_beyond_the_limit_is_not_read_into_memory() {
 }
 
 #[test]
-fn certificates_in_use_are_told_and_keys_are_not() {
+fn certificates_are_reported_but_keys_are_not() {
     let (_dir, cert, key) = files();
     let secret = std::fs::read_to_string(&key).expect("read");
     let config = TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
@@ -218,7 +218,7 @@ fn certificates_in_use_are_told_and_keys_are_not() {
 }
 
 #[test]
-fn files_that_changed_are_read_again_once() {
+fn changed_files_are_reloaded_once() {
     let (_dir, cert, key) = files();
     let config = TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
     let certificate = SelfSigned::new(&[], Some("b"));
@@ -227,7 +227,7 @@ fn files_that_changed_are_read_again_once() {
     assert_eq!(
         config.certificates()[0].subject,
         "a",
-        "the key is another's"
+        "the key does not match yet"
     );
     std::fs::write(&key, certificate.key).expect("written");
     config.look();

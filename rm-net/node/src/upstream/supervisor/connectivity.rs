@@ -1,25 +1,26 @@
-//! The connectivity of a session: connected, broken, being resumed, or over.
+//! The connection state of a session: connected, broken, resuming or ended.
 
 use std::time::Duration;
 
 use rm_core::session::SessionEffect;
 use tokio::time::Instant;
 
-/// The connectivity of one session with a creditor.
+/// The connection state of one session with a creditor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Connectivity {
-    /// The session has a connection, or waits for its first welcome.
+    /// The session has a connection, or is waiting for its first welcome.
     Connected,
-    /// The session has had no connection since then.
+    /// The session has had no connection since the given time.
     Broken(Instant),
-    /// The session has been broken since then, and waits for the welcome over a new connection.
+    /// The session broke at the given time, and is waiting for the welcome on a new connection.
     Calling(Instant),
-    /// The session cannot go on over another connection.
+    /// The session cannot be resumed.
     Over,
 }
 
 impl Connectivity {
-    /// Returns the time for which the session has been without a connection, if it may get another one.
+    /// Returns how long the session has been disconnected, or `None` if it is connected or cannot
+    /// be resumed.
     pub(super) fn broken_for(self) -> Option<Duration> {
         self.broken_since().map(|since| since.elapsed())
     }
@@ -31,7 +32,8 @@ impl Connectivity {
         }
     }
 
-    /// Follows an effect of the session. Returns whether the effect is about connections.
+    /// Updates the state from a session effect. Returns `true` if the effect concerns the
+    /// connection.
     pub(super) fn on_effect(&mut self, effect: &SessionEffect) -> bool {
         *self = match effect {
             SessionEffect::Disconnected(_) => {
@@ -51,7 +53,7 @@ impl Connectivity {
         true
     }
 
-    /// Notes that a new connection was made. Returns whether the session needs one.
+    /// Records that a new connection was made. Returns `true` if the session needs it.
     pub(super) const fn on_dialled(&mut self) -> bool {
         let Self::Broken(since) = *self else {
             return false;

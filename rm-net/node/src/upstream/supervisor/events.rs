@@ -1,4 +1,4 @@
-//! The events of one session with a creditor, and what they do to the client.
+//! Applies the events of a creditor session to the client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::upstream::renewal_hold::RenewalHold;
 
 const LOG_TARGET: &str = "rm_net::supervisor::events";
 
-/// The effects of one session's packets and ticks on the client.
+/// The client's handler for the effects of one session's packets and timers.
 pub(super) struct ClientHandler {
     pub(super) connectivity: watch::Sender<Connectivity>,
     context: Arc<NodeContext>,
@@ -33,27 +33,27 @@ pub(super) struct ClientHandler {
     pub(super) phase: watch::Sender<ClientPhase>,
     endpoint: String,
     lease: Duration,
-    /// Who answers there, and with which registration.
+    /// The server's name and registration, from its welcome.
     welcomed: Option<(Vec<u8>, u64)>,
     pub(super) outcome: SessionOutcome,
-    /// Why the server refused, if it did.
+    /// The server's refusal, if any.
     pub(super) refused: Option<ConnectError>,
-    /// How the server broke the rules, if it did: then that is the reason for all that follows.
+    /// The server's protocol violation, if any. It is reported as the cause of all later failures.
     offence: Option<String>,
-    /// How the connection broke, if it did.
+    /// The error that broke the connection, if any.
     broke: Option<String>,
-    /// The creditor of the last session that had one, and its run.
+    /// The name and boot ID of the most recent creditor.
     pub(super) creditor: Option<(Vec<u8>, Boot)>,
     server: Option<Arc<Server>>,
     cluster: Arc<ClusterSessions>,
     renewals: RenewalHold,
     pub(super) member: Option<SupervisedMember>,
-    /// What says that the member has left, once it is known who it is.
+    /// The token that is canceled when the member leaves. Set once the member is known.
     pub(super) left: watch::Sender<Option<CancellationToken>>,
 }
 
 impl ClientHandler {
-    /// The handler of a session that is about to begin.
+    /// Creates the handler for a new session.
     pub(super) fn new(supervisor: &mut Supervisor, peer: &Arc<Peer>, endpoint: &str) -> Self {
         let left = (supervisor.member.as_ref()).map(|member| member.left.clone());
         Self {
@@ -89,7 +89,8 @@ impl ClientHandler {
                 self.on_connected();
             }
             Extended::Further => {}
-            // Resources have let go of this session, and would wait for ever for another one.
+            // The resources have already abandoned this session and would wait forever for a new
+            // one, so end it.
             Extended::TooLate => Arc::clone(&self.peer).lapse(self),
         }
     }
@@ -105,7 +106,7 @@ impl ClientHandler {
             SessionEffect::Extended { deadline } => self.on_extended(domain, deadline),
             SessionEffect::Disconnected(why) => {
                 let why = self.reason(&why);
-                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, why, "connecting again");
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, why, "reconnecting");
                 self.cluster.stay_until_settled();
                 self.set(ClientPhase::Connecting {
                     last: self.reason(&why),
@@ -114,7 +115,7 @@ impl ClientHandler {
             }
             SessionEffect::Resumed => {
                 self.broke = None;
-                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the session goes on");
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the session was resumed");
                 self.on_connected();
             }
             SessionEffect::Ended(why) => {
@@ -122,7 +123,7 @@ impl ClientHandler {
                     target: LOG_TARGET,
                     endpoint = self.endpoint,
                     why = why.to_string(),
-                    "the session cannot go on"
+                    "the session cannot continue"
                 );
                 self.withhold_renewals();
                 self.set(ClientPhase::Connecting {
@@ -135,11 +136,11 @@ impl ClientHandler {
                 tracing::warn!(
                     target: "rm::lock",
                     endpoint = self.endpoint,
-                    "jeopardy: no answer, and the lease is about to run out"
+                    "jeopardy: no response from the server, and the lease is about to expire"
                 );
             }
             SessionEffect::JeopardyCleared => {
-                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the lease is good again");
+                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the lease is no longer in jeopardy");
             }
             SessionEffect::Void(why) => {
                 let lost = if why == VoidReason::Expired {
@@ -157,7 +158,8 @@ impl ClientHandler {
                     "the session is over"
                 );
                 self.refused = self.refusal(&why).or(self.refused.take());
-                // What is for good is told when the other endpoints were asked, too.
+                // A permanent refusal is reported only after the other endpoints have been tried
+                // too.
                 let refused = self.refused.clone().filter(ConnectError::may_pass);
                 self.set(ClientPhase::Connecting {
                     last: self.reason(&why),
@@ -177,7 +179,8 @@ impl ClientHandler {
     }
 
     fn on_welcome(&mut self, domain: &Domain, welcome: Welcome) -> Conduct {
-        // A member's borrower borrows from its own lender, too.
+        // Borrowing from this process is an error, except that a member's borrower does borrow from
+        // its own lender.
         if welcome.boot == self.context.party.boot && self.member.is_none() {
             return Err("it is this node itself, which cannot borrow from itself".into());
         }
@@ -215,7 +218,8 @@ impl ClientHandler {
         });
     }
 
-    /// A view came. Before anything is borrowed over the first session, it tells that this is one with a member.
+    /// Handles a received view. If it arrives on the initial session before anything is borrowed,
+    /// it identifies the server as a cluster member.
     fn on_view(&mut self, view: Arc<View>) {
         let is_first = self.member.is_none() && self.outcome == SessionOutcome::NeverEstablished;
         if let Some((name, reg)) = self.welcomed.as_ref().filter(|_| is_first) {
@@ -272,7 +276,8 @@ impl Handler for ClientHandler {
                 }
             }
             Body::Report(report) => {
-                // It is that member's word: this side has called it where the view says that it is.
+                // The report is authentic, because this node dialed the member at its address in
+                // the view.
                 if let Some(member) = self.member.as_ref().filter(|m| m.root.reg == report.reg)
                     && let Some(lender) = self.cluster.lender()
                 {
@@ -300,7 +305,7 @@ impl Handler for ClientHandler {
                 self.context.inquiries.on_answer(self.peer.id, id, answer);
             }
             Body::Look(look) => domain.on_look(self.peer.id, *look),
-            // The session's own.
+            // The session handles all other packets itself.
             _ => {}
         }
         Ok(())
@@ -318,7 +323,7 @@ impl Handler for ClientHandler {
                 tracing::info!(
                     target: LOG_TARGET,
                     endpoint = self.endpoint,
-                    "nothing is heard: connecting again"
+                    "no response from the server: reconnecting"
                 );
                 self.peer.hang_up();
             }
@@ -331,7 +336,8 @@ impl Handler for ClientHandler {
 
     fn on_broken(&mut self, error: &std::io::Error) {
         self.broke = Some(error.to_string());
-        // A client learns after the handshake what the server has against its certificate.
+        // In TLS 1.3, a client learns only after the handshake that the server rejected its
+        // certificate.
         if let Some(why) = transport::problem(error) {
             let endpoint = self.endpoint.clone();
             self.refused = Some(ConnectError::Tls { endpoint, why });
@@ -339,6 +345,6 @@ impl Handler for ClientHandler {
     }
 
     fn on_offence(&mut self, why: &str) {
-        self.offence = Some(format!("what answers there breaks the protocol: {why}"));
+        self.offence = Some(format!("the server violated the protocol: {why}"));
     }
 }

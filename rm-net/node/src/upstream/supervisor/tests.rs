@@ -1,4 +1,4 @@
-//! Tests of a supervisor, with a server that the test plays.
+//! Supervisor tests, with the test acting as the server.
 
 use bytes::BytesMut;
 use rm_core::id::{Boot, Stamp};
@@ -79,7 +79,7 @@ impl Server {
         self.say(Body::RenewAck { sent, length }).await;
     }
 
-    /// Answers every renewal until the client ends the connection.
+    /// Answers every renewal until the client closes the connection.
     async fn renew_to_the_end(mut self) {
         loop {
             if let Some(packet) = self.codec.decode(&mut self.input).expect("a packet") {
@@ -98,7 +98,7 @@ async fn within<F: Future>(future: F) -> F::Output {
 }
 
 #[tokio::test]
-async fn a_lease_that_a_user_found_past_is_not_revived_and_a_new_session_begins() {
+async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let endpoint = listener.local_addr().expect("bound").to_string();
     let executor = Executor::for_client(Threads::Present).expect("a runtime");
@@ -130,9 +130,9 @@ async fn a_lease_that_a_user_found_past_is_not_revived_and_a_new_session_begins(
         unreachable!("waited for");
     };
     let peer = context.peers.get(peer).expect("connected");
-    // What a task does that looks at the clock between the deadline and the answer.
+    // Simulate a task that checks the lease after the deadline but before the renewal is answered.
     assert!(!peer.lease().expect("acknowledged").is_good(Time::MAX));
-    // However well it goes on answering.
+    // The session ends even though the server keeps answering renewals.
     within(server.renew_to_the_end()).await;
     let mut next = within(accept()).await;
     within(next.welcome()).await;
