@@ -79,6 +79,15 @@ impl Cargo {
         Self::started_in(workspace.root(), program.as_os_str(), path, args)
     }
 
+    /// Creates a command that runs a program from `PATH` in the root of `workspace`.
+    pub(crate) fn installed<A: AsRef<OsStr>>(
+        workspace: &Workspace,
+        name: &str,
+        args: impl IntoIterator<Item = A>,
+    ) -> Self {
+        Self::started_in(workspace.root(), name.as_ref(), name, args)
+    }
+
     /// A test program, as cargo starts it: in the folder of its package.
     pub(crate) fn test_program(folder: &Path, program: &Path) -> Self {
         let name = program.display().to_string();

@@ -9,7 +9,7 @@ use clap::ValueEnum;
 
 use crate::ahead::{Ahead, Job};
 use crate::cargo::Cargo;
-use crate::checks::{alone, dependencies, headers, layers, names, purity, sizes};
+use crate::checks::{alone, dependencies, layers, names, purity, sizes, wording};
 use crate::measure::bench;
 use crate::report::Report;
 use crate::stages::Stages;
@@ -83,8 +83,10 @@ const WAITING_AT_ONCE: &str = "6";
 pub(crate) enum Step {
     /// The code is formatted
     Fmt,
-    /// Dependencies, layers, file sizes, type names and doc comments follow the project's rules
+    /// Dependencies, layers, file sizes and type names follow the project's rules
     Purity,
+    /// The text has no retired words, and no spelling mistakes if typos is installed
+    Wording,
     /// Licences, sources and versions of all dependencies follow deny.toml
     Deps,
     /// The generated wire types match the message schema
@@ -182,11 +184,13 @@ impl Step {
     fn run(self, workspace: &Workspace, report: &mut Report) -> Result<(), String> {
         match self {
             Self::Fmt => fmt(workspace, report),
-            Self::Purity => headers::run(workspace)
-                .and(layers::run(workspace))
+            Self::Purity => layers::run(workspace)
                 .and(sizes::run(workspace))
                 .and(names::run(workspace))
                 .and(purity::run(workspace)),
+            Self::Wording => {
+                wording::retired_words(workspace).and(wording::spelling(workspace, report))
+            }
             Self::Deps => dependencies::run(workspace, report),
             Self::Proto => proto::run(true),
             Self::Clippy => {

@@ -4,10 +4,10 @@ pub(crate) mod alone;
 pub(crate) mod dependencies;
 #[cfg(test)]
 mod documented;
-pub(crate) mod headers;
 pub(crate) mod layers;
 pub(crate) mod names;
 #[cfg(test)]
 mod promises;
 pub(crate) mod purity;
 pub(crate) mod sizes;
+pub(crate) mod wording;
