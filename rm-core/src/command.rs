@@ -1,131 +1,143 @@
-//! Commands of operators to a node: outside the sequence, one at a time, and written down with who and why.
+//! Operator commands. They are sent outside the session's message sequence, run one at a time, and
+//! are logged with the operator's name and reason.
 //!
-//! A command changes something for others, so it says who gives it and for what reason; without a reason it is
-//! refused. Who may give commands is not decided here: whoever may connect.
+//! A command affects other users, so it includes the operator's name and a reason. A command
+//! without a reason is refused. This module does not decide who may issue commands.
 //!
-//! * **Release.** What is lent of one resource is taken back though somebody uses it. *Politely* the holders are told and
-//!   give it back; exclusion holds. *Now* the loans are closed at once: later tokens are larger than all earlier ones,
-//!   and nothing says that the holder has stopped.
-//! * **Drain.** A node hands over what it has, and goes.
+//! * **Release.** Revokes the loans of one resource even though they are in use. A *cooperative*
+//!   release notifies the holders and waits for them to return the credit, which preserves mutual
+//!   exclusion. An *immediate* release closes the loans without waiting. Later fencing tokens are
+//!   higher than all earlier ones, but the previous holder may still be running.
+//! * **Drain.** A node hands over its resources and exits.
 //!
-//! Neither is retried by anybody: who hears no answer asks what became of it (`show`, `members`).
+//! Commands are never retried automatically. An operator who receives no answer should query the
+//! result (`show`, `members`).
 
 use core::time::Duration;
 
 use crate::id::{ResourceKey, TypeId};
 
-/// The longest reason, in bytes. Longer ones are cut.
+/// Maximum length of a reason, in bytes. Longer reasons are truncated.
 pub const REASON_BYTES_MAX: usize = crate::message::REASON_BYTES_MAX;
-/// The most loans of which one answer tells.
+/// Maximum number of loans listed in one answer.
 pub const RELEASED_MAX: usize = 256;
 
-/// An operator's command: what is to be done, by whom, and why.
+/// An operator command, with the operator's name and reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Command {
     /// The action to carry out.
     pub action: Action,
-    /// The reason: for the log, and for those whom it hits. Never empty.
+    /// The reason, which is logged and sent to the affected holders. Never empty.
     pub reason: String,
-    /// The name that the operator goes by.
+    /// The self-declared name of the operator.
     pub by: String,
 }
 
-/// The action that a command asks for.
+/// The action that a command requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Action {
-    /// Hand over what you have, and go.
+    /// Hand over all resources and exit.
     Drain {
-        /// The name of the node that is meant. Another says where that one is.
+        /// The name of the node to drain. Any other node answers with that node's address.
         node: String,
-        /// The time for which holders are waited for.
+        /// How long to wait for holders to release their locks.
         within: Duration,
     },
-    /// Take back what is lent of a resource.
+    /// Revoke the loans of a resource.
     Release {
-        /// Its type.
+        /// The type of the resource.
         type_id: TypeId,
-        /// Its name.
+        /// The name of the resource.
         key: ResourceKey,
-        /// Whether holders are asked.
+        /// Whether to wait for the holders.
         force: Force,
     },
-    /// A command of a later version. Answered by [`Outcome::Unknown`]; never given.
+    /// A command from a newer version. It is answered with [`Outcome::Unknown`] and is never sent.
     Unknown,
 }
 
-/// The manner in which loans are taken back: politely, or at once.
+/// How loans are revoked: cooperatively or immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Force {
-    /// The holders are told, and give it back. Who does not answer keeps it as long as its lease.
+    /// Notify the holders and wait for them to return the credit. An unresponsive holder keeps the
+    /// credit until its lease expires.
     #[default]
     Polite,
-    /// It counts as back at once. A holder that is not heard may go on, with an older token.
+    /// Reclaim the credit immediately. An unresponsive holder may keep running with an older
+    /// fencing token.
     Now,
 }
 
 /// The outcome of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Outcome {
     /// The command was not understood.
     Unknown,
-    /// A rule forbids it to whoever ordered it.
+    /// An access rule forbids the caller to issue the command.
     NotAllowed {
-        /// The rule that forbids it, and whom it took them for.
+        /// A description of the rule and of the caller's identity.
         text: String,
     },
-    /// It was not carried out.
+    /// The command was not carried out.
     Refused {
-        /// The reason, and what to do.
+        /// The reason and a suggested remedy.
         text: String,
     },
-    /// Another node is to be told.
+    /// The command must be sent to another node.
     Elsewhere {
-        /// Its name.
+        /// The name of that node.
         node: String,
-        /// The address of the node that has it.
+        /// The address of that node.
         address: String,
     },
-    /// The node is on its way out: its connections end when it has gone.
+    /// The node is draining. Its connections close when it exits.
     Draining,
-    /// The ends of the resource's loans.
+    /// The resource was released. Describes how each loan ended.
     Released {
-        /// Of each; at most [`RELEASED_MAX`].
+        /// The outcome for each loan, up to [`RELEASED_MAX`] loans.
         loans: Vec<Released>,
-        /// The number of further loans.
+        /// The number of loans omitted from the list.
         omitted: u32,
-        /// Guards of the server's own process, which are not taken away.
+        /// The number of guards in the server's own process, which are not revoked.
         own_holds: u32,
     },
 }
 
 /// The outcome of a release for one loan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Released {
-    /// The node that had it.
+    /// The node that had the loan.
     pub node: String,
-    /// The end of the loan.
+    /// How the loan ended.
     pub end: LoanEnd,
 }
 
-/// The end of a loan that was to be given back.
+/// How a revoked loan ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum LoanEnd {
-    /// It came back, or its lease ended meanwhile: its holders know that they have lost it.
+    /// The credit was returned, or the lease expired in the meantime. The holders know that they
+    /// have lost it.
     Returned,
-    /// It did not come back. It ends with its lease.
+    /// The credit was not returned. The loan ends when its lease expires.
     Silent {
-        /// In how long, at the latest.
+        /// The maximum time until the loan ends.
         ends_in: Duration,
     },
-    /// It was closed without its debtor, who may not know it.
+    /// The loan was closed without the debtor's acknowledgment, so the debtor may be unaware of it.
     Closed {
-        /// For how long, at most, that one may still believe in it.
+        /// The maximum time for which the debtor may still consider the loan valid.
         believed_for: Duration,
     },
 }

@@ -1,4 +1,4 @@
-//! The fixture of the examples of lock types: a node in one process, without a network.
+//! A fixture for the examples of lock types, which provides an in-process node without a network.
 
 use core::future::Future;
 use core::task::{Context, Poll, Waker};
@@ -10,7 +10,7 @@ use crate::owner::Settings;
 use crate::runtime::{Domain, DomainSettings, Role};
 use crate::time::Time;
 
-/// The domain of a node that is the root of every resource, without types.
+/// Returns a domain that is the root of every resource and has no registered types.
 #[must_use]
 pub fn domain() -> Domain {
     let settings = DomainSettings::new("example", Settings::default());
@@ -21,10 +21,11 @@ pub fn domain() -> Domain {
     Domain::new(settings, role, Arc::new(FakeHost::discarding(Time::ZERO)))
 }
 
-/// Polls a future that never waits.
+/// Polls a future that must be ready immediately, and returns its output.
 ///
 /// # Panics
-/// If it waits.
+///
+/// Panics if the future is pending.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     match future
@@ -32,6 +33,6 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
         .poll(&mut Context::from_waker(Waker::noop()))
     {
         Poll::Ready(output) => output,
-        Poll::Pending => panic!("the example waits for something that does not come"),
+        Poll::Pending => panic!("the example's future is pending and would never complete"),
     }
 }

@@ -1,7 +1,7 @@
-//! The effects of an owner: what it wants done, as data, in the order in which it must be done.
+//! Effects, which are the ordered actions that an owner asks its caller to perform.
 //!
-//! The caller owns the list, hands it to an input, and applies it before the next input to that owner.
-//! Messages to one peer must leave in the order in which they stand here.
+//! The caller passes its own list of effects with each input and applies the effects before the
+//! next input to that owner. Messages to the same peer must be sent in list order.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -13,70 +13,73 @@ use crate::policy::Decision;
 use crate::resource::ResourceType;
 use crate::wait_histogram::Waits;
 
-/// One thing to do.
+/// An action that an owner asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "a shell must handle every effect")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "the caller must handle every effect"
+)]
 pub enum Effect<T: ResourceType> {
-    /// Tell the local request that it failed. It is over.
+    /// Notify a local request that it has failed. This ends the request.
     Deny {
         /// The request.
         token: Token,
         /// The reason.
         why: Denied,
     },
-    /// Tell the local request that it holds what it asked for.
+    /// Notify a local request that it has been granted.
     Grant {
         /// The request.
         token: Token,
         /// Its fencing token.
         fence: u64,
     },
-    /// Tell the local holder that its hold is no longer valid. It is over, for good, and so is a conversion of it that
-    /// waited: nothing else is said of that.
+    /// Notify a local holder that its hold is permanently lost. A pending conversion of the hold
+    /// also ends, without a separate effect.
     Lost {
         /// The request.
         token: Token,
         /// The reason.
         why: LostReason,
     },
-    /// Credit that was cached here leaves: what was known under it may be out of date from now on. It comes before
-    /// the message that takes it away.
+    /// Cached credit is about to leave this node, so data cached under it may become stale. This
+    /// effect precedes the message that transfers the credit.
     Leaving,
-    /// Send a message to a neighbour.
+    /// Send a message to the creditor or to a debtor.
     Send {
-        /// To whom.
+        /// The recipient.
         to: PeerId,
         /// The message.
         message: Message<T::Credit, T::Level>,
     },
-    /// Tell the local holder that somebody waits for what it holds.
+    /// Notify a local holder that a request is waiting for its hold.
     Wanted {
         /// The hold.
         token: Token,
-        /// The request that waits.
+        /// The waiting request.
         by: Conflict,
     },
 }
 
-/// The request that waits for what a holder has.
+/// A request that is waiting for a holder to release its credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a shell passes on each field")]
+#[expect(clippy::exhaustive_structs, reason = "the caller forwards every field")]
 pub struct Conflict {
-    /// Its place.
+    /// The request's position in the global order.
     pub order: Order,
-    /// The description that it gave of itself.
+    /// The request's human-readable description.
     pub note: Option<Arc<Note>>,
 }
 
-/// A list of effects that the caller owns, and what is to be counted of them.
+/// A caller-owned list of effects, with the statistics collected while producing them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effects<T: ResourceType> {
     list: Vec<Effect<T>>,
-    /// Boxed, since every resource keeps one and most inputs count nothing.
+    /// Boxed because every resource has a list of effects and most inputs produce no statistics.
     counts: Option<Box<Counts>>,
 }
 
-/// Counts for people: what policies decided, and how long debtors waited.
+/// Diagnostic statistics on policy decisions and on debtors' waiting times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     decided: [u64; Decision::ALL.len()],
@@ -84,16 +87,17 @@ pub struct Counts {
     borrowers: Vec<Borrower>,
 }
 
-/// A debtor that has what a denied request asked for. The owner knows it by its session alone: the shell names it.
+/// A debtor that has the credit that a denied request needed. The owner knows only the session, so
+/// the runtime adds the debtor's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Borrower {
-    /// The place of the denial among the effects.
+    /// The index of the denial in the list of effects.
     pub(crate) denial: usize,
     pub(crate) peer: PeerId,
 }
 
 impl Counts {
-    /// The decisions, and how often each was taken.
+    /// Returns each policy decision that was made, with its count.
     pub fn decisions(&self) -> impl Iterator<Item = (Decision, u64)> + use<> {
         let decided = self.decided;
         Decision::ALL
@@ -102,7 +106,8 @@ impl Counts {
             .filter(|&(_, count)| count > 0)
     }
 
-    /// The waits of those requests of debtors that were granted here, without those that did not wait.
+    /// Returns the waiting times of debtors' requests that were granted here. Excludes requests
+    /// that did not wait.
     #[must_use]
     pub const fn waits(&self) -> &Waits {
         &self.waits
@@ -116,7 +121,7 @@ impl<T: ResourceType> Default for Effects<T> {
 }
 
 impl<T: ResourceType> Effects<T> {
-    /// An empty list.
+    /// Creates an empty list.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -125,29 +130,29 @@ impl<T: ResourceType> Effects<T> {
         }
     }
 
-    /// Returns whether there is nothing to do.
+    /// Returns `true` if the list contains no effects.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// The list of what there is to do, in order.
+    /// Returns the effects in order.
     #[must_use]
     pub fn as_slice(&self) -> &[Effect<T>] {
         &self.list
     }
 
-    /// Takes all there is to do, in order.
+    /// Removes and returns all effects in order.
     pub fn drain(&mut self) -> impl Iterator<Item = Effect<T>> + '_ {
         self.list.drain(..)
     }
 
-    /// Takes what was counted since it was last taken.
+    /// Takes the statistics collected since the last call.
     pub fn take_counts(&mut self) -> Option<Box<Counts>> {
         self.counts.take()
     }
 
-    /// Takes the decisions out of what was counted, and how often each was taken.
+    /// Takes only the counts of policy decisions from the statistics.
     pub fn take_decisions(&mut self) -> impl Iterator<Item = (Decision, u64)> + use<T> {
         let decisions = self.counts.as_mut().map(|counts| {
             let decisions = counts.decisions();
@@ -157,20 +162,21 @@ impl<T: ResourceType> Effects<T> {
         decisions.into_iter().flatten()
     }
 
-    /// The next effect denies a request, and that debtor has what it asked for.
+    /// Records that debtor `peer` blocks the request that the next effect denies.
     pub(crate) fn borrowed_by(&mut self, peer: PeerId) {
         let denial = self.list.len();
         let borrowers = &mut self.counts.get_or_insert_default().borrowers;
         borrowers.push(Borrower { denial, peer });
     }
 
-    /// Takes the debtors that are in the way of what is denied.
+    /// Takes the debtors that block the denied requests.
     pub(crate) fn take_borrowers(&mut self) -> Vec<Borrower> {
         let counts = self.counts.as_mut();
         counts.map_or_else(Vec::new, |counts| core::mem::take(&mut counts.borrowers))
     }
 
-    /// The parties that are named in the way of what the effect at that place denies.
+    /// Returns the blockers listed in the effect at index `denial`, if that effect is a denial with
+    /// blockers.
     pub(crate) fn blockers_mut(&mut self, denial: usize) -> Option<&mut Blockers> {
         let (Effect::Deny {
             why: Denied::Busy { blockers } | Denied::Timeout { blockers, .. },
@@ -186,12 +192,12 @@ impl<T: ResourceType> Effects<T> {
         Some(blockers)
     }
 
-    /// A policy decided that.
+    /// Counts a policy decision.
     pub(crate) fn decided(&mut self, decision: Decision) {
         self.counts.get_or_insert_default().decided[decision as usize] += 1;
     }
 
-    /// A debtor's request was granted after so long.
+    /// Records that a debtor's request was granted after waiting for `span`.
     pub(crate) fn waited(&mut self, span: Duration) {
         if !span.is_zero() {
             self.counts.get_or_insert_default().waits.add(span);
@@ -200,7 +206,8 @@ impl<T: ResourceType> Effects<T> {
 
     pub(crate) fn push(&mut self, effect: Effect<T>) {
         if self.list.capacity() == 0 {
-            // Most inputs have one effect, and an effect is large: room for four is more than is written to.
+            // Effects are large and most inputs produce only one, so avoid the default capacity of
+            // four.
             self.list.reserve_exact(1);
         }
         self.list.push(effect);

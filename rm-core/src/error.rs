@@ -1,4 +1,4 @@
-//! The errors of the core: how requests fail, how holds end before their time, and what a peer can do wrong.
+//! Core errors: failed requests, lost holds and protocol violations by peers.
 
 use std::sync::Arc;
 
@@ -7,55 +7,56 @@ use thiserror::Error;
 use crate::deadlock::Circle;
 use crate::message::Blockers;
 
-/// The reason of a failed request. Every request ends in a grant, in one of these, or in its cancellation.
+/// The reason why a request failed. Every request is eventually granted, denied or canceled.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Denied {
-    /// A `try` met a holder or an older request.
-    #[error("held by somebody else")]
+    /// A `try` request was blocked by a holder or an older request.
+    #[error("held by another request")]
     Busy {
-        /// The parties in the way, as far as they are known.
+        /// The blockers, as far as they are known.
         blockers: Blockers,
     },
-    /// Its deadline passed.
+    /// The request's deadline passed.
     #[error("not granted in time")]
     Timeout {
-        /// The parties in the way, as far as they are known.
+        /// The blockers, as far as they are known.
         blockers: Blockers,
-        /// The number of older requests that wait at this node.
+        /// The number of older requests waiting at this node.
         ahead: u32,
     },
-    /// Two holders that ask for more wait for each other, and this one is the younger.
-    #[error("another holder converts too, and each waits for the other")]
+    /// Two converting holders are waiting for each other, and this conversion is the younger one.
+    #[error("another holder is also converting, and each waits for the other")]
     WouldDeadlock {
-        /// The parties in the way, as far as they are known.
+        /// The blockers, as far as they are known.
         blockers: Blockers,
     },
-    /// Transactions wait for each other in a circle, and this one is the youngest of them.
+    /// Lock transactions are deadlocked, and this request's transaction is the youngest in the
+    /// cycle.
     #[error("in a deadlock of transactions")]
     InCircle {
-        /// The others in it.
+        /// The other transactions in the cycle.
         circle: Arc<Circle>,
     },
-    /// It was granted, and lost before its caller looked.
+    /// The request was granted, but the hold was lost before the caller observed the grant.
     #[error("lost again before it could be used: {0}")]
     Lost(LostReason),
-    /// A rule of the creditor, or of one above it, forbids it.
+    /// An access rule of the creditor, or of an upstream creditor, forbids the request.
     #[error("not allowed")]
     NotAllowed {
-        /// The rule that forbids it.
+        /// The rule that forbids the request.
         blockers: Blockers,
     },
-    /// More than all there is, or over a limit of the creditor.
-    #[error("refused: it asks for more than there is, or a limit is reached")]
+    /// The request exceeds the resource's capital or one of the creditor's limits.
+    #[error("refused: the request exceeds the resource's capital or a limit")]
     Refused,
-    /// The creditor does not know the type, or takes its capital for another one.
-    #[error("the creditor does not know the type, or takes its capital for another one")]
+    /// The creditor does not know the resource type or disagrees about its capital.
+    #[error("the creditor does not know the resource type or disagrees about its capital")]
     Unlike {
-        /// The creditor's word on what it goes by.
+        /// The creditor's description of its own definition of the type.
         blockers: Blockers,
     },
-    /// This owner, or one between it and the root, is being wound up or was shut down.
+    /// This owner, or an owner between it and the root, is shutting down or has shut down.
     #[error("shutting down")]
     ShuttingDown,
 }
@@ -64,22 +65,24 @@ pub enum Denied {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum LostReason {
-    /// The lease of the session with the creditor ran out.
+    /// The lease of the session with the creditor expired.
     #[error("the lease ran out")]
     LeaseExpired,
-    /// The view changed, and the new root did not know it to be held: it had been given up for lost.
-    #[error("the new server of the resource had given it up for lost")]
+    /// The view changed, and the new root did not confirm the hold because it had already reclaimed
+    /// the credit.
+    #[error("the resource's new server had already reclaimed it")]
     NotConfirmed,
-    /// Somebody waited for it, and it was not given up within the time that its holder had promised.
-    #[error("it was not given up in time to somebody who waited for it")]
+    /// Another request was waiting, and the holder did not yield within the time that it had
+    /// promised.
+    #[error("it was not released in time for a waiting request")]
     Overdue,
-    /// An operator took it away.
+    /// An operator revoked the hold.
     #[error("it was released by force")]
     Revoked,
     /// The session with the creditor ended.
     #[error("the session with the server ended")]
     SessionEnded,
-    /// The node that held it was shut down.
+    /// The holder's node was shut down.
     #[error("this node was shut down")]
     ShutDown,
     /// The guard was inherited through `fork`. The hold belongs to the parent process.
@@ -88,7 +91,7 @@ pub enum LostReason {
 }
 
 impl LostReason {
-    /// The reasons that are counted, in the order of their numbers.
+    /// The reasons that have counters, ordered by discriminant.
     ///
     /// [`Inherited`](Self::Inherited) is not among them, because the parent keeps its hold.
     pub const ALL: [Self; 6] = [
@@ -100,7 +103,7 @@ impl LostReason {
         Self::ShutDown,
     ];
 
-    /// The name of its counters.
+    /// Returns the name that identifies this reason in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -115,34 +118,37 @@ impl LostReason {
     }
 }
 
-/// A violation of the protocol by a peer, such as no correct peer commits. The message that did it changed nothing.
+/// A protocol violation, which a correct peer never commits. The offending message has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum PeerMisbehaved {
-    /// A grant that adds up to more than there is.
+    /// A grant brought the total credit above the capital.
     #[error("granted more than the capital")]
     GrantAboveCapital,
-    /// A claim confirmed under a name that is not later than the former one.
-    #[error("confirmed a loan under a name that is not later than its former one")]
+    /// A claim was confirmed with a loan ID that is not higher than the previous ID.
+    #[error("confirmed a loan with an ID that is not higher than its previous ID")]
     LoanRenamed,
-    /// A credit that does not decode.
-    #[error("sent bytes that are no credit of the resource's type")]
+    /// A credit could not be decoded.
+    #[error("sent bytes that encode no credit of the resource's type")]
     MalformedCredit,
-    /// A recall register that is not sorted, or too long.
-    #[error("sent a recall whose steps are not in order, or too many")]
+    /// The steps of a recall are not sorted, or there are too many.
+    #[error("sent a recall with unsorted steps or too many steps")]
     MalformedRecall,
-    /// A return of more than was lent.
+    /// The peer returned more credit than it had borrowed.
     #[error("returned more than it borrowed")]
     ReturnAboveLoan,
-    /// A value larger than allowed.
+    /// A value exceeded the size limit.
     #[error(
         "sent a value that is larger than this node allows: give all nodes the same value_bytes_max"
     )]
     ValueTooLarge,
-    /// A creditor's message from somebody who is not the creditor, or the other way round.
+    /// A peer that is not the creditor sent a creditor's message, or the creditor sent a debtor's
+    /// message.
     #[error("sent a message that only the other side of a loan may send")]
     WrongDirection,
-    /// Coloured credit in another colour than the rest of it has.
-    #[error("moved credit in another colour than the rest of the resource's credit has")]
+    /// Credit arrived in a different compatibility class than the rest of the resource's credit.
+    #[error(
+        "sent credit in a different compatibility class than the rest of the resource's credit"
+    )]
     WrongColour,
 }

@@ -1,4 +1,4 @@
-//! The inputs of an owner as data: for logs, replay, fuzzing and exploration.
+//! An owner's inputs represented as data, for logging, replay, fuzzing and state exploration.
 
 use std::sync::Arc;
 
@@ -9,136 +9,139 @@ use crate::message::Message;
 use crate::owner::{Conversion, Request};
 use crate::resource::ResourceType;
 
-/// One input of an [`Owner`](crate::owner::Owner); [`Owner::apply`](crate::owner::Owner::apply) takes it.
+/// An input to an [`Owner`](crate::owner::Owner), for use with
+/// [`Owner::apply`](crate::owner::Owner::apply).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "mirrors the inputs one to one")]
 pub enum Event<T: ResourceType> {
     /// A local request.
     Acquire(Request<T::Level>),
-    /// Every member has adopted the view: a root that gathers becomes active.
+    /// Every member has adopted the view, so a recovering root becomes active.
     Activate {
         /// The epoch of the view.
         epoch: u32,
-        /// The opening that it starts with. It must be sound.
+        /// The initial state of the ledger, which must be consistent.
         opening: Opening<T::Credit>,
     },
-    /// The caller no longer wants it.
+    /// The caller cancels a request.
     Cancel {
         /// The request.
         token: Token,
     },
-    /// An operator takes loans back at once.
+    /// An operator closes loans immediately.
     CloseLoans {
-        /// The debtor whose loans they are; `None`: all.
+        /// The debtor whose loans are closed, or `None` for all debtors.
         peer: Option<PeerId>,
-        /// For people.
+        /// Human-readable reason for the forced release.
         reason: Arc<str>,
     },
-    /// A holder asks for more, or for something else.
+    /// A holder requests a conversion to more credit or to different credit.
     Convert(Conversion<T::Level>),
-    /// The session with the creditor is over: what was borrowed over it is lost.
+    /// The session with the creditor has ended, and all credit borrowed over it is lost.
     CreditorDown,
-    /// There is a session with the creditor.
+    /// A session with the creditor has started.
     CreditorUp {
-        /// Its number.
+        /// The creditor's peer ID.
         peer: PeerId,
-        /// The epoch of the view in which it was found to be the root; 0 where there are no views.
+        /// The epoch of the view in which the creditor is the root, or 0 if there are no views.
         epoch: u32,
     },
-    /// Time has passed.
+    /// A deadline may have passed.
     Deadline,
-    /// The session with a debtor is over, and its lease with it.
+    /// The session with a debtor has ended, and so has its lease.
     DebtorDown {
-        /// Its number.
+        /// The debtor's peer ID.
         peer: PeerId,
     },
-    /// A debtor that was silent is heard again.
+    /// An unresponsive debtor is responding again.
     DebtorHeard {
-        /// Its number.
+        /// The debtor's peer ID.
         peer: PeerId,
     },
-    /// A debtor may not hear us.
+    /// A debtor is unresponsive and may not be receiving messages.
     DebtorSilent {
-        /// Its number.
+        /// The debtor's peer ID.
         peer: PeerId,
     },
     /// A root enters a new epoch.
     Epoch {
-        /// Its number.
+        /// The new epoch.
         epoch: u32,
     },
-    /// Two holds become one.
+    /// Two holds are merged into one.
     MergeHolds {
-        /// The hold that has all of it then.
+        /// The hold that receives the combined credit.
         into: Token,
-        /// The hold that is over then.
+        /// The hold that ends.
         from: Token,
     },
-    /// A message from a neighbour.
+    /// A message from the creditor or from a debtor.
     Message {
-        /// From whom.
+        /// The sender.
         from: PeerId,
         /// The message.
         message: Message<T::Credit, T::Level>,
     },
-    /// The frozen deadline of an orphan has passed.
+    /// The frozen deadline of an orphaned loan has passed.
     OrphanLost {
         /// The reason why its holds are lost.
         why: LostReason,
     },
-    /// A hold becomes a part of what it was.
+    /// A hold is reduced to a part of its credit.
     Reduce {
         /// The hold.
         token: Token,
         /// The credit that it keeps.
         keep: T::Credit,
     },
-    /// A holder is done.
+    /// A holder releases its hold.
     Release {
         /// The hold.
         token: Token,
     },
-    /// The root's membership is good again.
+    /// The root's membership is valid again.
     Resume,
-    /// Send back what is cached and nobody here waits for.
+    /// Return the cached credit that no local request is waiting for.
     ReturnSpare,
-    /// An operator asks debtors to give back what they have.
+    /// An operator asks debtors to return their loans.
     Revoke {
-        /// The debtor from whom it is taken; `None`: from all.
+        /// The debtor whose loans are revoked, or `None` for all debtors.
         peer: Option<PeerId>,
-        /// For people.
+        /// Human-readable reason for the forced release.
         reason: Arc<str>,
     },
-    /// The view has another root, or epochs were skipped.
+    /// The new view has a different root, or epochs were skipped.
     RootMoved,
     /// The node stops.
     ShutDown,
-    /// A hold becomes two.
+    /// A hold is split in two.
     SplitHold {
         /// The hold.
         token: Token,
-        /// The part that the new one has of it.
+        /// The credit that moves to the new hold.
         part: T::Credit,
-        /// The new one.
+        /// The new hold.
         new: Token,
     },
-    /// The root's membership is not known to be good.
+    /// The root's membership is not known to be valid.
     Suspend,
     /// The next view has the same root.
     View {
-        /// Its number.
+        /// The epoch of the view.
         epoch: u32,
     },
-    /// A holder of everything writes the value. If it may not, nothing happens.
+    /// A holder of the entire capital writes the value. The event has no effect if the hold may not
+    /// write.
     WriteValue {
         /// The hold.
         token: Token,
         /// The value to write.
         bytes: Box<[u8]>,
     },
-    /// The owner ends in good order: nothing new, and what is out is waited for.
+    /// The owner starts a graceful shutdown. It grants no new requests and waits for outstanding
+    /// credit.
     WindUp {
-        /// Its age among the requests of the cluster, of class `New`.
+        /// The position of the shutdown in the global request order. Its class is `New`.
         order: Order,
     },
 }

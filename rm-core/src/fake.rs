@@ -1,7 +1,9 @@
-//! Fake hosts for tests, models, examples and benchmarks: time passes, and messages move, only by hand.
+//! Fake hosts for tests, models, examples and benchmarks. The caller advances time and delivers
+//! messages manually.
 //!
-//! [`FakeHost`] is the host of one domain, [`FakeNetwork`] that of several which have sessions with each other. They are not behind
-//! the feature `testing`, which examples, models and benchmarks do without.
+//! [`FakeHost`] hosts a single domain. [`FakeNetwork`] hosts several domains that have sessions
+//! with each other. Neither requires the `testing` feature, because examples, models and benchmarks
+//! are built without it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,18 +17,18 @@ use crate::session::packet::Item;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 
-/// A clock that is set by hand. It begins at zero.
+/// A manually advanced clock that starts at zero.
 #[derive(Debug, Default)]
 pub struct FakeClock(AtomicU64);
 
-// Relaxed: a clock is not what threads synchronise by.
+// Relaxed ordering suffices because threads do not synchronize through the clock.
 impl FakeClock {
-    /// Sets the time, which must not go back.
+    /// Sets the time, which must not move backward.
     pub fn set(&self, now: Time) {
         self.0.store(now.as_nanos(), Ordering::Relaxed);
     }
 
-    /// Moves the time on.
+    /// Advances the time by `span`.
     pub fn advance(&self, span: Duration) {
         let nanos = Time::ZERO.after(span).as_nanos();
         self.0.fetch_add(nanos, Ordering::Relaxed);
@@ -37,22 +39,24 @@ impl FakeClock {
     }
 }
 
-/// The host of one domain: a clock, and one queue of what was said to any peer.
+/// A host for one domain, with a clock and a single queue of outgoing messages for all peers.
 ///
-/// In a model both are the engine's ([`crate::sync`]): loom leaves out orders of steps in which it sees nothing shared, and a clock
-/// that it did not see would seem to be set at one moment only.
+/// In a model, both use the model checker's primitives ([`crate::sync`]). Loom skips interleavings
+/// of steps that share no tracked state, so it would explore only one timing for an update of an
+/// untracked clock.
 #[derive(Debug, Default)]
 pub struct FakeHost {
-    /// The clock of leases and of stamps.
+    /// The clock for leases and timestamps.
     pub clock: FakeClock,
     said: Mutex<VecDeque<(PeerId, Item)>>,
     discards: bool,
-    /// Not the engine's: no model looks at it.
+    /// A plain atomic, because no model reads it.
     ends: AtomicUsize,
 }
 
 impl FakeHost {
-    /// A host that drops all messages, and so takes no memory for them. Its clock shows `now`.
+    /// Creates a host that discards all messages and so allocates no memory for them. Its clock
+    /// starts at `now`.
     #[must_use]
     pub fn discarding(now: Time) -> Self {
         Self {
@@ -62,7 +66,7 @@ impl FakeHost {
         }
     }
 
-    /// Takes all messages, the oldest first.
+    /// Takes all queued messages, oldest first.
     pub fn said(&self) -> Vec<(PeerId, Item)> {
         core::mem::take(&mut *self.said.lock()).into()
     }
@@ -72,16 +76,17 @@ impl FakeHost {
         self.said.lock().pop_front()
     }
 
-    /// Takes the oldest message to `to`. Older ones to others are dropped, as for peers that are gone.
+    /// Takes the oldest message addressed to `to`. Discards older messages to other peers, as if
+    /// those peers were gone.
     pub fn next_said_to(&self, to: PeerId) -> Option<Item> {
         let mut said = self.said.lock();
         core::iter::from_fn(|| said.pop_front())
             .find_map(|(peer, item)| (peer == to).then_some(item))
     }
 
-    /// The number of times that it was told that nobody uses its domain any more.
+    /// Returns how many times this host was notified that its domain was dropped.
     pub fn ends(&self) -> usize {
-        // Relaxed: a count, on which nothing else depends.
+        // Relaxed ordering suffices because no other state depends on this counter.
         self.ends.load(Ordering::Relaxed)
     }
 }
@@ -111,9 +116,11 @@ impl Host for FakeHost {
     fn rearm(&self) {}
 }
 
-/// An in-process network, the host of all its domains: one clock, and a queue for each direction of each session.
+/// An in-process network that hosts several domains. It has one clock and one queue for each
+/// direction of each session.
 ///
-/// `N` is the test's name for a node. No two sessions have a [`PeerId`] in common.
+/// `N` is the type by which the test identifies a node. Each [`PeerId`] belongs to only one
+/// session.
 #[derive(Debug, Default)]
 pub struct FakeNetwork<N> {
     /// The clock of all nodes.
@@ -124,28 +131,29 @@ pub struct FakeNetwork<N> {
 #[derive(Debug, Default)]
 struct Mail<N> {
     sessions: u64,
-    /// The node to which a name of a peer leads, and that node's name for the sender.
+    /// Maps each peer ID to the destination node and to that node's ID for the sender.
     addresses: BTreeMap<PeerId, (N, PeerId)>,
     parties: BTreeMap<PeerId, Party>,
-    /// No queue is empty.
+    /// The messages in flight. Empty queues are removed.
     under_way: BTreeMap<PeerId, VecDeque<Item>>,
     looks: VecDeque<(PeerId, Look)>,
     sent: MailCounts,
 }
 
-/// The counts of what was sent over a [`FakeNetwork`].
+/// Counts of the messages sent over a [`FakeNetwork`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MailCounts {
-    /// Messages of sessions.
+    /// The number of session messages.
     pub messages: u64,
-    /// The returns among these.
+    /// The number of those messages that returned credit.
     pub returns: u64,
-    /// Looks for deadlocks.
+    /// The number of deadlock probes.
     pub looks: u64,
 }
 
 impl<N: Copy> FakeNetwork<N> {
-    /// Opens a session. Returns the debtor's name for the creditor, and the creditor's for the debtor.
+    /// Opens a session. Returns the debtor's ID for the creditor and the creditor's ID for the
+    /// debtor.
     pub fn connect(&self, debtor: N, creditor: N) -> (PeerId, PeerId) {
         let mut mail = self.mail.lock();
         mail.sessions += 1;
@@ -155,12 +163,12 @@ impl<N: Copy> FakeNetwork<N> {
         (up, down)
     }
 
-    /// Sets the answer of [`Host::party`] for a peer, until its session is cut.
+    /// Sets the value that [`Host::party`] returns for `peer` until its session is cut.
     pub fn introduce(&self, peer: PeerId, party: Party) {
         self.mail.lock().parties.insert(peer, party);
     }
 
-    /// Cuts a session: its messages are lost, also later ones.
+    /// Cuts a session, which discards its queued messages and all later ones.
     pub fn cut(&self, up: PeerId, down: PeerId) {
         let mut mail = self.mail.lock();
         for peer in [up, down] {
@@ -170,12 +178,13 @@ impl<N: Copy> FakeNetwork<N> {
         }
     }
 
-    /// The node that is called `peer`, and its name for the other end; `None` once the session is cut.
+    /// Returns the node that `peer` refers to and that node's ID for the other end. Returns `None`
+    /// once the session is cut.
     pub fn address(&self, peer: PeerId) -> Option<(N, PeerId)> {
         self.mail.lock().addresses.get(&peer).copied()
     }
 
-    /// The peers to which messages are under way, in the order of their numbers.
+    /// Returns the peers that have messages in flight to them, ordered by ID.
     pub fn busy(&self) -> Vec<PeerId> {
         self.mail.lock().under_way.keys().copied().collect()
     }
@@ -197,17 +206,17 @@ impl<N: Copy> FakeNetwork<N> {
         self.mail.lock().under_way.remove(&peer).unwrap_or_default()
     }
 
-    /// Takes the oldest look for deadlocks.
+    /// Takes the oldest deadlock probe.
     pub fn next_look(&self) -> Option<(PeerId, Look)> {
         self.mail.lock().looks.pop_front()
     }
 
-    /// Drops all looks that are under way.
+    /// Discards all deadlock probes in flight.
     pub fn lose_looks(&self) {
         self.mail.lock().looks.clear();
     }
 
-    /// The counts of what was sent so far.
+    /// Returns the counts of the messages sent so far.
     pub fn sent(&self) -> MailCounts {
         self.mail.lock().sent
     }

@@ -1,19 +1,23 @@
-//! The fencing clock: numbers that rise over conflicting holds.
+//! The fencing clock, which gives conflicting holds increasing fencing tokens.
 //!
-//! Credit carries a logical clock: every grant and return carries its sender's, the receiver takes the
-//! larger. If a hold ended before a conflicting one began, credit went from the owner of the first to the
-//! owner of the second, and with it the clock; so the later hold has the larger token.
+//! Credit carries a logical clock. Every grant and return includes the sender's clock, and the
+//! receiver advances its own clock to at least that value. If one hold ended before a conflicting
+//! hold began, credit moved from the first hold's owner to the second hold's owner and carried the
+//! clock with it. The later hold therefore has the larger token.
 //!
-//! A token is `epoch << 32 | counter`. The clock is even. A hold that conflicts with its own kind takes the
-//! odd number above and moves the clock past it, so that neither the next writer nor the next reader shares
-//! it; any other hold has the clock as it stands.
+//! A token is `epoch << 32 | counter`, and the clock value is always even. A hold that conflicts
+//! with other holds of its own mode takes the next odd number and advances the clock past it.
+//! Neither the next writer nor the next reader can then share its token. Any other hold uses the
+//! current clock value.
 //!
-//! A clock has a *limit*: no token above it. A creditor that takes back the loan of a dead debtor jumps past
-//! the limit it had set, and thereby past every token the dead one can have given out.
+//! Each clock has a *limit*, above which it issues no tokens. When a creditor reclaims the loan of
+//! a dead debtor, it advances its own clock past the limit that it gave that debtor. It thereby
+//! passes every token that the debtor may have issued.
 
-/// The number of exclusive holds that a fresh loan allows before its owner has to ask for a higher limit.
+/// The number of exclusive holds that a new loan allows before the debtor must request a higher
+/// limit.
 pub const ROOM_MIN: u64 = 1 << 12;
-/// The most exclusive holds one answer allows.
+/// Maximum number of exclusive holds that a single increase of the limit allows.
 pub const ROOM_MAX: u64 = 1 << 24;
 
 /// A fencing clock and its limit.
@@ -21,21 +25,22 @@ pub const ROOM_MAX: u64 = 1 << 24;
 pub struct FenceClock {
     now: u64,
     limit: u64,
-    /// Below this much room a debtor asks for more.
+    /// The remaining token range at which a debtor requests a higher limit.
     low: u64,
-    /// A higher limit was asked for and has not come.
+    /// Whether a request for a higher limit is outstanding.
     asked: bool,
 }
 
-/// The first clock value of an epoch.
+/// Returns the first clock value of an epoch.
 #[must_use]
 pub const fn epoch_start(epoch: u32) -> u64 {
     (epoch as u64) << 32
 }
 
 impl FenceClock {
-    /// A root's clock: it may count to the end of its epoch. It starts at `highest`, which is the largest
-    /// number that any vanished owner of the resource had seen, or at the start of the epoch.
+    /// Creates a root's clock, which may count to the end of its epoch. The clock starts at the
+    /// larger of `highest` and the start of the epoch. `highest` is the largest value that any
+    /// evicted owner of the resource had seen.
     #[must_use]
     pub const fn root(epoch: u32, highest: u64) -> Self {
         let start = epoch_start(epoch);
@@ -47,7 +52,7 @@ impl FenceClock {
         }
     }
 
-    /// A debtor's clock: it has no room until it has a loan.
+    /// Creates a debtor's clock, which has no token range until the debtor has a loan.
     #[must_use]
     pub const fn debtor(highest: u64) -> Self {
         Self {
@@ -58,58 +63,62 @@ impl FenceClock {
         }
     }
 
-    /// The clock as it stands: the token of a hold that does not tick.
+    /// Returns the current clock value, which is the token of a hold that does not advance the
+    /// clock.
     #[must_use]
     pub const fn now(&self) -> u64 {
         self.now
     }
 
-    /// No token above this.
+    /// Returns the limit, above which no token is issued.
     #[must_use]
     pub const fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Returns whether there is room for one more hold that ticks.
+    /// Returns `true` if the token range allows one more hold that advances the clock.
     #[must_use]
     pub const fn has_room(&self) -> bool {
-        // Not `now + 2`: another's number may be as large as there are.
+        // Avoid `now + 2`, which could overflow because a peer can send any value.
         self.limit.saturating_sub(self.now) >= 2
     }
 
-    /// Returns whether more room should be asked for: half of it is used, and nobody has asked yet.
+    /// Returns `true` if half of the token range is used and a higher limit has not been requested
+    /// yet.
     #[must_use]
     pub const fn should_ask(&self) -> bool {
         !self.asked && self.is_low()
     }
 
-    /// Returns whether a higher limit was asked for and has not come.
+    /// Returns `true` if a request for a higher limit is outstanding.
     pub(crate) const fn is_asked(&self) -> bool {
         self.asked
     }
 
-    /// The first clock value from which on a hold that ticks needs a decision, less one number to spare.
+    /// Returns the first clock value at which a hold that advances the clock needs a decision by
+    /// the owner, minus one spare token.
     pub(crate) const fn quiet_end(&self) -> u64 {
-        // One number may be skipped where it is not known whether it was taken.
+        // One token may be skipped if it is unknown whether that token was used.
         let room = self.limit.saturating_sub(3);
         let low = self.limit.saturating_sub(self.low);
         if self.asked || room < low { room } else { low }
     }
 
-    /// Returns whether less than half of the room is left.
+    /// Returns `true` if at most half of the token range remains.
     #[must_use]
     pub const fn is_low(&self) -> bool {
         self.limit.saturating_sub(self.now) <= self.low
     }
 
-    /// The token of a hold that ticks. The caller has checked [`has_room`](Self::has_room).
+    /// Advances the clock and returns the new hold's token. The caller must first check
+    /// [`has_room`](Self::has_room).
     pub(crate) const fn tick(&mut self) -> u64 {
-        assert!(self.has_room(), "a hold that ticks needs room");
+        assert!(self.has_room(), "advancing the clock requires a free token");
         self.now += 2;
         self.now - 1
     }
 
-    /// Another's number: the clock goes on from the larger one.
+    /// Advances the clock to at least `other`, which is a peer's clock value.
     pub(crate) const fn observe(&mut self, other: u64) {
         let other = even(other);
         if other > self.now {
@@ -117,7 +126,7 @@ impl FenceClock {
         }
     }
 
-    /// The creditor raised the limit.
+    /// Applies a higher limit from the creditor.
     pub(crate) const fn raise_limit(&mut self, limit: u64) {
         if limit > self.limit {
             self.limit = limit;
@@ -126,31 +135,32 @@ impl FenceClock {
         }
     }
 
-    /// The loan is gone, and its limit with it.
+    /// Clears the limit when the loan ends.
     pub(crate) const fn forget_limit(&mut self) {
         self.limit = 0;
         self.low = 0;
         self.asked = false;
     }
 
-    /// A higher limit has been asked for.
+    /// Records that a higher limit has been requested.
     pub(crate) const fn mark_asked(&mut self) {
         self.asked = true;
     }
 
-    /// A root enters an epoch: later numbers are larger than every one of an older epoch.
+    /// Moves a root's clock into a new epoch, whose tokens are larger than all tokens of older
+    /// epochs.
     pub(crate) const fn enter_epoch(&mut self, epoch: u32) {
         let fresh = Self::root(epoch, self.now);
         *self = fresh;
     }
 }
 
-/// The first number of a clock that goes on from `highest`: zero is no token.
+/// Returns the initial value of a clock that continues from `highest`. Zero is never a valid token.
 const fn first(highest: u64) -> u64 {
     if highest == 0 { 2 } else { even(highest) }
 }
 
-/// The smallest even number not below `number`.
+/// Rounds `number` up to an even number.
 const fn even(number: u64) -> u64 {
     number.saturating_add(number & 1) & !1
 }
@@ -169,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_number_another_can_name_leaves_no_room_and_does_no_harm() {
+    fn largest_peer_value_exhausts_range_without_overflow() {
         let mut clock = FenceClock::debtor(0);
         clock.raise_limit(u64::MAX);
         clock.observe(u64::MAX);
@@ -177,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_epoch_is_above_every_number_of_an_older_one() {
+    fn later_epoch_exceeds_all_tokens_of_older_epoch() {
         let mut clock = FenceClock::root(1, 0);
         clock.observe(epoch_start(2) - 1);
         let before = clock.now();
@@ -193,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debtor_asks_when_half_of_its_room_is_used_and_only_once() {
+    fn debtor_requests_higher_limit_once_at_half_of_range() {
         let mut clock = FenceClock::debtor(0);
         assert!(!clock.has_room());
         clock.raise_limit(10);

@@ -1,7 +1,7 @@
-//! Names of nodes, processes, peers, requests and loans.
+//! Identifiers of nodes, processes, peers, requests and loans.
 //!
-//! Ids come from the caller: a core that draws no numbers of its own replays exactly, and has fewer
-//! distinct states to explore. Ids that may be used again carry a generation.
+//! The caller supplies all IDs. Because the core generates none itself, it replays
+//! deterministically and has fewer distinct states to explore. Reusable IDs carry a generation.
 
 use core::fmt;
 use std::sync::Arc;
@@ -11,69 +11,73 @@ use thiserror::Error;
 
 use crate::trace::TraceContext;
 
-/// The longest name of a resource or of a node, in bytes.
+/// Maximum length of a resource name or node name, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// The longest label or mode that a [`Note`] carries, in bytes. Longer ones are cut.
+/// Maximum length of the label or mode in a [`Note`], in bytes. Longer strings are truncated.
 pub const NOTE_BYTES_MAX: usize = 128;
 
-/// A node's identity in orders: the hash of its configured name. It never changes.
+/// The stable ID of a node, used in request ordering. It is the hash of the node's configured name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
 impl NodeId {
-    /// The identity of the node called `name`.
+    /// Returns the ID of the node called `name`.
     #[must_use]
     pub fn of_name(name: &[u8]) -> Self {
         Self(xxhash_rust::xxh3::xxh3_64(name))
     }
 }
 
-/// One run of a process: a random number drawn at its start, so that two runs of one node differ.
+/// A random number that a process chooses at startup to distinguish incarnations of the same node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Boot(pub u64);
 
-/// One run of one node.
+/// A process incarnation, which is one run of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Party {
     /// The node.
     pub node: NodeId,
-    /// The run of the node.
+    /// The random number that identifies this incarnation of the node.
     pub boot: Boot,
 }
 
-/// A stamp of hybrid logical time: later than everything its maker had seen when it made it.
+/// A hybrid logical timestamp. It is later than every timestamp that its creator had seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp(pub u64);
 
-/// The class of a request: of two, it says which goes first, before their age is asked.
+/// The priority class of a request. Requests are ordered by class first and then by age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(
     clippy::exhaustive_enums,
     reason = "the order of classes is part of the protocol"
 )]
 pub enum Class {
-    /// A holder asks for more. It holds what new requests wait for, so it goes first: the other way
-    /// round they would wait for each other.
+    /// A holder's request for more credit. Conversions go first, because new requests wait for the
+    /// credit that the holder already has. The opposite order would deadlock.
     Convert,
     /// A request that holds nothing yet.
     New,
 }
 
-/// The place of a request in the one order of all requests: smaller goes first.
+/// The position of a request in the global order of all requests. Smaller values go first.
 ///
-/// A request keeps its order for life and lends it to every message sent on its behalf, so the order is
-/// the same everywhere. Safety never rests on it; an old order may turn up late, anywhere.
+/// A request keeps its order for its whole lifetime, and every message sent on its behalf carries
+/// that order. All nodes therefore order requests in the same way. Safety never depends on the
+/// order, and an old order may arrive late at any node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Order {
-    /// Converts before new requests.
+    /// The priority class. Conversions precede new requests.
     pub class: Class,
-    /// The time at which the request was born.
+    /// The time at which the request was created.
     pub stamp: Stamp,
-    /// The party at which it was born.
+    /// The process incarnation that created the request.
     pub party: Party,
-    /// The number of the request among those of that party.
+    /// The sequence number of the request within that incarnation.
     pub seq: u64,
 }
 
@@ -91,9 +95,10 @@ impl fmt::Display for Order {
     }
 }
 
-/// A neighbour of an owner in the tree of credit: one session with one node.
+/// The ID of a session with an owner's creditor or with one of its debtors.
 ///
-/// The caller gives a number per session and never uses one twice, so a peer that comes back is new.
+/// The caller assigns one ID per session and never reuses an ID, so a peer that starts a new
+/// session is a new peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerId(pub u64);
 
@@ -103,16 +108,16 @@ impl fmt::Display for PeerId {
     }
 }
 
-/// The caller's name for a local request, returned in effects.
+/// The caller's handle for a local request, which effects refer to.
 ///
-/// `index` is meant to be a slot in the caller's slab: small, dense, used again; `generation` tells the
-/// users of one slot apart.
+/// `index` is intended to be a slot in the caller's slab, so indices are small, dense and reused.
+/// `generation` distinguishes successive uses of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Token {
-    /// The slot.
+    /// The slot index.
     pub index: u32,
-    /// The number of the slot's present use.
+    /// The generation of the slot's current use.
     pub generation: u32,
 }
 
@@ -122,36 +127,41 @@ impl fmt::Display for Token {
     }
 }
 
-/// One loan of one creditor: ties each credit message to it. Rises per resource.
+/// The ID of a creditor's loan, which every credit message carries. IDs increase per resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct LoanId {
     /// The creditor's epoch when the loan was opened.
     pub epoch: u32,
-    /// The number of the loan among those of that epoch.
+    /// The sequence number of the loan within that epoch.
     pub counter: u32,
 }
 
-/// The version of a want among those sent for one request: new in every want, over the request's whole life.
+/// The version of a want. Each want sent during a request's lifetime has a new version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u64);
 
-/// A group of requests that do not conflict with each other where they meet: a transaction.
+/// The ID of a group of requests, such as a transaction, that do not conflict with each other on
+/// the same node.
 ///
-/// Members on one node share one hold, the least that covers what each of them asks. Over nodes it is only a label:
-/// credit is conserved, so nobody can have there what is held here.
+/// Group members on one node share a single hold, which is the smallest hold that covers all their
+/// requests. Across nodes the ID is only a label, because credit that is held on one node cannot
+/// also be on another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(pub u64);
 
-/// The cluster-wide number of a resource type.
+/// The cluster-wide ID of a resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TypeId(pub u32);
 
-/// The name of a resource within its type: 1 to 255 bytes, any bytes.
+/// The name of a resource within its type, which consists of 1 to 255 arbitrary bytes.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourceKey(SmallVec<[u8; 23]>);
 
-// The derived one copies byte by byte.
+// The derived implementation would copy byte by byte.
 impl Clone for ResourceKey {
     #[inline]
     fn clone(&self) -> Self {
@@ -160,21 +170,23 @@ impl Clone for ResourceKey {
 }
 
 impl ResourceKey {
-    /// The key with these bytes.
+    /// Creates a key from `bytes`.
     ///
     /// # Errors
-    /// [`BadName`] where there are none, or more than [`NAME_BYTES_MAX`].
+    ///
+    /// Returns [`BadName`] if `bytes` is empty or longer than [`NAME_BYTES_MAX`].
     pub fn new(bytes: &[u8]) -> Result<Self, BadName> {
         BadName::check(bytes)?;
         Ok(Self(SmallVec::from_slice(bytes)))
     }
 
-    /// The hash of the name: its high half tells the shard, the low one what the name is called there.
+    /// Returns the hash of the name. The high half selects the shard, and the low half identifies
+    /// the name within the shard.
     pub(crate) fn hash(&self) -> u64 {
         xxhash_rust::xxh3::xxh3_64(self.as_bytes())
     }
 
-    /// The bytes.
+    /// Returns the name as bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -182,7 +194,7 @@ impl ResourceKey {
 }
 
 impl fmt::Display for ResourceKey {
-    /// Readable bytes as they are, the others as `\xNN`.
+    /// Writes printable ASCII as is and escapes other bytes, for example as `\xNN`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0.escape_ascii())
     }
@@ -194,26 +206,27 @@ impl fmt::Debug for ResourceKey {
     }
 }
 
-/// A name that no resource or node can have.
+/// The reason why a resource name or node name is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadName {
-    /// No bytes at all.
+    /// The name is empty.
     #[error("the name is empty: a name has 1 to {NAME_BYTES_MAX} bytes")]
     Empty,
-    /// Too many bytes.
+    /// The name is too long.
     #[error("the name has {bytes} bytes: a name has 1 to {NAME_BYTES_MAX} bytes")]
     TooLong {
-        /// The length of the name.
+        /// The length of the name in bytes.
         bytes: usize,
     },
 }
 
 impl BadName {
-    /// Checks whether `bytes` can be a name.
+    /// Checks whether `bytes` is a valid name.
     ///
     /// # Errors
-    /// Where it cannot.
+    ///
+    /// Fails if `bytes` is empty or longer than [`NAME_BYTES_MAX`].
     pub const fn check(bytes: &[u8]) -> Result<(), Self> {
         match bytes.len() {
             0 => Err(Self::Empty),
@@ -231,20 +244,20 @@ impl BadName {
 pub struct Note {
     /// The label that the caller gave the request.
     pub label: String,
-    /// The mode as its type calls it, such as `read`.
+    /// The resource type's name for the mode, such as `read`.
     pub mode: String,
-    /// The name of the node where it was made.
+    /// The name of the node that created the request.
     pub node: String,
-    /// Behind a pointer, as few have any of it.
+    /// Boxed because few requests use these fields.
     rare: Option<Box<NoteExtras>>,
 }
 
-/// Parts of a note that few requests have.
+/// The rarely used fields of a note.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct NoteExtras {
-    /// Where it belongs in a distributed trace.
+    /// The request's distributed tracing context.
     trace: Option<TraceContext>,
-    /// The birth of its transaction of locks.
+    /// The start order of the request's lock transaction.
     transaction: Option<Order>,
 }
 
@@ -256,13 +269,14 @@ impl NoteExtras {
 }
 
 impl Note {
-    /// A note; texts over [`NOTE_BYTES_MAX`] bytes are cut at a character boundary.
+    /// Creates a note. Strings longer than [`NOTE_BYTES_MAX`] bytes are truncated at a character
+    /// boundary.
     #[must_use]
     pub fn new(mode: &str, label: &str, node: &str) -> Arc<Self> {
         Self::with_trace(mode, label, node, None)
     }
 
-    /// A note of a request in a distributed trace; as [`new`](Self::new).
+    /// Creates a note like [`new`](Self::new), with a distributed tracing context.
     #[must_use]
     pub fn with_trace(
         mode: &str,
@@ -278,7 +292,8 @@ impl Note {
         })
     }
 
-    /// Makes a note of texts that are no longer needed elsewhere, with where it belongs in a trace.
+    /// Creates a note from owned strings and an optional tracing context, without copying the
+    /// strings.
     #[must_use]
     pub fn of(mode: String, label: String, node: String, trace: Option<TraceContext>) -> Arc<Self> {
         let shortened = |mut text: String| {
@@ -293,7 +308,7 @@ impl Note {
         })
     }
 
-    /// The same note of a request that is part of the transaction of locks which was born then.
+    /// Marks the request as part of the lock transaction whose start order is `transaction`.
     #[must_use]
     pub fn part_of(mut self: Arc<Self>, transaction: Order) -> Arc<Self> {
         let trace = self.trace();
@@ -301,13 +316,14 @@ impl Note {
         self
     }
 
-    /// The birth of the transaction of locks that the request is part of: of two, the later is the younger.
+    /// Returns the start order of the request's lock transaction, if any. A larger order means a
+    /// younger transaction.
     #[must_use]
     pub fn transaction(&self) -> Option<Order> {
         self.rare.as_ref()?.transaction
     }
 
-    /// The place of the request in a distributed trace.
+    /// Returns the request's distributed tracing context, if any.
     #[must_use]
     pub fn trace(&self) -> Option<TraceContext> {
         self.rare.as_ref()?.trace
@@ -338,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_converting_request_goes_before_an_older_new_one() {
+    fn conversion_precedes_older_new_request() {
         let order = |class, stamp| Order {
             class,
             stamp: Stamp(stamp),
@@ -350,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_label_is_cut_between_characters() {
+    fn long_label_is_truncated_at_character_boundary() {
         let note = Note::new("read", &"é".repeat(NOTE_BYTES_MAX), "n");
         assert_eq!(note.label.len(), NOTE_BYTES_MAX);
     }

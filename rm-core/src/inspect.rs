@@ -1,4 +1,5 @@
-//! The answers of a node to people and tools about itself: read-only, bounded, outside the sequence.
+//! Queries with which operators and tools inspect a node. Queries are read-only, have bounded
+//! answers, and are sent outside the session's message sequence.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -6,158 +7,171 @@ use std::sync::Arc;
 use crate::id::{LoanId, NodeId, Order, ResourceKey, TypeId};
 use crate::view::View;
 
-/// The most resources one answer lists.
+/// Maximum number of resources listed in one answer.
 pub const LIST_MAX: u32 = 1_000;
-/// The most holders, caches and waiting requests one answer shows of a resource.
+/// Maximum number of holders, caches and waiting requests that one answer shows for a resource.
 pub const ENTRIES_MAX: usize = 256;
-/// The most requests that an entry names as waiting for it, or as those it waits behind.
+/// Maximum number of requests that an entry lists as its waiters or as its blockers.
 pub const EDGES_MAX: usize = 8;
-/// The most resources, and the most requests, that one [`Answer::Top`] lists.
+/// Maximum number of resources, and of requests, in one [`Answer::Top`].
 pub const TOP_MAX: u32 = 256;
-/// The most warnings of a coordinator that one answer has.
+/// Maximum number of cluster coordinator warnings in one answer.
 pub const WARNINGS_MAX: usize = 16;
 
-/// A question.
+/// A query about a node's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Query {
-    /// The resources that have any state, in the order of their names.
+    /// List the resources that have any state, ordered by name.
     List {
-        /// Those whose name starts so; all types.
+        /// Include only resources whose name has this prefix, of any type.
         prefix: Vec<u8>,
-        /// Those after this one: the last of the answer before.
+        /// Start after this resource, which is the last one in the previous answer.
         after: Option<(TypeId, ResourceKey)>,
-        /// At most so many; more than [`LIST_MAX`] counts as that.
+        /// Maximum number of resources to list, capped at [`LIST_MAX`].
         limit: u32,
     },
-    /// The holders of one resource, those that have credit of it cached, and those that wait.
+    /// Show the holders, cached credit and waiters of one resource.
     Show {
-        /// Its type.
+        /// The type of the resource.
         type_id: TypeId,
-        /// Its name.
+        /// The name of the resource.
         key: ResourceKey,
     },
-    /// The node as a whole.
+    /// Show the status of the node.
     Status,
-    /// The cluster as the node sees it, and how the node stands in it.
+    /// Show the node's view of the cluster and its own membership state.
     Members,
-    /// The facts that the node knows of its own machine: clocks, files, limits.
+    /// Show diagnostics about the node's machine, such as its clocks, files and limits.
     Health,
-    /// The resources that credit moves for most, and the requests that have waited longest.
+    /// List the resources with the most credit transfers and the requests that have waited longest.
     Top {
-        /// Of those whose name starts so; all types.
+        /// Include only resources whose name has this prefix, of any type.
         prefix: Vec<u8>,
-        /// At most so many of each; more than [`TOP_MAX`] counts as that.
+        /// Maximum number of resources and of requests to list, capped at [`TOP_MAX`].
         limit: u32,
     },
-    /// A question of a later version. Answered by [`Answer::Unknown`]; never asked.
+    /// A query from a newer version. It is answered with [`Answer::Unknown`] and is never sent.
     Unknown,
 }
 
-/// An answer.
+/// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Answer {
-    /// The question was not understood.
+    /// The query was not understood.
     Unknown,
-    /// A rule forbids whoever asks to know.
+    /// An access rule forbids the caller to run the query.
     NotAllowed {
-        /// The rule that forbids it, and whom it took them for.
+        /// A description of the rule and of the caller's identity.
         text: String,
     },
-    /// To `List`.
+    /// The answer to `List`.
     List {
-        /// By type and name.
+        /// The resources, ordered by type and name.
         resources: Vec<Summary>,
-        /// There are more after the last one.
+        /// Whether more resources follow the last one.
         more: bool,
     },
-    /// To `Show`; `None`: nothing is known of it, so nobody holds it or waits. Except while a root that started
-    /// anew does not know what was lent before: see [`StatusView::grace`].
+    /// The answer to `Show`. `None` means that the node has no state for the resource, so there are
+    /// no holders or waiters. The exception is a restarted root that does not yet know its earlier
+    /// loans (see [`StatusView::grace`]).
     Show(Option<ResourceView>),
-    /// To `Status`.
+    /// The answer to `Status`.
     Status(StatusView),
-    /// To `Members`.
+    /// The answer to `Members`.
     Members(Box<MembersView>),
-    /// To `Health`.
+    /// The answer to `Health`.
     Health(Box<HealthView>),
-    /// To `Top`.
+    /// The answer to `Top`.
     Top(Box<TopView>),
 }
 
-/// One line of a list.
+/// A summary of one resource in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Summary {
-    /// The type.
+    /// The ID of the resource type.
     pub type_id: TypeId,
-    /// The type's name.
+    /// The name of the resource type.
     pub type_name: String,
-    /// The resource.
+    /// The name of the resource.
     pub key: ResourceKey,
-    /// Local holds at the answering node.
+    /// The number of local holds at the answering node.
     pub holds: u32,
-    /// Debtors with a loan.
+    /// The number of debtors with a loan.
     pub debtors: u32,
-    /// Requests that wait at the answering node.
+    /// The number of requests waiting at the answering node.
     pub waiting: u32,
 }
 
-/// One resource as a node sees it.
+/// The state of one resource as seen by a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct ResourceView {
-    /// The type.
+    /// The ID of the resource type.
     pub type_id: TypeId,
-    /// The type's name.
+    /// The name of the resource type.
     pub type_name: String,
-    /// The resource.
+    /// The name of the resource.
     pub key: ResourceKey,
-    /// Holders, caches and waiting requests; at most [`ENTRIES_MAX`].
+    /// The holders, caches and waiting requests, up to [`ENTRIES_MAX`] entries.
     pub entries: Vec<Entry>,
-    /// The number of further entries.
+    /// The number of entries omitted from the list.
     pub omitted: u32,
-    /// The highest fencing number the node has seen.
+    /// The highest fencing token that the node has seen.
     pub fence: u64,
 }
 
-/// One party's part in a resource.
+/// A holder, cache or waiting request of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Entry {
-    /// The relation of the party to the resource.
+    /// What this entry describes.
     pub kind: EntryKind,
-    /// Its node's name, as far as the answering node knows it.
+    /// The name of the entry's node, if the answering node knows it.
     pub node: String,
-    /// Its node's identity.
+    /// The ID of the entry's node.
     pub node_id: NodeId,
-    /// The mode, such as `read`; of cached credit, how much it is.
+    /// The mode, such as `read`. For cached credit, this describes the amount.
     pub mode: String,
     /// The label of the request.
     pub label: String,
-    /// The time for which it has held, had or waited.
+    /// How long the entry has been holding, caching or waiting.
     pub age: Duration,
-    /// A waiting request's place.
+    /// For a waiting request, its position in the global order.
     pub order: Option<Order>,
-    /// A holder's fencing token.
+    /// For a holder, its fencing token.
     pub fence: Option<u64>,
-    /// A debtor's loan.
+    /// For a debtor, the ID of its loan.
     pub loan: Option<LoanId>,
-    /// The number of guards that share a holder's hold; 0 where that is not known, and of others.
+    /// For a holder, the number of guards that share the hold. This is 0 if the number is unknown
+    /// or the entry is not a holder.
     pub guards: u32,
-    /// The debtor of the answering node that told of it, where that is another one than `node`; else empty.
+    /// The debtor of the answering node that reported this entry. Empty if that debtor is `node`
+    /// itself.
     pub via: String,
-    /// Of a waiting request: the older ones that it waits behind, as far as others do not say so already. At most
-    /// [`EDGES_MAX`].
+    /// For a waiting request, up to [`EDGES_MAX`] older requests that it waits behind. Omits those
+    /// that other entries already imply.
     pub behind: Vec<Order>,
-    /// Of a holder or a debtor: the requests for which it was asked to give way, oldest first. At most [`EDGES_MAX`].
+    /// For a holder or a debtor, up to [`EDGES_MAX`] requests for which it was asked to yield,
+    /// oldest first.
     pub wanted_by: Vec<Order>,
-    /// Of a debtor without a connection: after so long its lease is over, and its credit comes back.
+    /// For a disconnected debtor, the time until its lease expires and its credit is reclaimed.
     pub lease_left: Option<Duration>,
 }
 
 impl Entry {
-    /// An entry that says nothing but who does what.
+    /// Creates an entry with the given kind, node and mode. All other fields are empty.
     #[must_use]
     pub const fn new(kind: EntryKind, node: String, node_id: NodeId, mode: String) -> Self {
         Self {
@@ -179,234 +193,268 @@ impl Entry {
     }
 }
 
-/// The relation of a party to a resource.
+/// The relation of an entry to its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum EntryKind {
-    /// It has credit on loan or cached; whether it uses it, the answering node cannot tell.
+    /// The node has borrowed or cached credit. The answering node cannot tell whether the credit is
+    /// in use.
     Caches,
-    /// It holds.
+    /// The entry is a holder.
     Holds,
-    /// It was asked to answer for itself and did not in time.
+    /// The node was asked for its state and did not answer in time.
     Silent,
-    /// It waits.
+    /// The entry is a waiting request.
     Waits,
 }
 
-/// The activity of a node: where credit moves most, and who has waited longest.
+/// A node's busiest resources and longest-waiting requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct TopView {
-    /// The name of the node that answers.
+    /// The name of the answering node.
     pub node: String,
-    /// The time for which it has counted.
+    /// How long the node has been collecting these counts.
     pub uptime: Duration,
-    /// The resources of which credit moved most since then, most first; at most [`TOP_MAX`].
+    /// Up to [`TOP_MAX`] resources with the most credit transfers in that time, busiest first.
     pub hot: Vec<HotResource>,
-    /// The requests that have waited longest, longest first; at most [`TOP_MAX`].
+    /// Up to [`TOP_MAX`] requests that have waited longest, longest first.
     pub waits: Vec<LongWait>,
-    /// The number of further requests that wait.
+    /// The number of waiting requests omitted from the list.
     pub omitted: u64,
 }
 
-/// The moves of credit of one resource, as a sketch of bounded size counts them.
+/// The credit transfers of one resource, as estimated by a fixed-size sketch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct HotResource {
-    /// The type.
+    /// The ID of the resource type.
     pub type_id: TypeId,
-    /// The type's name.
+    /// The name of the resource type.
     pub type_name: String,
-    /// The resource.
+    /// The name of the resource.
     pub key: ResourceKey,
-    /// Loans that were given or raised since the resource is in the sketch.
+    /// The number of loans opened or increased since the resource entered the sketch.
     pub grants: u64,
-    /// Recalls that were sent since then.
+    /// The number of recalls sent since the resource entered the sketch.
     pub recalls: u64,
-    /// The number of grants and recalls that there may have been before: those of a resource that it took the place of.
+    /// An upper bound on earlier grants and recalls, inherited from the resource that this one
+    /// replaced in the sketch.
     pub uncertain: u64,
 }
 
-/// A request that waits.
+/// A waiting request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct LongWait {
-    /// The type of what it waits for.
+    /// The ID of the resource type.
     pub type_id: TypeId,
-    /// The type's name.
+    /// The name of the resource type.
     pub type_name: String,
-    /// The name of the resource that it waits for.
+    /// The name of the requested resource.
     pub key: ResourceKey,
-    /// The node where it was made, as it says.
+    /// The name of the node that created the request, as stated by the request.
     pub node: String,
-    /// The debtor of the answering node that it came through, where that is another one; else empty.
+    /// The debtor of the answering node that forwarded the request. Empty if that debtor is `node`
+    /// itself.
     pub via: String,
-    /// The mode that it asks for, such as `write`.
+    /// The requested mode, such as `write`.
     pub mode: String,
     /// The label of the request.
     pub label: String,
-    /// The time that it has waited.
+    /// How long the request has waited.
     pub age: Duration,
-    /// Its place.
+    /// The request's position in the global order.
     pub order: Order,
-    /// The birth of the transaction of locks that it is part of, if it names one: of two, the later is the younger.
+    /// The start order of the request's lock transaction, if any. A larger order means a younger
+    /// transaction.
     pub transaction: Option<Order>,
 }
 
-/// A node as a whole.
+/// The overall status of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct StatusView {
-    /// Its name.
+    /// The name of the node.
     pub name: String,
-    /// The version of the software.
+    /// The software version.
     pub software: String,
-    /// The kind of coordinator that the cluster has, such as `standalone`.
+    /// The kind of cluster coordinator, such as `standalone`.
     pub coordinator: String,
-    /// Its epoch.
+    /// The node's current epoch.
     pub epoch: u32,
-    /// Its lease length.
+    /// The lease duration.
     pub lease: Duration,
-    /// The time for which it has run.
+    /// How long the node has been running.
     pub uptime: Duration,
-    /// The time for which it will still lend nothing, after a restart.
+    /// The remaining grace period after a restart, during which the node withholds credit that may
+    /// still be lent.
     pub grace: Duration,
-    /// Sessions with debtors.
+    /// The number of sessions with debtors.
     pub sessions: u32,
-    /// Resources with any state.
+    /// The number of resources that have any state.
     pub resources: u64,
-    /// Counters, by name: since the start.
+    /// Named counters, accumulated since startup.
     pub counters: Vec<(String, u64)>,
-    /// Its part for the others.
+    /// The node's role.
     pub role: NodeRole,
-    /// The degree to which it may lend.
+    /// The node's state, which determines whether it may lend.
     pub standing: Standing,
-    /// The epoch of the view that it has adopted.
+    /// The epoch of the view that the node has adopted.
     pub view_epoch: u32,
-    /// The members of that view.
+    /// The number of members in that view.
     pub members: u32,
-    /// Whether it can reach its coordinator; what needs none can.
+    /// Whether the node can reach its cluster coordinator. Always `true` if it needs none.
     pub is_coordinator_connected: bool,
 }
 
-/// The part that a node plays for the others.
+/// The role of a server node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum NodeRole {
-    /// The only server, and the root of everything.
+    /// A standalone server, which is the root of all resources.
     #[default]
     Standalone,
-    /// One of the members of a cluster: the root of what it wins.
+    /// A cluster member, which is the root of the resources that the view assigns to it.
     Member,
-    /// In the middle of a tree: it lends what it borrows.
+    /// A relay, which lends credit that it borrows from another server.
     Relay,
 }
 
-/// The degree to which a node may lend.
+/// The state of a node, which determines whether it may lend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Standing {
-    /// It lends.
+    /// The node lends normally.
     #[default]
     Active,
-    /// It is the root of what others were the root of before, and waits for their reports.
+    /// The node is recovering. It has taken over resources from other roots and is waiting for
+    /// their reports.
     Gathering,
-    /// It does not know whether it is still a member: it lends nothing, and extends nothing.
+    /// The node does not know whether it is still a member, so it neither lends credit nor extends
+    /// leases.
     Suspended,
-    /// It hands over what it was the root of, and goes.
+    /// The node is handing over its resources before it exits.
     Leaving,
-    /// It is no member: not yet, or not any more.
+    /// The node has not joined the cluster yet, or is no longer a member.
     Outside,
 }
 
-/// The cluster as one node sees it, and how that node stands in it.
+/// One node's view of the cluster and its own membership state.
 ///
-/// A server that stands alone is a view of one member.
+/// A standalone server reports a view with one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct MembersView {
-    /// The name of the node that answers.
+    /// The name of the answering node.
     pub node: String,
-    /// Its registration; 0 where it has none.
+    /// The node's registration number, or 0 if it has none.
     pub reg: u64,
-    /// Its part for the others.
+    /// The node's role.
     pub role: NodeRole,
-    /// The degree to which it may lend.
+    /// The node's state, which determines whether it may lend.
     pub standing: Standing,
-    /// The view that it goes by, if it has one. In it is the cluster's lease.
+    /// The node's current view, if any. The view includes the cluster's lease duration.
     pub view: Option<Arc<View>>,
-    /// Members whose reports it still waits for.
+    /// The members whose reports the node is still waiting for.
     pub missing: Vec<String>,
-    /// For how long it knows itself to be a member: `None`, for ever; zero, not any more.
+    /// How long the node's membership remains valid. `None` means indefinitely, and zero means that
+    /// it has expired.
     pub good_for: Option<Duration>,
-    /// The state of its connection with what coordinates the cluster.
+    /// The state of the node's connection to the cluster coordinator.
     pub coordinator: CoordinatorView,
-    /// The time for which credit of which it knows nothing may still be in use; zero: there is none.
+    /// How long credit unknown to this node may still be in use. Zero if there is no such credit.
     pub grace: Duration,
-    /// In the middle of a tree: the addresses of its creditor, separated by commas; else empty.
+    /// For a relay, the comma-separated addresses of its creditor. Empty for other nodes.
     pub creditor: String,
 }
 
-/// The state of a node's connection with what coordinates its cluster.
+/// The state of a node's connection to its cluster coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct CoordinatorView {
     /// The kind of coordinator, such as `standalone` or `etcd`.
     pub kind: String,
-    /// Whether it can be reached; what needs none can.
+    /// Whether the coordinator is reachable. Always `true` if the node needs none.
     pub is_connected: bool,
-    /// The latest error; empty where there was none.
+    /// The most recent error, or an empty string if there was none.
     pub last_error: String,
-    /// The version of its software, where it has one.
+    /// The coordinator's software version, if it has one.
     pub version: String,
-    /// The time that its last answer took; zero where none was measured.
+    /// The latency of the coordinator's last answer, or zero if none was measured.
     pub latency: Duration,
-    /// The known faults of it; at most [`WARNINGS_MAX`].
+    /// The known problems of the coordinator, up to [`WARNINGS_MAX`] entries.
     pub warnings: Vec<String>,
 }
 
-/// The health of a node's machine, as the node knows it. Nothing is decided by it: it is for people who look for what is wrong.
+/// Diagnostics about a node's machine. They are for troubleshooting only and do not affect the
+/// protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct HealthView {
-    /// The name of the node that answers.
+    /// The name of the answering node.
     pub node: String,
-    /// The version of its software.
+    /// The software version.
     pub software: String,
-    /// The version of the wire that it speaks.
+    /// The wire protocol version.
     pub wire: u32,
-    /// Its wall clock, in nanoseconds since 1970.
+    /// The wall-clock time, in nanoseconds since the Unix epoch.
     pub wall_nanos: u64,
-    /// The clock by which it measures leases, in nanoseconds since any start.
+    /// The reading of the lease clock, in nanoseconds since an arbitrary starting point.
     pub clock_nanos: u64,
-    /// The name of that clock.
+    /// The name of the lease clock.
     pub clock: String,
-    /// Whether that clock counts the time that the machine is suspended.
+    /// Whether the lease clock advances while the machine is suspended.
     pub counts_suspend: bool,
-    /// Whether connections to it are encrypted, and both sides authenticated.
+    /// Whether connections to the node are encrypted and mutually authenticated.
     pub is_secured: bool,
-    /// The number of its rules; none: everything is allowed to whoever can connect.
+    /// The number of access rules. If there are none, every peer that can connect may do
+    /// everything.
     pub rules: u32,
-    /// The actions that are allowed to those of whom nothing is known: their names, with blanks between them.
+    /// The space-separated names of the actions that anonymous peers may perform.
     pub anonymous: String,
-    /// Files and connections that its process has open; 0 where that is not known.
+    /// The number of files and connections that the process has open, or 0 if unknown.
     pub files: u64,
-    /// The number of files that it may have open.
+    /// The process's limit on open files.
     pub files_max: u64,
-    /// Sessions that it admits at most.
+    /// Maximum number of sessions that the node accepts.
     pub sessions_max: u32,
-    /// Its data directory, if it has one.
+    /// The node's data directory, if it has one.
     pub data_dir: Option<DataDirView>,
 }
 
 /// The data directory of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct DataDirView {
     /// The path of the directory.
     pub path: String,
-    /// Bytes that can still be written.
+    /// The free space, in bytes.
     pub free_bytes: u64,
-    /// The reason why it cannot be written; empty where it can.
+    /// The reason why the directory is not writable, or an empty string if it is writable.
     pub error: String,
 }

@@ -1,10 +1,12 @@
-//! The book of a root: all it knows of one resource, as plain data.
+//! A root's ledger, which is its complete state for one resource as plain data.
 //!
-//! When a view gives a resource another root, the former one writes its book down ([`Owner::book`]) and the new one
-//! opens its own with it ([`Owner::activate`]). A book has no sessions and no times: who keeps the leases adds for how
-//! long each loan may still be trusted, and makes a [pseudo peer](Inherited::peer) of each debtor that has not come yet.
+//! When a view assigns a resource to another root, the previous root exports its ledger
+//! ([`Owner::book`]) and the new root starts from it ([`Owner::activate`]). A ledger contains no
+//! sessions and no times. The component that manages leases adds the remaining validity of each
+//! loan, and assigns a [pseudo peer](Inherited::peer) to each debtor that has not connected yet.
 //!
-//! **Invariant.** The loans of a [sound](Opening::is_sound) opening are parts of one capital, and what is in none of them is free.
+//! **Invariant.** The loans of a [consistent](Opening::is_sound) opening are disjoint parts of the
+//! capital, and all remaining credit is free.
 //!
 //! [`Owner::activate`]: crate::owner::Owner::activate
 //! [`Owner::book`]: crate::owner::Owner::book
@@ -15,32 +17,37 @@ use crate::credit::{Colour, Credit};
 use crate::id::{LoanId, Order, Party, PeerId};
 use crate::value::Value;
 
-/// The most waiting requests that a book names, oldest first: younger ones wait for them anyway.
+/// Maximum number of waiting requests in a ledger. The oldest are kept, because newer requests wait
+/// behind them anyway.
 pub const BOOK_WAITING_MAX: usize = 64;
 
-/// The book of a resource at the moment when its root stopped being the root.
+/// The ledger of a resource at the moment when its root gave it up.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Book<C> {
-    /// The loans. All else is free.
+    /// The loans. All other credit is free.
     pub loans: Vec<BookLoan<C>>,
-    /// The highest fencing number it had seen.
+    /// The highest fencing token that the root had seen.
     pub fence: u64,
-    /// The last loan it opened.
+    /// The ID of the last loan that the root opened.
     pub last_loan: LoanId,
-    /// The value, where there is one.
+    /// The value, if there is one.
     pub value: Option<Arc<Value>>,
-    /// The colour of all coloured credit, where it knew it.
+    /// The current compatibility class of the resource, if the root knew it.
     pub colour: Option<Colour>,
-    /// The requests of debtors that waited, oldest first; at most [`BOOK_WAITING_MAX`].
+    /// Up to [`BOOK_WAITING_MAX`] waiting requests of debtors, oldest first.
     pub waiting: Vec<Order>,
 }
 
 impl<C> Book<C> {
-    /// The same book, with each credit as `f` has it.
+    /// Converts each credit in the ledger with `f`.
     ///
     /// # Errors
-    /// The first of `f`.
+    ///
+    /// Returns the first error from `f`.
     pub fn try_map<D, E>(self, mut f: impl FnMut(C) -> Result<D, E>) -> Result<Book<D>, E> {
         let loan = |loan: BookLoan<C>| {
             Ok(BookLoan {
@@ -63,66 +70,73 @@ impl<C> Book<C> {
 
 /// One loan in a [`Book`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct BookLoan<C> {
-    /// The node that has it.
+    /// The holder of the loan.
     pub lessee: Lessee,
-    /// The credit that is lent; never nothing.
+    /// The lent credit, which is never empty.
     pub credit: C,
-    /// Its name.
+    /// The ID of the loan.
     pub id: LoanId,
-    /// No token of it is above this.
+    /// The upper limit of the fencing tokens issued under this loan.
     pub limit: u64,
 }
 
-/// The debtor of a loan that belongs to no session.
+/// The holder of a loan that is not associated with a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Lessee {
-    /// That run of a node.
+    /// A known process incarnation.
     Party(Party),
-    /// Nobody knows.
+    /// The holder is unknown.
     Unknown,
 }
 
 /// The starting state of a root that takes over a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Opening<C> {
-    /// The loans, each until [`on_debtor_down`](crate::owner::Owner::on_debtor_down) of its pseudo peer, or until it is claimed.
-    /// All else is free.
+    /// The loans. Each lasts until it is claimed or until
+    /// [`on_debtor_down`](crate::owner::Owner::on_debtor_down) is called for its pseudo peer. All
+    /// other credit is free.
     pub loans: Vec<Inherited<C>>,
-    /// The highest fencing number of the former roots, where it is known. Numbers of the root's epoch are above it anyway.
+    /// The highest fencing token of the previous roots, if known. Tokens of the new root's epoch
+    /// are higher in any case.
     pub fence: u64,
-    /// The last loan of the former roots, where it is known.
+    /// The ID of the previous roots' last loan, if known.
     pub last_loan: LoanId,
-    /// The value, where there is one and it is known.
+    /// The value, if there is one and it is known.
     pub value: Option<Arc<Value>>,
-    /// The colour of all coloured credit, where it is known.
+    /// The current compatibility class of the resource, if known.
     pub colour: Option<Colour>,
-    /// Requests that waited at the former root: younger ones wait for them until their party speaks, or a second.
+    /// The requests that were waiting at the previous root. Newer requests wait behind each of them
+    /// until its node sends a message, for at most one second.
     pub waiting: Vec<Order>,
 }
 
 /// A loan that a new root takes over.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Inherited<C> {
-    /// A number that stands for the absent debtor: no session has it, and no other loan of the opening. Nothing is
-    /// sent to it.
+    /// A pseudo peer ID that represents the absent debtor. No session and no other loan in the
+    /// opening may use this ID. No messages are sent to it.
     pub peer: PeerId,
-    /// The node that has it.
+    /// The holder of the loan.
     pub lessee: Lessee,
-    /// The credit that is lent.
+    /// The lent credit.
     pub credit: C,
-    /// Its name in the former root's book.
+    /// The ID of the loan in the previous root's ledger.
     pub id: LoanId,
-    /// No token of it is above this.
+    /// The upper limit of the fencing tokens issued under this loan.
     pub limit: u64,
 }
 
 impl<C: Credit> Opening<C> {
-    /// Nothing is lent: the resource is new, or its former root knew it to be all free.
+    /// Creates an opening without loans, for a resource that is new or that was entirely free at
+    /// its previous root.
     #[must_use]
     pub fn free() -> Self {
         Self {
@@ -135,8 +149,8 @@ impl<C: Credit> Opening<C> {
         }
     }
 
-    /// The book is lost: everything may be lent to somebody. `peer` stands for them until the longest of their leases is
-    /// over.
+    /// Creates an opening for a lost ledger, in which the entire capital may be lent. `peer`
+    /// represents the unknown debtors until the longest of their leases has expired.
     #[must_use]
     pub fn unknown(peer: PeerId, capital: C) -> Self {
         let id = LoanId::default();
@@ -153,7 +167,8 @@ impl<C: Credit> Opening<C> {
         }
     }
 
-    /// Opens a book of a former root; `peer` makes a pseudo peer for each loan.
+    /// Creates an opening from a previous root's ledger. `peer` returns a pseudo peer ID for each
+    /// loan.
     #[must_use]
     pub fn of_book(book: Book<C>, mut peer: impl FnMut(&BookLoan<C>) -> PeerId) -> Self {
         let loan = |loan: BookLoan<C>| Inherited {
@@ -173,8 +188,12 @@ impl<C: Credit> Opening<C> {
         }
     }
 
-    /// Returns whether an owner can start with it: the loans are parts of one capital, none is nothing, and each has a peer of
-    /// its own. A book came from another node: ask this before it is used, and count it as lost where it is not so.
+    /// Returns `true` if an owner can start from this opening. The loans must be non-empty,
+    /// disjoint parts of `capital` with distinct peer IDs, and the list of waiting requests must be
+    /// within its limit.
+    ///
+    /// A ledger comes from another node, so check it before use and treat it as lost if the check
+    /// fails.
     #[must_use]
     pub fn is_sound(&self, capital: &C) -> bool {
         let credits = self.loans.iter().map(|loan| &loan.credit);

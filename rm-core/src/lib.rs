@@ -10,6 +10,52 @@
 //! resource manager of Seagate's Motr. This crate implements it as state machines without I/O, and
 //! provides an async [`runtime`] on top of them.
 //!
+//! # Examples
+//!
+//! This example defines a pool of three licenses and acquires some of them. `domain` is the
+//! [`Domain`](runtime::Domain) that manages one node's resources. Here it runs in a single process,
+//! without a network.
+//!
+//! ```
+//! use rm_core::credit::Units;
+//! use rm_core::id::{ResourceKey, TypeId};
+//! use rm_core::resource::ResourceType;
+//! use rm_core::runtime::{Acquire, AcquireError, Ask, Patience};
+//!
+//! #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+//! struct Licenses;
+//!
+//! impl ResourceType for Licenses {
+//!     type Credit = Units;
+//!     type Level = Units;
+//!     const ID: TypeId = TypeId(2_000);
+//!     const NAME: &'static str = "licenses";
+//!
+//!     fn capital(&self, _key: &ResourceKey) -> Units {
+//!         Units(3)
+//!     }
+//! }
+//!
+//! # rm_core::runtime::block_on(async {
+//! # let domain = rm_core::doc::domain();
+//! let domain = domain.with_type(Licenses);
+//! let pool = domain.resource::<Licenses>(&ResourceKey::new(b"compiler")?)?;
+//! let first = Acquire::new(&*pool, Ask::new(Units(2))).await?;
+//!
+//! // Only one license is left, so a request for two that does not wait fails.
+//! let try_two = Ask::new(Units(2)).patience(Patience::Try);
+//! let denied = Acquire::new(&*pool, try_two).await;
+//! assert!(matches!(denied, Err(AcquireError::Busy { .. })));
+//!
+//! // Dropping a hold releases its credit. The next conflicting hold gets a higher fencing token.
+//! let token = first.fence();
+//! drop(first);
+//! let second = Acquire::new(&*pool, Ask::new(Units(2))).await?;
+//! assert!(second.fence() > token);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! # }).unwrap();
+//! ```
+//!
 //! # Three kinds of operations
 //!
 //! | Operations on | Purpose | Defined by | Implemented by |
@@ -34,8 +80,8 @@
 //!
 //! - [`access`] defines which identities may use which resources.
 //! - [`inspect`] reports the holders and waiters of a resource.
-//! - `testing`, behind the feature of that name, checks a resource type in all orders of events.
-//!   Start with `testing::verify`.
+//! - `testing`, which requires the feature of the same name, checks a resource type under all
+//!   interleavings of events. Start with `testing::verify`.
 //!
 //! The modules that implement the protocol are hidden from this page, and may change in any
 //! version.

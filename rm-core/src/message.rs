@@ -1,11 +1,13 @@
-//! The messages between the owners of one resource: plain data.
+//! The messages exchanged between the owners of one resource, as plain data.
 //!
-//! Two registers ([`Message::Want`] upward, the recall register downward) and two deltas ([`Message::Grant`],
-//! [`Message::Return`]). A session delivers them in order and once. Registers are levels: sending one
-//! again is harmless, and a late one is weighed anew.
+//! The protocol has two registers and two deltas. The registers are [`Message::Want`], which a
+//! debtor sets at its creditor, and the recall register, which a creditor sets at its debtor. The
+//! deltas are [`Message::Grant`] and [`Message::Return`]. A session delivers messages in order and
+//! exactly once. Registers hold absolute levels, so resending one is harmless and a late one is
+//! simply evaluated against the current state.
 //!
-//! The messages are generic in the credit and in what wants ask for. On the wire both are
-//! [`Opaque`](crate::credit::Opaque); [`Message::try_map`] goes between.
+//! Messages are generic over the credit type and the level type. On the wire both are
+//! [`Opaque`](crate::credit::Opaque), and [`Message::try_map`] converts between the two forms.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -16,86 +18,91 @@ use crate::credit::Colour;
 use crate::id::{LoanId, Note, Order, Party, Version};
 use crate::value::Value;
 
-/// The most blockers that a refusal names.
+/// Maximum number of blockers listed in a denial.
 pub const BLOCKERS_MAX: usize = 8;
 
-/// The most bytes of a value that comes with a refusal. Of a longer one nothing comes.
+/// Maximum size of a value included in a denial, in bytes. A larger value is omitted.
 pub const BLOCKER_VALUE_MAX: usize = 1024;
 
-/// The longest reason of a forced release, in bytes. Longer ones are cut.
+/// Maximum length of the reason for a forced release, in bytes. Longer reasons are truncated.
 pub const REASON_BYTES_MAX: usize = 256;
 
-/// A message from one owner to another of the same resource.
+/// A message between two owners of the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_enums,
     reason = "an owner must handle every message"
 )]
 pub enum Message<C, L = C> {
-    /// Debtor to creditor: how near is my fence to its limit? Give me room.
+    /// Debtor to creditor: requests a higher fencing token limit, because the debtor is close to
+    /// its current limit.
     AskLimit {
-        /// The loan it is about.
+        /// The loan to which the limit applies.
         loan: LoanId,
     },
-    /// Debtor to creditor: the `try` step of this order meets a holder or an older waiting request.
+    /// Debtor to creditor: the recall step of a `try` request is blocked by a holder or an older
+    /// waiting request.
     Busy {
-        /// The request whose step it is.
+        /// The request to which the step belongs.
         order: Order,
-        /// The parties that it meets.
+        /// The blockers of the request.
         blockers: Blockers,
     },
-    /// Debtor to the root of a new view: I still have this loan of the former one; make it yours.
+    /// Debtor to new root: asks the root to take over a loan from the previous root.
     Claim(Claim<C>),
-    /// Root to debtor: what you claimed is a loan of mine.
+    /// Root to debtor: confirms a claim.
     Claimed(Claimed),
-    /// Creditor to debtor: that want fails.
+    /// Creditor to debtor: denies a want.
     Deny {
-        /// The request whose want it is.
+        /// The request to which the want belongs.
         order: Order,
         /// The version of the want.
         version: Version,
         /// The reason.
         why: Refusal,
-        /// The parties in the way.
+        /// The blockers of the request.
         blockers: Blockers,
     },
-    /// Creditor to debtor: here is more.
+    /// Creditor to debtor: adds credit to the loan.
     Grant(Grant<C>),
-    /// Creditor to debtor: your tokens may go up to this.
+    /// Creditor to debtor: raises the fencing token limit.
     Limit {
-        /// The loan it is about.
+        /// The loan to which the limit applies.
         loan: LoanId,
-        /// No token above it.
+        /// The upper limit of the debtor's fencing tokens.
         limit: u64,
     },
-    /// Creditor to debtor: replaces the recall register. No steps: it is lifted.
+    /// Creditor to debtor: replaces the recall register. An empty list of steps cancels the recall.
     Recall {
-        /// The loan it is about.
+        /// The loan that is recalled.
         loan: LoanId,
-        /// The steps: what to shrink to, and for whom.
+        /// The steps, each of which gives a request and the amount to which the loan must shrink
+        /// for it.
         steps: Steps<C>,
     },
-    /// Debtor to creditor: here is some back.
+    /// Debtor to creditor: returns credit.
     Return {
-        /// The loan it is part of.
+        /// The loan to which the credit belongs.
         loan: LoanId,
         /// The credit that is returned.
         delta: C,
-        /// The highest fencing number the debtor has seen.
+        /// The highest fencing token that the debtor has seen.
         fence: u64,
-        /// The value, where the creditor does not know it yet.
+        /// The value, if the creditor does not know it yet.
         value: Option<Arc<Value>>,
-        /// The colour of what is coloured of it.
+        /// The compatibility class of the returned credit, if it has one.
         colour: Option<Colour>,
     },
-    /// Creditor to debtor: give it all back, whoever holds it. It is no recall: nobody is waited for.
+    /// Creditor to debtor: demands the entire loan back, even if it is in use. Unlike a recall,
+    /// this does not wait for holders.
     Revoke {
-        /// The loan it is about.
+        /// The loan that is revoked.
         loan: LoanId,
-        /// For people: who does it, and why. At most [`REASON_BYTES_MAX`] bytes.
+        /// A human-readable description of who revoked the loan and why, of at most
+        /// [`REASON_BYTES_MAX`] bytes.
         reason: Arc<str>,
     },
-    /// Root to debtor: what you claimed is no loan of mine.
+    /// Root to debtor: rejects a claim.
     Unclaimed {
         /// The epoch of the claim.
         epoch: u32,
@@ -104,90 +111,107 @@ pub enum Message<C, L = C> {
         /// The consequence for the debtor.
         why: Unclaimed,
     },
-    /// Debtor to creditor: forget that want.
+    /// Debtor to creditor: withdraws a want.
     Unwant {
-        /// The request whose want it is.
+        /// The request to which the want belongs.
         order: Order,
     },
-    /// Debtor to creditor: raise my loan to cover a level.
+    /// Debtor to creditor: asks to increase the loan so that it covers a level.
     Want(Want<L>),
 }
 
-/// A want, from debtor to creditor: raise my loan to cover `level`. Replaces the want of that order.
+/// A debtor's request to increase its loan so that it covers `level`. Replaces any earlier want
+/// with the same order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Want<L> {
-    /// On whose behalf.
+    /// The request on whose behalf the want is sent.
     pub order: Order,
     /// The version of the want.
     pub version: Version,
-    /// A level, not a difference: crossing returns cannot spoil it.
+    /// The total level that the loan must cover. It is not a difference, so it stays correct if a
+    /// return is in flight at the same time.
     pub level: L,
-    /// Do not wait for holders or older requests.
+    /// Whether to fail instead of waiting for holders or older requests.
     pub try_only: bool,
-    /// The time for which the request will still wait; `None`: for ever.
+    /// How much longer the request will wait. `None` means indefinitely.
     pub deadline: Option<Duration>,
-    /// For people.
+    /// A human-readable description of the request.
     pub note: Option<Arc<Note>>,
 }
 
-/// A grant, from creditor to debtor: here is more.
+/// A transfer of credit from a creditor to a debtor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Grant<C> {
-    /// The loan it adds to.
+    /// The loan to which the credit is added.
     pub loan: LoanId,
-    /// The request whose want it serves.
+    /// The request whose want this grant serves.
     pub order: Order,
-    /// The version of that want which it closes; a newer version still stands.
+    /// The version of the want that this grant completes. A newer version remains pending.
     pub version: Version,
     /// The credit that is granted.
     pub delta: C,
-    /// Replaces the recall register.
+    /// The new contents of the recall register.
     pub steps: Steps<C>,
-    /// The highest fencing number the creditor has seen.
+    /// The highest fencing token that the creditor has seen.
     pub fence: u64,
-    /// No token above it.
+    /// The upper limit of the debtor's fencing tokens.
     pub limit: u64,
-    /// The value, where there is one.
+    /// The value, if there is one.
     pub value: Option<Arc<Value>>,
-    /// The colour of what is coloured of `delta`.
+    /// The compatibility class of `delta`, if it has one.
     pub colour: Option<Colour>,
 }
 
-/// A claim, from a debtor to the root of a new view: I still have this loan of the former one; make it yours.
+/// A debtor's request that the root of a new view take over a loan from the previous root.
 ///
-/// It is the truth about that debtor: whatever else a book says of it is over. After it, the debtor's wants come anew.
+/// A claim is authoritative for that debtor and replaces whatever a ledger records about it. After
+/// the claim, the debtor sends its wants again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Claim<C> {
-    /// The view in which the receiver is the root, as the debtor has adopted it. With `loan` it names the claim.
+    /// The epoch of the debtor's current view, in which the receiver is the root. Together with
+    /// `loan`, it identifies the claim.
     pub epoch: u32,
-    /// The loan, by the name that its creditor gave it. It means nothing to the new root but to find it in a book.
+    /// The ID that the previous creditor gave the loan. The new root uses it only to find the loan
+    /// in a ledger.
     pub loan: LoanId,
-    /// The part of it that the debtor still has; nothing where it was lost.
+    /// The part of the loan that the debtor still has. Empty if the loan was lost.
     pub amount: C,
-    /// The highest fencing number the debtor has seen.
+    /// The highest fencing token that the debtor has seen.
     pub fence: u64,
     /// The value as the debtor knows it.
     pub value: Option<Arc<Value>>,
-    /// The colour of what is coloured of `amount`.
+    /// The compatibility class of `amount`, if it has one.
     pub colour: Option<Colour>,
 }
 
-/// The answer to a claim, from root to debtor: what you claimed is a loan of mine.
+/// A root's confirmation of a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Claimed {
     /// The epoch of the claim.
     pub epoch: u32,
     /// The loan that was claimed.
     pub old: LoanId,
-    /// Its name from now on.
+    /// The new ID of the loan.
     pub loan: LoanId,
-    /// The highest fencing number the root has seen.
+    /// The highest fencing token that the root has seen.
     pub fence: u64,
-    /// No token above it.
+    /// The upper limit of the debtor's fencing tokens.
     pub limit: u64,
     /// The value as the root knows it.
     pub value: Option<Arc<Value>>,
@@ -195,85 +219,96 @@ pub struct Claimed {
 
 /// The reason why a root does not confirm a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Unclaimed {
-    /// It was made in a view in which the receiver was not yet the root: claim again with the epoch of the present one.
+    /// The claim was made in a view in which the receiver was not yet the root. The debtor must
+    /// claim again with the current epoch.
     Again,
-    /// Nobody knows that credit to be out any more: it is lost.
+    /// The root no longer considers the credit to be lent, so the debtor has lost it.
     Refused,
 }
 
-/// The recall register: steps by order, each asking for no less than the one before.
+/// The recall register, which is a list of steps sorted by order. Each step recalls at least as
+/// much as the previous one.
 pub type Steps<C> = SmallVec<[Step<C>; 1]>;
 
-/// One step of a recall: for the request of that order the loan must shrink to `keep`.
+/// One step of a recall, which requires the loan to shrink to `keep` for the request with the given
+/// order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Step<C> {
-    /// On whose behalf.
+    /// The request on whose behalf the credit is recalled.
     pub order: Order,
     /// The credit that the debtor keeps.
     pub keep: C,
-    /// The request does not wait for holders or older requests.
+    /// Whether the request fails instead of waiting for holders or older requests.
     pub try_only: bool,
-    /// Every unit in reach is needed: collect, and return once.
+    /// Whether the request needs all available credit. If so, the debtor collects the credit and
+    /// returns it in one message.
     pub whole: bool,
-    /// For people.
+    /// A human-readable description of the request.
     pub note: Option<Arc<Note>>,
 }
 
-/// The parties in the way of a request; at most [`BLOCKERS_MAX`] are named.
+/// The blockers of a request. At most [`BLOCKERS_MAX`] are listed.
 pub type Blockers = SmallVec<[Blocker; 1]>;
 
-/// One holder, older request, silent peer or rule in the way.
+/// A holder, older request, unresponsive peer or access rule that blocks a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Blocker {
-    /// The party at which it lives, if that is known.
+    /// The process incarnation of the blocker, if known.
     pub party: Party,
-    /// The way in which it blocks.
+    /// The kind of blocker.
     pub kind: BlockerKind,
-    /// The description that it gave of itself.
+    /// The blocker's human-readable description.
     pub note: Option<Arc<Note>>,
-    /// The value as it stands there, of a holder that may write it: for those who read beside one. At most
-    /// [`BLOCKER_VALUE_MAX`] bytes of it.
+    /// The current value at a holder that may write it, for callers that read the value while it is
+    /// held. Limited to [`BLOCKER_VALUE_MAX`] bytes.
     pub value: Option<Arc<Value>>,
 }
 
-/// The way in which a party blocks a request.
+/// The kind of a blocker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum BlockerKind {
-    /// It holds what is asked for.
+    /// A holder of the requested credit.
     Holder,
-    /// It asked earlier.
+    /// An older waiting request.
     Older,
-    /// It was asked to give way and has not answered.
+    /// A peer that was asked to yield and has not answered.
     Silent,
-    /// A rule of a creditor. Its note says which (`label`), what it forbids (`mode`) and to whom (`node`).
+    /// An access rule of a creditor. The note contains the rule (`label`), the forbidden action
+    /// (`mode`) and the caller's identity (`node`).
     Rule,
 }
 
 /// The reason why a creditor refuses a want.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum Refusal {
-    /// A `try` that a holder or an older request is in the way of.
+    /// A `try` request was blocked by a holder or an older request.
     Busy,
-    /// Its time ran out.
+    /// The request's deadline passed.
     Deadline,
     /// Two converting holders wait for each other.
     Deadlock,
-    /// A rule of the creditor, or of one above it, forbids it.
+    /// An access rule of the creditor, or of an upstream creditor, forbids the request.
     NotAllowed,
-    /// It can never be granted, or may not: more than the capital, or over a limit.
+    /// The request exceeds the capital or a limit.
     Refused,
-    /// The creditor is winding up, and lends nothing any more.
+    /// The creditor is shutting down and no longer lends.
     ShuttingDown,
 }
 
 impl<C, L> Message<C, L> {
-    /// Returns whether a creditor sends it (to a debtor).
+    /// Returns `true` if this message travels from a creditor to a debtor.
     #[must_use]
     pub const fn is_downward(&self) -> bool {
         match self {
@@ -293,7 +328,7 @@ impl<C, L> Message<C, L> {
         }
     }
 
-    /// The name of the message.
+    /// Returns the name of the message variant.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -313,13 +348,14 @@ impl<C, L> Message<C, L> {
         }
     }
 
-    /// The credit that moves with it: while it is under way, that is neither at its sender nor at its receiver.
+    /// Returns the credit that this message transfers. While the message is in flight, neither the
+    /// sender nor the receiver has that credit.
     #[must_use]
     pub const fn credit(&self) -> Option<&C> {
         match self {
             Self::Grant(grant) => Some(&grant.delta),
             Self::Return { delta, .. } => Some(delta),
-            // What is claimed is where it was: the claim says so.
+            // A claim only reports credit and does not move it.
             Self::Claim(_)
             | Self::AskLimit { .. }
             | Self::Busy { .. }
@@ -334,10 +370,11 @@ impl<C, L> Message<C, L> {
         }
     }
 
-    /// The same message with its credit and its level in another form.
+    /// Converts the message's credit with `f` and its level with `level`.
     ///
     /// # Errors
-    /// The first one of `f` or `level`.
+    ///
+    /// Returns the first error from `f` or `level`.
     pub fn try_map<D, M, E>(
         self,
         mut f: impl FnMut(C) -> Result<D, E>,

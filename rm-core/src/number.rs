@@ -1,14 +1,15 @@
-//! Numbers as credits write them: LEB128, seven bits a byte, the lowest first.
+//! The integer encoding used by credits. It is unsigned LEB128, with seven bits per byte and the
+//! least significant group first.
 //!
-//! A number has one encoding only, so that equal credits have equal bytes; a longer one is refused. Small numbers
-//! take one byte, the largest ten.
+//! Each number has exactly one encoding, so that equal credits have equal bytes. Overlong encodings
+//! are rejected. Small numbers take one byte, and the largest take ten.
 
 use crate::credit::Malformed;
 
-/// The most bytes of one number.
+/// Maximum length of an encoded number, in bytes.
 pub const BYTES_MAX: usize = 10;
 
-/// Appends `number`.
+/// Appends the encoding of `number` to `out`.
 #[inline]
 pub fn encode(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
@@ -18,17 +19,19 @@ pub fn encode(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
-/// The number at the start of `bytes`, and what follows it.
+/// Decodes the number at the start of `bytes` and returns it with the remaining bytes.
 ///
 /// # Errors
-/// [`Malformed`] where there is no number, or one above 64 bits, or one in more bytes than it needs.
+///
+/// Returns [`Malformed`] if the input is empty or truncated, if the number exceeds 64 bits, or if
+/// the encoding is overlong.
 #[inline]
 pub fn decode(bytes: &[u8]) -> Result<(u64, &[u8]), Malformed> {
     let mut number = 0_u64;
     for (index, &byte) in bytes.iter().enumerate() {
         let bits = u64::from(byte & 0x7f);
         let shift = 7 * index as u32;
-        // Bits that would be shifted out: the number is above 64 bits.
+        // If any bits would be shifted out, the number exceeds 64 bits.
         if shift >= u64::BITS || bits << shift >> shift != bits {
             return Err(Malformed);
         }
@@ -50,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_comes_back_with_what_follows_it() {
+    fn number_round_trips_and_leaves_remaining_bytes() {
         for number in [0, 1, 0x7f, 0x80, 1 << 32, u64::MAX] {
             let mut bytes = Vec::new();
             encode(number, &mut bytes);
@@ -61,12 +64,16 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_number_are_refused() {
+    fn malformed_numbers_are_rejected() {
         assert_eq!(decode(&[]), Err(Malformed));
-        assert_eq!(decode(&[0x80]), Err(Malformed), "half a number");
+        assert_eq!(decode(&[0x80]), Err(Malformed), "a truncated number");
         assert_eq!(decode(&[0x81, 0]), Err(Malformed), "an overlong number");
         let above = [&[0xff; 9][..], &[0x02]].concat();
         assert_eq!(decode(&above), Err(Malformed), "a number above 64 bits");
-        assert_eq!(decode(&[0x80; 40]), Err(Malformed), "one without end");
+        assert_eq!(
+            decode(&[0x80; 40]),
+            Err(Malformed),
+            "an unterminated number"
+        );
     }
 }

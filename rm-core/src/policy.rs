@@ -1,12 +1,16 @@
-//! Lending policies: how much a creditor grants beyond what was asked, and what a debtor keeps of what is recalled.
+//! Lending policies, which decide how much extra credit a creditor grants and how much a debtor
+//! keeps after a recall.
 //!
-//! The extra comes out of what is free after every waiting request had its turn, so it never takes what a
-//! waiting request could use; and it goes only with a grant, so it cannot bounce by itself. A policy decides what
-//! requests cost, never whether or in which order they are served. So each node may have its own.
+//! Extra credit is taken from what remains free after all waiting requests have been considered, so
+//! it never includes credit that a waiting request could use. It is only ever added to a grant, so
+//! it cannot move back and forth without requests. A policy affects only the cost of requests,
+//! never whether or in which order they are served. Each node may therefore use a different policy.
 //!
-//! Which one an owner has: the domain's for the type ([`DomainSettings::policies`], the operator's word), else the
-//! type's for the resource ([`ResourceType::policy`], the author's word), else the domain's for all
-//! ([`Settings::policy`]).
+//! An owner uses the first of these policies that is set:
+//!
+//! 1. The operator's policy for the resource type ([`DomainSettings::policies`]).
+//! 2. The resource type's policy for the resource ([`ResourceType::policy`]).
+//! 3. The domain's default policy ([`Settings::policy`]).
 //!
 //! [`DomainSettings::policies`]: crate::runtime::DomainSettings::policies
 //! [`ResourceType::policy`]: crate::resource::ResourceType::policy
@@ -14,32 +18,37 @@
 
 use core::num::NonZeroU32;
 
-/// A lending policy: how much a creditor adds to a grant, and a debtor to a return.
+/// A lending policy, which decides how much extra credit a creditor adds to a grant and a debtor
+/// adds to a return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Policy {
-    /// It learns from recalls which resources are shared. A debtor alone on its resource gets everything; where
-    /// debtors take turns, they get and keep one part in this many, as with [`Slice`](Self::Slice). A debtor
-    /// whose idle credit is recalled unused, time after time, returns it with its release instead of
-    /// waiting for the recall, until caching pays again.
+    /// Learns from recalls which resources are shared. The only debtor of a resource gets all its
+    /// credit. Debtors that take turns get and keep `1/n` of the spare credit, as with
+    /// [`Slice`](Self::Slice). If a debtor's cached credit is repeatedly recalled without having
+    /// been reused, the debtor returns it on release instead of waiting for a recall, until caching
+    /// becomes worthwhile again.
     Adaptive(NonZeroU32),
-    /// Exactly as much as was asked, no more. A debtor returns what is recalled, no more.
+    /// Grants exactly the requested credit. A debtor returns only what is recalled.
     Exact,
-    /// Everything that nobody else has or wants. A debtor returns what is recalled, no more.
+    /// Grants all credit that no other node has or wants. A debtor returns only what is recalled.
     Max,
-    /// A grant adds one part in this many of what is spare, so that later requests at the debtor cost
-    /// nothing. A debtor that answers a recall keeps such a part of its own spare and returns the rest.
+    /// Adds `1/n` of the spare credit to each grant, so that later requests at the debtor need no
+    /// messages. A debtor that answers a recall keeps `1/n` of its own spare credit and returns the
+    /// rest.
     Slice(NonZeroU32),
 }
 
 impl Policy {
-    /// Adaptive, with a slice of one part in `parts` where a resource is shared; 0 counts as 1, which is everything.
+    /// Returns the adaptive policy with a slice of `1/parts` for shared resources. A value of 0 is
+    /// treated as 1, which means all spare credit.
     #[must_use]
     pub const fn adaptive(parts: u32) -> Self {
         Self::Adaptive(at_least_one(parts))
     }
 
-    /// A slice of one part in `parts`; 0 counts as 1, which is everything.
+    /// Returns the slice policy with a slice of `1/parts`. A value of 0 is treated as 1, which
+    /// means all spare credit.
     #[must_use]
     pub const fn slice(parts: u32) -> Self {
         Self::Slice(at_least_one(parts))
@@ -47,7 +56,7 @@ impl Policy {
 }
 
 impl Default for Policy {
-    /// Adaptive, with slices of a sixteenth.
+    /// Returns the adaptive policy with a slice of 1/16.
     fn default() -> Self {
         Self::adaptive(16)
     }
@@ -60,29 +69,31 @@ const fn at_least_one(parts: u32) -> NonZeroU32 {
     }
 }
 
-/// A decision or lesson of a policy that is worth counting.
+/// A policy decision or observation that is counted for metrics.
 ///
-/// It is counted under every policy, and never for what the cache serves.
+/// These events are counted under every policy. Requests that are served from the cache are never
+/// counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[repr(u8)]
 pub enum Decision {
-    /// A grant to a debtor carried more than was asked.
+    /// A grant to a debtor contained more credit than was requested.
     ExtraGranted,
-    /// A debtor that answered a recall kept a part of what it could spare.
+    /// A debtor that answered a recall kept a part of its spare credit.
     SliceKept,
-    /// A debtor returned with its release what nobody had recalled yet.
+    /// A debtor returned credit on release, before it was recalled.
     ReturnedUnasked,
-    /// A recall came that asks for something which is here.
+    /// A recall arrived for credit that this node has.
     Recalled,
-    /// It found everything idle: nothing held, lent on or waited for.
+    /// A recall found all credit idle: none was held, lent to other nodes or waited for.
     RecalledIdle,
-    /// Nor had any of it been used again since the recall before: caching it was in vain.
+    /// A recall found all credit idle and not reused since the previous recall, so caching it had
+    /// no benefit.
     RecalledUnused,
 }
 
 impl Decision {
-    /// All of them, in the order in which they are declared.
+    /// All decisions, in declaration order.
     pub const ALL: [Self; 6] = [
         Self::ExtraGranted,
         Self::SliceKept,
@@ -92,7 +103,7 @@ impl Decision {
         Self::RecalledUnused,
     ];
 
-    /// The name of the decision's counter, for people and metrics.
+    /// Returns the name of the decision's counter in diagnostics and metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -106,20 +117,20 @@ impl Decision {
     }
 }
 
-/// The number of times that each [`Decision`] was taken.
+/// A count of each [`Decision`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Decisions {
     counts: [u64; Decision::ALL.len()],
 }
 
 impl Decisions {
-    /// The number of times that this was decided.
+    /// Returns how many times `decision` was made.
     #[must_use]
     pub const fn count(&self, decision: Decision) -> u64 {
         self.counts[decision as usize]
     }
 
-    /// So many more of them.
+    /// Adds `more` to the count of `decision`, saturating on overflow.
     pub const fn add(&mut self, decision: Decision, more: u64) {
         let count = &mut self.counts[decision as usize];
         *count = count.saturating_add(more);

@@ -1,4 +1,4 @@
-//! Resource types: what a kind of lockable thing tells the framework.
+//! The [`ResourceType`] trait, which defines a kind of lockable resource.
 
 use core::fmt::Debug;
 use core::hash::Hash;
@@ -8,164 +8,242 @@ use crate::credit::{Colour, Credit, Level};
 use crate::id::{ResourceKey, TypeId};
 use crate::policy::Policy;
 
-/// A kind of resource.
+/// A kind of resource, such as a read-write lock or a semaphore.
 ///
-/// This and its [`Credit`] are all that a new type supplies. Who may have what, who waits for whom, what is
-/// recalled and what is cached follow from the arithmetic of the credit; the same book-keeping runs
-/// for every type.
+/// A new resource type implements this trait and chooses a [`Credit`] type. The framework derives
+/// conflicts, queueing, recalls and caching from the credit's arithmetic, using the same code for
+/// every type.
+///
+/// Only the two associated types, [`ID`](Self::ID), [`NAME`](Self::NAME) and
+/// [`capital`](Self::capital) are required. Register the type with
+/// [`Domain::with_type`](crate::runtime::Domain::with_type) on every node that uses it.
+///
+/// # Examples
+///
+/// A read-write lock in which a reader needs one unit and a writer needs all of them:
+///
+/// ```
+/// use rm_core::access::Access;
+/// use rm_core::credit::Units;
+/// use rm_core::id::{ResourceKey, TypeId};
+/// use rm_core::resource::ResourceType;
+/// use rm_core::runtime::{Acquire, Ask, Patience};
+///
+/// const READ: Units = Units(1);
+/// const WRITE: Units = Units(1_000);
+///
+/// #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// struct Document;
+///
+/// impl ResourceType for Document {
+///     type Credit = Units;
+///     type Level = Units;
+///     const ID: TypeId = TypeId(2_001);
+///     const NAME: &'static str = "document";
+///
+///     fn capital(&self, _key: &ResourceKey) -> Units {
+///         WRITE
+///     }
+///
+///     // Optional: lets identities with read-only permission take read locks.
+///     fn access(ask: &Units, capital: &Units) -> Access {
+///         if ask.0 <= capital.0 / 2 { Access::Share } else { Access::Exclusive }
+///     }
+/// }
+///
+/// # rm_core::runtime::block_on(async {
+/// # let domain = rm_core::doc::domain();
+/// let domain = domain.with_type(Document);
+/// let report = domain.resource::<Document>(&ResourceKey::new(b"report")?)?;
+///
+/// // Readers share the document and exclude a writer.
+/// let first = Acquire::new(&*report, Ask::new(READ)).await?;
+/// let second = Acquire::new(&*report, Ask::new(READ)).await?;
+/// let try_write = Ask::new(WRITE).patience(Patience::Try);
+/// assert!(Acquire::new(&*report, try_write).await.is_err());
+///
+/// drop((first, second));
+/// let writer = Acquire::new(&*report, Ask::new(WRITE)).await?;
+/// assert!(writer.is_valid());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
-    /// The type of its credit.
+    /// The type that represents an amount of this resource's credit.
     type Credit: Credit;
 
-    /// The type of what its requests ask for: the credit itself, unless any so-and-so-much of it will do.
+    /// The type that describes what a request needs. Use the credit type itself, unless a request
+    /// can be satisfied by any part of a given size, such as any three slots of a pool.
     type Level: Level<Self::Credit>;
 
-    /// Whether what is lent comes back.
+    /// Whether lent credit is returned or consumed. Defaults to [`Lending::Loaned`].
     const LENDING: Lending = Lending::Loaned;
 
     /// Whether the [value](crate::value) is the purpose of the resource, as it is for a counter.
     ///
-    /// Nodes then spend memory to keep the value out of doubt:
+    /// If so, nodes use extra memory to keep the value from becoming possibly stale:
     ///
     /// * A node that returns its credit remembers the value, in case the return is lost in a change
     ///   of root.
-    /// * The root keeps a resource whose value is doubtful, so the doubt affects no other name.
+    /// * The root does not evict a resource whose value is possibly stale, so that other resources
+    ///   are not marked as possibly stale too.
     /// * A request with the label [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) gets the value
     ///   without borrowing credit.
     const PROTECTS_VALUE: bool = false;
 
-    /// The number of the type, the same on every node. 0 to 1023 are the project's own.
+    /// The ID of the type, which must be the same on every node. IDs 0 to 1023 are reserved for
+    /// built-in types.
     const ID: TypeId;
 
-    /// Its name, for people and metrics, such as `rw-lock`.
+    /// The name of the type in diagnostics and metrics, such as `rw-lock`.
     const NAME: &'static str;
 
-    /// All the credit there is of the resource `key`: the same answer on every node, for ever.
+    /// Returns the capital of the resource `key`, which is its total credit. The result must be the
+    /// same on every node and must never change.
     fn capital(&self, key: &ResourceKey) -> Self::Credit;
 
-    /// The credit that a root has to lend when it enters `epoch`.
+    /// Returns the credit that a root may lend when it enters `epoch`. The default is the entire
+    /// capital.
     ///
-    /// Credit that is [used up](Lending::UsedUp) must never be lent by two lives of a root: give each epoch a part
-    /// of the capital of its own. Of other types each epoch has all of it.
+    /// Two incarnations of a root must never lend the same [consumable](Lending::UsedUp) credit, so
+    /// a consumable type must give each epoch its own part of the capital. For other types, every
+    /// epoch has the entire capital.
     fn opening(capital: &Self::Credit, epoch: u32) -> Self::Credit {
         let _ = epoch;
         capital.clone()
     }
 
-    /// Returns whether so little is `left` of what the root [had](Self::opening) to give for good in this epoch that it should
-    /// enter the next one. It does so in any case where somebody waits for more than is left.
+    /// Returns `true` if so little consumable credit is `left` of this epoch's [opening
+    /// credit](Self::opening) that the root should enter the next epoch. The default is `true` only
+    /// if no credit is left.
+    ///
+    /// Regardless of the result, the root enters the next epoch if a request is waiting for more
+    /// credit than is left.
     fn runs_low(left: &Self::Credit, opening: &Self::Credit) -> bool {
         let _ = opening;
         left.is_empty()
     }
 
-    /// The policy for the resource `key`, which says how much is granted beyond what was asked; `None`: as the domain has it for
-    /// all.
+    /// Returns the lending policy for the resource `key`, which decides how much extra credit is
+    /// granted. The default is `None`, which selects the domain's default policy.
     ///
-    /// It may differ from node to node. What the domain is told for this type goes before it
-    /// ([`DomainSettings::policies`](crate::runtime::DomainSettings::policies)).
+    /// The result may differ between nodes. A policy configured for this type in
+    /// [`DomainSettings::policies`](crate::runtime::DomainSettings::policies) takes precedence.
     fn policy(&self, key: &ResourceKey) -> Option<Policy> {
         let _ = key;
         None
     }
 
-    /// The part of the capital whose holder writes the [value](crate::value) of the resource: all of it, unless the type says
-    /// otherwise.
+    /// Returns the part of the capital that a holder needs in order to write the resource's
+    /// [value](crate::value). The default is the entire capital.
     ///
-    /// Who has any of that part reads the value; who has all of it writes. So a type whose writers leave something to readers
-    /// that do not care (a lock of six modes) names what keeps writers and careful readers apart. The part is made of whole
-    /// components, as [`coloured`](Self::coloured) is.
+    /// A holder of any of this part can read the value, and a holder of all of it can write the
+    /// value. Override this method if writers can coexist with readers that ignore the value, as in
+    /// a six-mode lock. Return the part that makes writers conflict with the readers that do use
+    /// the value. The part must consist of whole components, as for [`coloured`](Self::coloured).
     fn written_with(capital: &Self::Credit) -> Self::Credit {
         capital.clone()
     }
 
-    /// Returns whether a hold of what was asked moves the fencing clock: whether it conflicts with its own kind.
+    /// Returns `true` if a hold of `held` advances the fencing counter. By default, a hold does so
+    /// if it conflicts with another hold of the same credit.
     ///
-    /// Too often costs a number; too seldom lets two holders share a token. It is not asked of credit that is
-    /// [used up](Lending::UsedUp): nobody else ever holds that.
+    /// Returning `true` unnecessarily only wastes a token. Wrongly returning `false` lets two
+    /// conflicting holders share a token. This method is not called for
+    /// [consumable](Lending::UsedUp) credit, which never has a second holder.
     fn ticks(held: &Self::Credit, capital: &Self::Credit) -> bool {
         held.conflicts(held, capital)
     }
 
-    /// Returns whether a loan of this much could have served a hold that [`ticks`](Self::ticks).
+    /// Returns `true` if `loan` is large enough to have served a hold that advances the fencing
+    /// counter (see [`ticks`](Self::ticks)).
     ///
-    /// If in doubt, yes.
+    /// Returning `true` is always safe. The default is `true` for any non-empty loan.
     fn may_tick(loan: &Self::Credit, capital: &Self::Credit) -> bool {
         let _ = capital;
         !loan.is_empty()
     }
 
-    /// The level that any number of holders at one node may share as if they were one; `None`, unless the type says otherwise.
+    /// Returns the level at which any number of holders on one node can share a single hold, such
+    /// as a read lock. The default is `None`.
     ///
-    /// Requests for it that [say so](crate::runtime::Ask::fast_path) pass by a gate, without a lock, while it is cached and nobody
-    /// waits. Its hold must conflict with none of its kind, and so not [tick](Self::ticks).
+    /// Requests for this level that [opt in](crate::runtime::Ask::fast_path) take a lock-free fast
+    /// path while the credit is cached and no request is waiting. Holds of this level must not
+    /// conflict with each other, and so must not [advance the fencing counter](Self::ticks).
     fn shared(capital: &Self::Credit) -> Option<Self::Level> {
         let _ = capital;
         None
     }
 
-    /// The level that one holder has alone, so that nobody else has anything: the capital; `None`, unless the type says
-    /// otherwise. It counts only beside [`shared`](Self::shared).
+    /// Returns the level of an exclusive hold, which covers the entire capital. The default is
+    /// `None`. The result is used only if [`shared`](Self::shared) also returns a level.
     ///
-    /// As [`shared`](Self::shared): requests for it that say so pass by the gate.
+    /// As with [`shared`](Self::shared), requests for this level can opt in to the fast path.
     fn sole(capital: &Self::Credit) -> Option<Self::Level> {
         let _ = capital;
         None
     }
 
-    /// The part of the capital that has a colour; nothing, unless the type says otherwise.
+    /// Returns the part of the capital that is subject to compatibility classes. The default is
+    /// empty.
     ///
-    /// Two requests of one colour share coloured credit as they share any. Requests of different colours exclude each
-    /// other, however small: all coloured credit of a resource has one colour, and only who has all of it free may
-    /// give it another one. It is for modes that conflict with each other but not with their own kind, where neither
-    /// is more than the other. [`InColour`](crate::credit::InColour) is a level for them.
+    /// Requests in the same class share this credit like any other credit. Requests in different
+    /// classes exclude each other, however little they need. All of this credit is in one class at
+    /// a time, and only an owner that has all of it free can change the class. Use classes for two
+    /// modes that conflict with each other but not with themselves, when neither mode is stronger
+    /// than the other. [`InColour`](crate::credit::InColour) is a level type for such modes.
     ///
-    /// The coloured part is made of whole components: what it has of any credit is
-    /// [`restrict`](Credit::restrict)`(credit, coloured)`.
+    /// The returned part must consist of whole components. The portion of any credit that is
+    /// subject to classes is [`restrict`](Credit::restrict)`(credit, coloured)`.
     fn coloured(capital: &Self::Credit) -> Self::Credit {
         let _ = capital;
         Self::Credit::empty()
     }
 
-    /// The colour in which a request needs its coloured credit; `None` where any will do.
+    /// Returns the compatibility class that a request needs, or `None` if any class is acceptable.
     ///
-    /// A colour is no part of the order of levels: the laws of [`Level`] hold for the rest of it, and what its methods
-    /// return has the colour of `self`.
+    /// The class does not take part in the ordering of levels. The laws of [`Level`] apply to the
+    /// rest of the level, and the methods of that trait must preserve the class of `self`.
     fn colour_of(ask: &Self::Level) -> Option<Colour> {
         let _ = ask;
         None
     }
 
-    /// The same level in that colour; of a colour that no request has, whatever level.
+    /// Returns `level` with the given compatibility class. If no request ever uses that class, the
+    /// result may be any level.
     fn in_colour(level: Self::Level, colour: Colour) -> Self::Level {
         let _ = colour;
         level
     }
 
-    /// The access that a request needs by the rules, which is exclusive where what is asked for shuts out who asks for the same:
-    /// whoever may only read never gets so much.
+    /// Returns the permission that a request needs under the access rules. Return
+    /// [`Access::Exclusive`] if the request excludes other requests for the same level. An identity
+    /// with read-only permission never receives that much credit.
     ///
-    /// If in doubt it does, as it does unless the type says otherwise: then any use of the type's resources is writing.
-    /// Of two levels, and of what is lent in steps, the larger shuts out no less.
+    /// The default is [`Access::Exclusive`], which is always safe and treats every use of the
+    /// resource as a write. The result must be monotonic: a larger level never needs less access
+    /// than a smaller one. This also applies to a loan that grows in steps.
     fn access(ask: &Self::Level, capital: &Self::Credit) -> Access {
         let _ = (ask, capital);
         Access::Exclusive
     }
 
-    /// The name, for people, of the mode that asks for this, such as `read`.
+    /// Returns the human-readable name of the mode that requests `ask`, such as `read`. The default
+    /// is the name of the type.
     fn mode_name(ask: &Self::Level, capital: &Self::Credit) -> &'static str {
         let _ = (ask, capital);
         Self::NAME
     }
 }
 
-/// The fate of credit that was lent: it comes back, or is used up.
+/// Whether lent credit is returned or consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "there is no third way")]
+#[expect(clippy::exhaustive_enums, reason = "there are no other ways to lend")]
 pub enum Lending {
-    /// It is recalled when somebody else needs it, and comes back when its holder is lost.
+    /// The credit is recalled when another request needs it, and is reclaimed if its holder fails.
     Loaned,
-    /// It is given for good: never recalled, never returned, gone when its holder is done. What a lost debtor had
-    /// leaves a hole. For identifiers.
+    /// The credit is consumable. It is never recalled or returned, and it ceases to exist when its
+    /// holder releases it. Credit of a failed debtor is skipped permanently. Use this for unique
+    /// identifiers.
     UsedUp,
 }

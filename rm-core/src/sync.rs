@@ -1,10 +1,12 @@
-//! The synchronisation primitives of the async face: std's, loom's under `--cfg rm_loom`, or shuttle's under `--cfg rm_shuttle`.
+//! Synchronization primitives for the async runtime. They come from `std` by default, from loom
+//! under `--cfg rm_loom`, and from shuttle under `--cfg rm_shuttle`.
 //!
-//! Public so that lock types and the model library share it, and outside of semver: its shape follows
-//! loom's. Why own flags: `--cfg loom` switches parts of tokio off in the whole dependency graph.
+//! This module is public so that lock types and the model library can share it. It follows loom's
+//! API and is exempt from semver. The crate uses its own flags because `--cfg loom` disables parts
+//! of tokio throughout the dependency graph.
 //!
-//! Shuttle takes every atomic operation for a sequentially consistent one, whatever its `Ordering` says. It is for
-//! finding faults of logic among many threads; orderings are loom's to judge.
+//! Shuttle treats every atomic operation as sequentially consistent, regardless of its `Ordering`.
+//! Use shuttle to find logic errors among many threads, and loom to check memory orderings.
 
 #[cfg(all(rm_loom, rm_shuttle))]
 compile_error!("rm_loom and rm_shuttle exclude each other: set one of them");
@@ -28,12 +30,14 @@ pub use shuttle::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 #[cfg(all(rm_shuttle, not(rm_loom)))]
 use shuttle::sync::{Mutex as Inner, MutexGuard as InnerGuard};
 
-/// Whether this build is for models, which keep fixed numbers of things small: each takes part in every execution.
+/// Whether this is a model-checking build. Such builds keep fixed-size structures small, because
+/// every element takes part in every execution.
 pub const IS_MODELLED: bool = cfg!(any(rm_loom, rm_shuttle));
 
-/// A number of the calling thread: the first that asks is 0, the next 1.
+/// Returns an index for the calling thread. Threads are numbered from 0 in the order of their first
+/// call.
 ///
-/// Threads that come and go use up numbers, so take it modulo what is to be shared among them.
+/// Indices of exited threads are not reused, so take the result modulo the number of shared slots.
 #[cfg(not(any(rm_loom, rm_shuttle)))]
 #[must_use]
 pub fn thread_number() -> usize {
@@ -41,14 +45,15 @@ pub fn thread_number() -> usize {
 
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
-        // Relaxed: only that they differ counts.
+        // Relaxed ordering suffices because the indices only need to be distinct.
         static OWN: usize = NEXT.fetch_add(1, Ordering::Relaxed);
     }
-    // A thread that is being torn down has none any more, and any will do.
+    // A thread that is being destroyed has lost its thread-local index, and any index works.
     OWN.try_with(|own| *own).unwrap_or(0)
 }
 
-/// A number of the calling thread: the first that asks in an execution is 0, the next 1.
+/// Returns an index for the calling thread. In each execution, threads are numbered from 0 in the
+/// order of their first call.
 #[cfg(any(rm_loom, rm_shuttle))]
 #[must_use]
 pub fn thread_number() -> usize {
@@ -66,50 +71,50 @@ pub fn thread_number() -> usize {
     OWN.with(|own| *own)
 }
 
-/// A mutex that does not know poisoning: a panic under a lock here is a broken invariant, which the panic
-/// itself reports; the others go on with what the books say.
+/// A mutex that ignores poisoning. A panic under one of these locks indicates a broken invariant,
+/// which the panic itself reports. Other threads continue with the protected state as it is.
 #[derive(Debug, Default)]
 pub struct Mutex<T>(Inner<T>);
 
-/// The right to use what a [`Mutex`] protects.
+/// A guard that gives access to the data protected by a [`Mutex`].
 pub type MutexGuard<'a, T> = InnerGuard<'a, T>;
 
 impl<T> Mutex<T> {
-    /// A mutex around `value`.
+    /// Creates a mutex that protects `value`.
     pub fn new(value: T) -> Self {
         Self(Inner::new(value))
     }
 
-    /// Waits for the lock.
+    /// Acquires the lock, blocking until it is available.
     #[cfg_attr(rm_loom, track_caller)]
     pub fn lock(&self) -> MutexGuard<'_, T> {
         let guard = self.0.lock().unpoisoned();
-        // For the steps of a model that fails.
+        // Record the caller for the trace of a failing model.
         #[cfg(rm_loom)]
         tracing::trace!(at = %core::panic::Location::caller(), "lock");
         guard
     }
 }
 
-/// A cell whose users keep their own rules of who may look and who may change; loom sees each access.
+/// A cell whose users enforce their own aliasing rules. Under loom, every access is tracked.
 #[cfg(not(rm_loom))]
 #[derive(Debug, Default)]
 pub struct UnsafeCell<T>(std::cell::UnsafeCell<T>);
 
 #[cfg(not(rm_loom))]
 impl<T> UnsafeCell<T> {
-    /// A cell around `value`.
+    /// Creates a cell that contains `value`.
     pub const fn new(value: T) -> Self {
         Self(std::cell::UnsafeCell::new(value))
     }
 
-    /// Hands `f` the place of the value, to look at it.
+    /// Calls `f` with a pointer for reading the value.
     #[inline]
     pub fn with<R>(&self, f: impl FnOnce(*const T) -> R) -> R {
         f(self.0.get())
     }
 
-    /// Hands `f` the place of the value, to change it.
+    /// Calls `f` with a pointer for modifying the value.
     #[inline]
     pub fn with_mut<R>(&self, f: impl FnOnce(*mut T) -> R) -> R {
         f(self.0.get())

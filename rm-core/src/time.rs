@@ -1,43 +1,45 @@
-//! The core's own time: a number that callers hand in.
+//! The core's representation of time, which callers supply.
 //!
-//! The pure part reads no clock. Every input carries `now`, in nanoseconds since an epoch that the caller
-//! chose; the core only compares and adds. The clock behind it must count the time a machine spends
-//! suspended (on Linux `CLOCK_MONOTONIC_RAW`, and the time in suspend), because leases rest on it; `std::time::Instant` does not.
+//! The state machines never read a clock. Every input includes `now`, in nanoseconds since an epoch
+//! that the caller chooses, and the core only compares and adds times. Because leases depend on it,
+//! the underlying clock must advance while the machine is suspended. On Linux, this is
+//! `CLOCK_MONOTONIC_RAW` plus the time spent in suspend. `std::time::Instant` does not meet this
+//! requirement.
 
 use core::fmt;
 use core::time::Duration;
 
-/// A point in time: nanoseconds since an epoch that the caller chose.
+/// A point in time, in nanoseconds since an epoch that the caller chooses.
 ///
-/// Times of two nodes are never compared and never sent.
+/// Times from different nodes are never compared, and times are never sent to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
 impl Time {
     /// The epoch itself.
     pub const ZERO: Self = Self(0);
-    /// Later than any time that is reached.
+    /// A time later than any that is ever reached.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The time `nanos` nanoseconds after the epoch.
+    /// Returns the time `nanos` nanoseconds after the epoch.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the epoch.
+    /// Returns the number of nanoseconds since the epoch.
     #[must_use]
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// The time `span` later, or [`Time::MAX`] where that cannot be told.
+    /// Returns this time plus `span`, saturating at [`Time::MAX`].
     #[must_use]
     pub const fn after(self, span: Duration) -> Self {
         Self(self.0.saturating_add(saturating_nanos(span)))
     }
 
-    /// The time that has passed since `earlier`; zero if none has.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than this time.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
@@ -55,7 +57,7 @@ impl fmt::Display for Time {
     }
 }
 
-/// `span` in nanoseconds, cut off at `u64::MAX` (584 years).
+/// Returns `span` in nanoseconds, saturating at `u64::MAX` (584 years).
 pub(crate) const fn saturating_nanos(span: Duration) -> u64 {
     let nanos = span.as_nanos();
     if nanos > u64::MAX as u128 {

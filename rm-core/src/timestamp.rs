@@ -1,39 +1,46 @@
-//! A hybrid logical clock: the age of requests.
+//! A hybrid logical clock, which determines the age of requests.
 //!
-//! A stamp is later than all that its node had seen when it was made, and every packet carries its sender's highest. So a
-//! node whose clock is behind neither wins for ever nor starves. Safety never rests on stamps.
+//! A new timestamp is later than every timestamp that its node has seen, and every packet carries
+//! its sender's highest timestamp. A node with a slow clock therefore neither always wins nor
+//! starves. Safety never depends on timestamps.
 //!
-//! Where another's clock is ahead, stamps here are ahead of the clock by as much: by a *lead*, which runs on at the rate of the own
-//! clock. So between two requests lies the time that passed between them, whatever clocks say, and priorities are measured by
-//! that. No wait is: a lead makes requests from before it look old. The lead shrinks slowly, and so goes away after the clock was set right from which it came.
+//! If another node's clock is ahead, local timestamps run ahead of the local clock by the same
+//! offset, called the *lead*. Timestamps still advance at the rate of the local clock, so the
+//! difference between two timestamps reflects the elapsed time. Priorities are measured by that
+//! difference. Waiting times are not, because a new lead makes earlier requests look older than
+//! they are. The lead shrinks slowly, so it disappears once the clock that caused it has been
+//! corrected.
 
 use core::time::Duration;
 
 use crate::id::Stamp;
 use crate::time::{Time, saturating_nanos};
 
-/// The time by which a newcomer's stamp may be ahead of our own, unless configured.
+/// The default limit on how far a new peer's timestamp may be ahead of the local clock.
 pub const STAMP_AHEAD_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// A lead loses this part of the time that passes: a second in about a minute.
+/// The lead shrinks by `1/SHRINK` of the elapsed time, which is about one second per minute.
 const SHRINK: u64 = 64;
 
-/// Threads read the clock and come here in any order. One that is further back was set back.
+/// The tolerance for out-of-order clock readings from different threads, in nanoseconds. A larger
+/// step backward means that the clock was set back.
 const DISORDER: u64 = 1_000_000_000;
 
-/// The highest stamp seen, and how far stamps are ahead of the clock.
+/// A hybrid logical clock, which tracks the highest timestamp seen and the lead over the local
+/// clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HybridClock {
     highest: Stamp,
-    /// In nanoseconds, when the clock was read last.
+    /// The lead at the last clock reading, in nanoseconds.
     lead: u64,
-    /// The reading of the clock then.
+    /// The last clock reading.
     clock: u64,
 }
 
 impl HybridClock {
-    /// A stamp for a request made now. `now` is the time since an epoch common to all nodes, as well as
-    /// the node knows it: real clocks keep the order of requests near the order of their making.
+    /// Returns the timestamp for a new request. `now` is the node's best estimate of the time since
+    /// an epoch that all nodes share. Using real clocks keeps the request order close to the order
+    /// of creation.
     #[must_use]
     pub fn next(&mut self, now: Time) -> Stamp {
         let next = self.read(now).as_nanos();
@@ -41,7 +48,7 @@ impl HybridClock {
         self.highest
     }
 
-    /// The time that stamps are made of: `now` and the lead.
+    /// Returns `now` plus the lead, which is the basis of new timestamps.
     fn read(&mut self, now: Time) -> Time {
         let now = now.as_nanos();
         let is_set_back = now.saturating_add(DISORDER) < self.clock;
@@ -57,20 +64,22 @@ impl HybridClock {
         Time::from_nanos(now.saturating_add(self.lead))
     }
 
-    /// Another's highest.
+    /// Records a peer's highest timestamp.
     pub fn observe(&mut self, other: Stamp) {
         self.highest = self.highest.max(other);
     }
 
-    /// The highest seen.
+    /// Returns the highest timestamp seen.
     #[must_use]
     pub const fn highest(&self) -> Stamp {
         self.highest
     }
 
-    /// Returns whether another's highest stamp is so far ahead that taking it over would spoil the order.
+    /// Returns `true` if a peer's timestamp is so far ahead that adopting it would distort the
+    /// request order.
     ///
-    /// It is held against the clock, not against what was seen: or the bound would move with each packet.
+    /// The timestamp is compared with the clock rather than with the highest timestamp seen.
+    /// Otherwise each packet could move the bound.
     #[must_use]
     pub fn is_poisoned(&self, now: Time, other: Stamp, ahead_max: Duration) -> bool {
         other.0 > now.as_nanos().saturating_add(saturating_nanos(ahead_max))
@@ -82,11 +91,11 @@ mod tests {
     use super::*;
 
     const SECOND: u64 = 1_000_000_000;
-    /// By how much another clock is ahead.
+    /// How far the other node's clock is ahead.
     const LEAD: u64 = 600 * SECOND;
 
     #[test]
-    fn a_stamp_is_later_than_all_that_was_seen_even_if_the_clock_is_behind() {
+    fn timestamp_exceeds_all_seen_even_if_clock_is_behind() {
         let mut clock = HybridClock::default();
         clock.observe(Stamp(1_000));
         assert_eq!(clock.next(Time::from_nanos(5)), Stamp(1_001));
@@ -94,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn between_two_stamps_lies_the_time_that_passed_though_another_clock_is_ahead() {
+    fn timestamps_track_elapsed_time_when_peer_clock_is_ahead() {
         let mut clock = HybridClock::default();
         let _ = clock.next(Time::ZERO);
         clock.observe(Stamp(LEAD));
@@ -107,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lead_goes_away_when_nobody_is_ahead_any_more() {
+    fn lead_decays_when_no_peer_is_ahead() {
         let mut clock = HybridClock::default();
         clock.observe(Stamp(LEAD));
         assert_eq!(clock.read(Time::ZERO), Time::from_nanos(LEAD));
@@ -116,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_back_goes_on_from_there_and_readings_out_of_order_change_nothing() {
+    fn clock_handles_being_set_back_and_out_of_order_readings() {
         let mut clock = HybridClock::default();
         let at = |nanos| Time::from_nanos(LEAD + nanos);
         assert_eq!(clock.next(at(0)), Stamp(LEAD));
@@ -130,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_a_week_ahead_is_poison() {
+    fn timestamp_a_week_ahead_is_rejected() {
         let clock = HybridClock::default();
         let week = Stamp(7 * 24 * 3_600 * 1_000_000_000);
         assert!(clock.is_poisoned(Time::ZERO, week, STAMP_AHEAD_MAX));
@@ -138,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_does_not_move_with_what_was_seen() {
+    fn bound_does_not_move_with_observed_timestamps() {
         let mut clock = HybridClock::default();
         let most = STAMP_AHEAD_MAX.as_nanos() as u64;
         clock.observe(Stamp(most));

@@ -1,7 +1,8 @@
-//! The trace context of a request, by the rules of W3C Trace Context: for people, never for decisions.
+//! A request's W3C Trace Context. It is used only for diagnostics and never affects a decision.
 //!
-//! It travels with the request's [`Note`](crate::id::Note), and back from who let go of what was waited for. What came from a
-//! peer and is no trace context counts as none.
+//! The context travels with the request's [`Note`](crate::id::Note). The context of the holder that
+//! released the credit travels back to the waiter. An invalid context from a peer is treated as
+//! absent.
 
 use core::fmt;
 use core::num::NonZero;
@@ -9,13 +10,14 @@ use core::str::FromStr;
 
 use thiserror::Error;
 
-/// The length of [`TraceContext::to_bytes`].
+/// The length in bytes of the result of [`TraceContext::to_bytes`].
 pub const TRACE_BYTES: usize = 25;
 
-/// The flags that have a meaning: the trace is recorded, and its id is random. The standard wants all others sent as zero.
+/// The defined flags, which are `sampled` and `random-trace-id`. The standard requires all other
+/// flags to be sent as zero.
 const FLAGS: u8 = 0b11;
 
-/// A span of a trace, as the header `traceparent` names it.
+/// A reference to a span in a distributed trace, as carried by the `traceparent` header.
 ///
 /// ```
 /// use rm_core::trace::TraceContext;
@@ -28,25 +30,28 @@ const FLAGS: u8 = 0b11;
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TraceContext {
-    // In two halves, so that it needs no more than the alignment of its neighbours.
+    // The trace ID is split in halves to avoid the 16-byte alignment of `u128`.
     high: u64,
     low: u64,
     span: NonZero<u64>,
     flags: u8,
 }
 
-/// The error of a text that is no trace context.
+/// The error returned when a string is not a valid trace context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "not a trace context: it looks like 00-, 32 lower-case hexadecimal digits, -, 16 of them, -, 2 of them, and neither id is zero"
+    "not a trace context: expected 00-TRACE-SPAN-FLAGS with 32, 16 and 2 lower-case \
+     hexadecimal digits and non-zero IDs"
 )]
 #[non_exhaustive]
 pub struct BadTrace;
 
 impl TraceContext {
-    /// The span `span_id` of the trace `trace_id`; `None` where one of them is zero, which stands for none.
+    /// Creates the context of span `span_id` in trace `trace_id`. Returns `None` if either ID is
+    /// zero, which is invalid.
     ///
-    /// The lowest bit of `flags` says that the trace is recorded, the next one that its id is random. The others are left out.
+    /// Bit 0 of `flags` indicates that the trace is sampled, and bit 1 that its ID is random. All
+    /// other bits are cleared.
     #[must_use]
     pub const fn new(trace_id: u128, span_id: u64, flags: u8) -> Option<Self> {
         match NonZero::new(span_id) {
@@ -60,31 +65,31 @@ impl TraceContext {
         }
     }
 
-    /// The trace. Its hexadecimal form has 32 digits.
+    /// Returns the trace ID, which has 32 digits in hexadecimal form.
     #[must_use]
     pub const fn trace_id(self) -> u128 {
         (self.high as u128) << 64 | self.low as u128
     }
 
-    /// The span. Its hexadecimal form has 16 digits.
+    /// Returns the span ID, which has 16 digits in hexadecimal form.
     #[must_use]
     pub const fn span_id(self) -> u64 {
         self.span.get()
     }
 
-    /// The flags.
+    /// Returns the trace flags.
     #[must_use]
     pub const fn flags(self) -> u8 {
         self.flags
     }
 
-    /// Returns whether the trace is recorded.
+    /// Returns `true` if the trace is sampled.
     #[must_use]
     pub const fn is_sampled(self) -> bool {
         self.flags & 1 != 0
     }
 
-    /// Trace, span and flags, the highest byte first.
+    /// Encodes the trace ID, the span ID and the flags in big-endian byte order.
     #[must_use]
     pub fn to_bytes(self) -> [u8; TRACE_BYTES] {
         let mut bytes = [0; TRACE_BYTES];
@@ -94,7 +99,8 @@ impl TraceContext {
         bytes
     }
 
-    /// From what [`to_bytes`](Self::to_bytes) gives; `None` for anything else.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). Returns `None` if `bytes` is not a valid
+    /// encoding.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; TRACE_BYTES] = bytes.try_into().ok()?;
@@ -108,7 +114,8 @@ impl TraceContext {
 impl FromStr for TraceContext {
     type Err = BadTrace;
 
-    /// From a header `traceparent`. Of a later version, what this one knows is read, as the standard wants it.
+    /// Parses a `traceparent` header. For a later version, only the known fields are read, as the
+    /// standard requires.
     fn from_str(header: &str) -> Result<Self, BadTrace> {
         let mut parts = header.splitn(5, '-');
         let mut part = |digits| hex(parts.next()?, digits);
@@ -116,7 +123,7 @@ impl FromStr for TraceContext {
         let trace = part(32).ok_or(BadTrace)?;
         let span = part(16).ok_or(BadTrace)? as u64;
         let flags = part(2).ok_or(BadTrace)? as u8;
-        // Version 255 is none, and this one ends here.
+        // Version 255 is invalid, and version 0 has no further fields.
         if version == 0xff || version == 0 && parts.next().is_some() {
             return Err(BadTrace);
         }
@@ -124,7 +131,7 @@ impl FromStr for TraceContext {
     }
 }
 
-/// Parses exactly that many lower-case hexadecimal digits as a number.
+/// Parses a number of exactly `digits` lower-case hexadecimal digits.
 fn hex(text: &str, digits: usize) -> Option<u128> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     if text.len() != digits || !text.bytes().all(is_digit) {
@@ -134,7 +141,7 @@ fn hex(text: &str, digits: usize) -> Option<u128> {
 }
 
 impl fmt::Display for TraceContext {
-    /// As a header `traceparent`.
+    /// Formats the context as a `traceparent` header.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (trace, span, flags) = (self.trace_id(), self.span, self.flags);
         write!(f, "00-{trace:032x}-{span:016x}-{flags:02x}")
@@ -159,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_header_is_read_and_written() {
-        let trace = parse(HEADER).expect("a good one");
+        let trace = parse(HEADER).expect("a valid header");
         assert_eq!(trace.trace_id(), 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736);
         assert_eq!(trace.span_id(), 0x00f0_67aa_0ba9_02b7);
         assert!(trace.is_sampled());
@@ -168,14 +175,14 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_is_read_as_far_as_it_is_known() {
+    fn known_fields_of_later_version_are_parsed() {
         let later = HEADER.replacen("00", "cc", 1);
         assert_eq!(parse(&later), parse(HEADER));
         assert_eq!(parse(&format!("{later}-what-is-new")), parse(HEADER));
     }
 
     #[test]
-    fn flags_without_a_meaning_are_not_passed_on() {
+    fn unknown_flags_are_cleared() {
         let unknown = HEADER.replacen("-01", "-fd", 1);
         assert_eq!(parse(&unknown), parse(HEADER));
         let random = HEADER.replacen("-01", "-03", 1);
@@ -183,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_else_is_none() {
+    fn malformed_headers_are_rejected() {
         let bad = [
             String::new(),
             HEADER.to_uppercase(),
@@ -201,8 +208,8 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_another_length_or_with_a_zero_id_are_none() {
-        let bytes = parse(HEADER).expect("a good one").to_bytes();
+    fn bytes_with_wrong_length_or_zero_id_are_rejected() {
+        let bytes = parse(HEADER).expect("a valid header").to_bytes();
         assert_eq!(TraceContext::from_bytes(&bytes[1..]), None);
         assert_eq!(TraceContext::from_bytes(&[&bytes[..], &[0]].concat()), None);
         assert_eq!(TraceContext::from_bytes(&[0; TRACE_BYTES]), None);

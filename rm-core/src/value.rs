@@ -1,14 +1,17 @@
-//! The value of a resource: a few bytes that travel with its credit.
+//! A resource's value, which is a small byte string that travels with its credit.
 //!
-//! Whoever holds *all* credit of a resource may write its value, and every holder reads it without a message. It goes
-//! down with every grant and up with the first return of one who wrote it, so each write is seen by
-//! every hold that begins after the writer's has ended.
+//! By default, a holder of *all* credit of a resource may write its value, and every holder can
+//! read it without sending a message. The value accompanies every grant, and the first return after
+//! a write. Each write is therefore visible to every hold that begins after the writer's hold has
+//! ended.
 //!
-//! A value says how far it can be relied on. Where a node was lost that may have written, the last value that anybody
-//! else knows of is *doubtful*: it is still there, and it says so. The next write makes it sure again.
+//! A value records whether it is current. If a node that may have written the value fails, the last
+//! value known to other nodes is marked as *possibly stale*. It can still be read. The next write
+//! makes the value current again.
 //!
-//! Values live in memory, at the root of their resource. A root that stops cleanly saves them or
-//! hands them over. After a crash the root knows no values, and reports them as doubtful.
+//! Values are stored in memory at the root of their resource. A root that shuts down gracefully
+//! saves them or hands them over. After a crash, the root knows no values and reports them as
+//! possibly stale.
 
 use core::fmt;
 use std::sync::Arc;
@@ -17,42 +20,47 @@ use thiserror::Error;
 
 use crate::error::LostReason;
 
-/// The most bytes of a value that any node may allow.
+/// The highest limit on the size of a value that a node may configure, in bytes.
 pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// The label of a request that only reads the value of a type that
 /// [protects it](crate::resource::ResourceType::PROTECTS_VALUE).
 ///
 /// The request waits like any other. A creditor that could grant it denies it as busy instead, and
-/// the denial's holder carries the value. The reader borrows nothing, so its loss causes no doubt.
-/// The request is granted if its own node has the credit, or if the creditor is an older version.
+/// includes the value in the denial's blocker. The reader borrows nothing, so its failure cannot
+/// make the value possibly stale. The request is granted normally if its own node has the credit or
+/// if the creditor is an older version.
 pub const READ_ONLY_LABEL: &str = "read-only";
 
-/// A value, as one holder of everything wrote it.
+/// The value of a resource, with its version and state.
 #[derive(Clone, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Value {
-    /// The fencing token of the hold that wrote the bytes, so what a later hold writes has a larger version. 0: no write
-    /// is known.
+    /// The fencing token of the hold that wrote the bytes, so writes by later holds have higher
+    /// versions. This is 0 if no write is known.
     pub version: u64,
     /// Whether a later write may have been lost.
     pub state: ValueState,
-    /// The bytes that were written. Empty where nothing is known.
+    /// The written bytes. Empty if the value is unknown.
     pub bytes: Box<[u8]>,
 }
 
-/// The reliability of a value.
+/// Whether a value is current or possibly stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum ValueState {
-    /// It is what was written last.
+    /// The value is the most recently written one.
     Sure,
-    /// One who may have written later was lost, or the root knows nothing of the time before it started.
+    /// The value is possibly stale. A node that may have written a later value has failed, or the
+    /// root has no information from before its start.
     Doubtful,
 }
 
 impl Value {
-    /// A stand-in for a value of which nothing is known but that there may have been one.
+    /// Returns a placeholder for a value that may have existed but is unknown.
     #[must_use]
     pub fn unknown() -> Self {
         Self {
@@ -62,7 +70,7 @@ impl Value {
         }
     }
 
-    /// A stand-in for the value of a resource of which surely nobody wrote one.
+    /// Returns a placeholder for a value that has certainly never been written.
     #[must_use]
     pub fn not_written() -> Self {
         Self {
@@ -71,13 +79,13 @@ impl Value {
         }
     }
 
-    /// Returns whether a later write may have been lost.
+    /// Returns `true` if a later write may have been lost.
     #[must_use]
     pub fn is_doubtful(&self) -> bool {
         self.state == ValueState::Doubtful
     }
 
-    /// The same bytes, of which it is no longer known whether they were written last.
+    /// Returns a copy of this value that is marked as possibly stale.
     #[must_use]
     pub fn doubted(&self) -> Self {
         Self {
@@ -86,14 +94,16 @@ impl Value {
         }
     }
 
-    /// Returns whether this tells more than `other`: it is of a later write, or of the same one and a loss since.
+    /// Returns `true` if this value supersedes `other`. It does so if it has a higher version, or
+    /// if it has the same version and has since been marked as possibly stale.
     #[must_use]
     pub fn is_after(&self, other: Option<&Arc<Self>>) -> bool {
         let news = |value: &Self| (value.version, value.state);
         other.is_none_or(|other| news(self) > news(other))
     }
 
-    /// Returns whether this may be later than `other`: one hold may write several times, all in one version.
+    /// Returns `true` if this value may be newer than `other`. This includes equal versions,
+    /// because one hold may write several times with the same version.
     #[must_use]
     pub fn may_be_after(&self, other: Option<&Arc<Self>>) -> bool {
         let news = |value: &Self| (value.version, value.state);
@@ -102,7 +112,7 @@ impl Value {
 }
 
 impl fmt::Debug for Value {
-    /// Not the bytes: there may be many, and they are the application's.
+    /// Omits the bytes, which may be large and belong to the application.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Value")
             .field("version", &self.version)
@@ -119,20 +129,21 @@ pub enum WriteError {
     /// The hold was lost.
     #[error("not written: {0}")]
     Lost(#[from] LostReason),
-    /// Others may hold at the same time.
+    /// The hold is not exclusive, so other holders may exist.
     #[error(
-        "not written: only who holds the whole resource, such as a writer of a lock, may write its value"
+        "not written: only a holder of the whole resource, such as a writer of a lock, may \
+         write its value"
     )]
     NotExclusive,
-    /// More bytes than this node allows.
+    /// The value exceeds this node's size limit.
     #[error(
         "not written: the value has {bytes} bytes, and {max} are allowed; raise value_bytes_max at all nodes, or \
          keep the bytes elsewhere"
     )]
     TooLarge {
-        /// The number of bytes that there are.
+        /// The size of the value in bytes.
         bytes: usize,
-        /// The number of bytes that there may be.
+        /// The size limit in bytes.
         max: usize,
     },
 }

@@ -1,16 +1,18 @@
-//! Views, the lists of a cluster's members: rendezvous hashing makes one of them the root of each resource.
+//! Views, which list a cluster's members and assign a root to each resource by rendezvous hashing.
 //!
-//! A *view* is the list of the cluster's members in one epoch, as the coordinator keeps it. From it every node works
-//! out, alone and alike, which member is the root of a resource: the one with the largest hash of its name and the
-//! resource's (rendezvous hashing, Thaler and Ravishankar 1998). So a member that joins takes over only what it wins,
-//! one that goes gives up only what it had, and one that restarts under its name gets its resources back.
+//! A *view* is the list of the cluster's members in one epoch, as stored by the cluster
+//! coordinator. From the view, every node independently computes the same root for a resource. The
+//! root is the member with the largest hash of its own name and the resource's name (rendezvous
+//! hashing, Thaler and Ravishankar 1998). A joining member therefore takes over only the resources
+//! for which it has the largest hash, and only the resources of a leaving member move. A member
+//! that restarts under the same name gets its resources back.
 //!
 //! # Invariants
 //!
-//! * Members are in the order of their names, and no two have the same name or the same registration.
-//! * Only a member's name and weight decide what it is the root of, and whether it is leaving. Its registration tells
-//!   its lives apart: the books of one life are never those of another.
-//! * There is at most one view of an epoch.
+//! * Members are sorted by name, and no two have the same name or the same registration.
+//! * The resources of a member depend only on its name, its weight and whether it is leaving. Its
+//!   registration distinguishes its incarnations, which never share ledgers.
+//! * Each epoch has at most one view.
 
 use core::fmt;
 use core::time::Duration;
@@ -22,54 +24,60 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::id::{BadName, NodeId, ResourceKey, TypeId};
 use crate::session::lease::{BadLease, LeaseTerms};
 
-/// The most members that a view may have.
+/// Maximum number of members in a view.
 pub const MEMBERS_MAX: usize = 64;
-/// The largest weight of a member. Each step of weight costs one more hash for each resource that is looked up.
+/// Maximum weight of a member. Each unit of weight costs one more hash per resource lookup.
 pub const WEIGHT_MAX: u32 = 16;
-/// The longest address of a member, in bytes.
+/// Maximum length of a member's address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
-/// One life of one member, as its creditor's side: what a session's debtor borrows from.
+/// The ID of one registration of a member, in its role as a creditor.
 ///
-/// A node that is registered anew has new books, and is another.
+/// A node that registers again starts with new ledgers and has a different ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct RootId {
     /// The node.
     pub node: NodeId,
-    /// Its registration: a number that the coordinator gives once.
+    /// The registration number, which the cluster coordinator never reuses.
     pub reg: u64,
 }
 
-/// The state of a member: whether it may be the root of resources.
+/// The state of a member, which determines whether it may be the root of resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum MemberState {
-    /// It may.
+    /// The member may be the root of resources.
     #[default]
     Full,
-    /// It hands over what it was the root of, and goes.
+    /// The node is handing over its resources before it exits.
     Leaving,
 }
 
 /// One member of a view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Member {
-    /// Its configured name, 1 to 255 bytes.
+    /// The member's configured name, 1 to 255 bytes.
     pub name: Vec<u8>,
-    /// Its registration.
+    /// The member's registration number.
     pub reg: u64,
-    /// The address at which others reach it, such as `10.0.0.1:7600`.
+    /// The address at which other nodes reach this node, such as `10.0.0.1:7600`.
     pub address: String,
-    /// Whether it may be the root of resources.
+    /// Whether the member may be the root of resources.
     pub state: MemberState,
-    /// Its share of the resources, beside the others': 1 to [`WEIGHT_MAX`].
+    /// The member's relative share of the resources, from 1 to [`WEIGHT_MAX`].
     pub weight: u32,
 }
 
 impl Member {
-    /// The identity of the member in this registration.
+    /// Returns the ID of this registration of the member.
     #[must_use]
     pub fn id(&self) -> RootId {
         RootId {
@@ -78,7 +86,8 @@ impl Member {
         }
     }
 
-    /// The bid of a member for a resource: the largest bid makes it the root.
+    /// Returns the member's rendezvous hash for a resource. The member with the largest hash is the
+    /// root.
     fn bid(&self, type_id: TypeId, key: &ResourceKey) -> u64 {
         let bid = |step: u32| {
             let mut bytes: SmallVec<[u8; 128]> = SmallVec::new();
@@ -111,7 +120,7 @@ pub struct View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a store writes each field")]
 pub struct Origin {
-    /// The random number of the process that wrote the first view.
+    /// The incarnation number of the process that wrote the first view.
     pub run: u64,
     /// The epoch of the first view.
     pub epoch: u32,
@@ -119,51 +128,54 @@ pub struct Origin {
     pub former_lease: Duration,
 }
 
-/// A view that cannot be.
+/// The reason why a view is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadView {
     /// A member's address is empty or too long.
-    #[error("the address of member {member} has {bytes} bytes: give 1 to {ADDRESS_BYTES_MAX}")]
+    #[error("the address of member {member} has {bytes} bytes: use 1 to {ADDRESS_BYTES_MAX} bytes")]
     Address {
-        /// The member whose address it is.
+        /// The name of the member.
         member: String,
-        /// Its length.
+        /// The length of the address in bytes.
         bytes: usize,
     },
-    /// The lease cannot be one.
+    /// The lease duration is invalid.
     #[error(transparent)]
     Lease(#[from] BadLease),
-    /// A member's name cannot be one.
+    /// A member's name is invalid.
     #[error("a member's name cannot be used: {0}")]
     Name(#[from] BadName),
-    /// Too many members.
+    /// The view has too many members.
     #[error("the view has {count} members, and at most {MEMBERS_MAX} are possible")]
     TooMany {
         /// The number of members.
         count: usize,
     },
-    /// Two members have one name or one registration.
-    #[error("two members are called {member}, or have its registration")]
+    /// Two members have the same name or the same registration.
+    #[error("member {member} or another member has a duplicate name or registration")]
     Twice {
-        /// The second.
+        /// The duplicate name. For a duplicate registration, this is the name of the view's first
+        /// member.
         member: String,
     },
-    /// A weight is out of bounds.
-    #[error("member {member} has the weight {weight}: give 1 to {WEIGHT_MAX}")]
+    /// A member's weight is out of range.
+    #[error("member {member} has the weight {weight}: use a value from 1 to {WEIGHT_MAX}")]
     Weight {
-        /// The member whose weight it is.
+        /// The name of the member.
         member: String,
-        /// The weight that was given.
+        /// The invalid weight.
         weight: u32,
     },
 }
 
 impl View {
-    /// The view of `epoch`. The members may come in any order.
+    /// Creates the view of `epoch`. The members may be in any order.
     ///
     /// # Errors
-    /// Where it cannot be one: see [`BadView`].
+    ///
+    /// Returns [`BadView`] if the lease or a member is invalid, or if there are too many or
+    /// duplicate members.
     pub fn new(epoch: u32, lease: Duration, mut members: Vec<Member>) -> Result<Self, BadView> {
         if members.len() > MEMBERS_MAX {
             let count = members.len();
@@ -201,8 +213,8 @@ impl View {
         })
     }
 
-    /// Says that the cluster's first view was that of the epoch `founded`. Where nothing is said of it, there were
-    /// others before.
+    /// Sets the epoch of the cluster's first view. If it is not set, earlier views are assumed to
+    /// exist.
     #[must_use]
     pub const fn founded_in(mut self, founded: u32) -> Self {
         self.founded = founded;
@@ -222,50 +234,51 @@ impl View {
         self.origin
     }
 
-    /// The first epoch of the cluster; 0 where that is not known.
+    /// Returns the first epoch of the cluster, or 0 if it is unknown.
     #[must_use]
     pub const fn founded(&self) -> u32 {
         self.founded
     }
 
-    /// Returns whether this view is the cluster's first, so that nobody can trust anything from before.
+    /// Returns `true` if this is the cluster's first view, so that no earlier loans can exist.
     #[must_use]
     pub const fn is_founding(&self) -> bool {
         self.founded == self.epoch
     }
 
-    /// The view's number: one more for each view.
+    /// Returns the view's epoch, which increases with each view.
     #[must_use]
     pub const fn epoch(&self) -> u32 {
         self.epoch
     }
 
-    /// The cluster's lease.
+    /// Returns the cluster's lease terms.
     #[must_use]
     pub const fn lease(&self) -> LeaseTerms {
         self.lease
     }
 
-    /// All members, by name.
+    /// Returns all members, sorted by name.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// The member with that life, if it is one.
+    /// Returns the member with the given ID, if there is one.
     #[must_use]
     pub fn member(&self, id: RootId) -> Option<&Member> {
         self.members.iter().find(|member| member.id() == id)
     }
 
-    /// Returns whether that life is a member.
+    /// Returns `true` if the view has a member with the given ID.
     #[must_use]
     pub fn has(&self, id: RootId) -> bool {
         self.member(id).is_some()
     }
 
-    /// The root of a resource: of the members that are not leaving, the one with the largest bid, and of equal ones the
-    /// first by name. `None` where there is none.
+    /// Returns the root of a resource, which is the member with the largest rendezvous hash among
+    /// those that are not leaving. Ties go to the first member by name. Returns `None` if there is
+    /// no such member.
     #[must_use]
     pub fn root(&self, type_id: TypeId, key: &ResourceKey) -> Option<&Member> {
         let mut best: Option<(u64, &Member)> = None;
@@ -282,7 +295,7 @@ impl View {
         best.map(|(_, member)| member)
     }
 
-    /// The life that is the root of a resource.
+    /// Returns the ID of the root of a resource.
     #[must_use]
     pub fn root_id(&self, type_id: TypeId, key: &ResourceKey) -> Option<RootId> {
         self.root(type_id, key).map(Member::id)
@@ -341,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_join_moves_only_what_the_newcomer_wins() {
+    fn join_moves_resources_only_to_new_member() {
         let before = roots(&view(vec![member("a", 1), member("b", 2)]));
         let after = roots(&view(vec![member("a", 1), member("b", 2), member("c", 3)]));
         let moved = before.iter().zip(&after).filter(|(old, new)| old != new);
@@ -372,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_weight_3_beside_one_of_weight_1_has_three_quarters() {
+    fn member_with_weight_3_against_weight_1_gets_three_quarters() {
         let mut heavy = member("a", 1);
         heavy.weight = 3;
         let roots = roots(&view(vec![heavy, member("b", 2)]));
@@ -381,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bid_is_the_hash_that_other_implementations_work_out_too() {
+    fn rendezvous_hash_matches_specification() {
         let mut bytes = b"node-1\0".to_vec();
         bytes.extend(0_u32.to_le_bytes());
         bytes.extend(7_u32.to_le_bytes());
@@ -392,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn two_members_of_one_name_or_registration_are_no_view() {
+    fn duplicate_name_or_registration_is_rejected() {
         for pair in [
             [member("a", 1), member("a", 2)],
             [member("a", 1), member("b", 1)],

@@ -1,8 +1,8 @@
-//! A histogram of waits: how long requests waited until they were granted, in buckets, and their sum.
+//! A histogram of how long requests waited until they were granted.
 
 use core::time::Duration;
 
-/// A histogram of waits, by their length.
+/// A histogram of waiting times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Waits {
     counts: [u64; Self::BOUNDS.len() + 1],
@@ -10,7 +10,7 @@ pub struct Waits {
 }
 
 impl Waits {
-    /// The longest wait of each bucket but the last, which has all that are longer.
+    /// The inclusive upper bound of each bucket. An additional last bucket counts all longer waits.
     pub const BOUNDS: [Duration; 12] = [
         Duration::from_micros(100),
         Duration::from_millis(1),
@@ -26,25 +26,25 @@ impl Waits {
         Duration::from_secs(3_600),
     ];
 
-    /// Makes a histogram of those counts, and of how long all requests waited together.
+    /// Creates a histogram from bucket counts and the total waiting time.
     pub(crate) const fn new(counts: [u64; Self::BOUNDS.len() + 1], sum: Duration) -> Self {
         Self { counts, sum }
     }
 
-    /// One more.
+    /// Records one wait.
     pub(crate) fn add(&mut self, waited: Duration) {
         let bucket = Self::BOUNDS.partition_point(|bound| *bound < waited);
         self.counts[bucket] += 1;
         self.sum = self.sum.saturating_add(waited);
     }
 
-    /// The number of waits in each bucket: there is one bucket more than there are bounds.
+    /// Returns the count of each bucket. There is one more bucket than there are bounds.
     #[must_use]
     pub const fn counts(&self) -> &[u64] {
         &self.counts
     }
 
-    /// The sum of all waits.
+    /// Returns the total waiting time.
     #[must_use]
     pub const fn sum(&self) -> Duration {
         self.sum
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_as_long_as_a_bound_is_in_its_bucket_and_a_longer_one_in_the_next() {
+    fn bucket_bounds_are_inclusive() {
         let mut waits = Waits::default();
         waits.add(Duration::ZERO);
         waits.add(Waits::BOUNDS[1]);

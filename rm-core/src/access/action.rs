@@ -2,16 +2,16 @@
 
 use crate::id::{ResourceKey, TypeId};
 
-/// The amount of a resource that a request or a loan takes, as rules see it.
+/// The kind of access that a request or a loan needs, as access rules classify it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(
     clippy::exhaustive_enums,
-    reason = "types say which of the two, and rules go by it"
+    reason = "resource types choose one of the two, and access rules depend on the choice"
 )]
 pub enum Access {
-    /// It keeps nobody out who asks for the same: to read.
+    /// Shared access, such as a read. Does not exclude other requests for the same access.
     Share,
-    /// It does: to write.
+    /// Exclusive access, such as a write. Excludes other requests for the same access.
     Exclusive,
 }
 
@@ -19,20 +19,20 @@ pub enum Access {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Action {
-    /// Borrow what shuts nobody out who does the same ([`Access::Share`]).
+    /// Borrow credit for shared access ([`Access::Share`]).
     Read,
-    /// Borrow anything. It includes `Read`.
+    /// Borrow any credit. Includes `Read`.
     Write,
-    /// Ask what there is, who holds it and who waits.
+    /// List resources, their holders and their waiters.
     Inspect,
-    /// Give orders: release by force, drain.
+    /// Issue operator commands, such as a forced release or a drain.
     Operate,
-    /// Be another member of the cluster.
+    /// Act as another member of the cluster.
     Member,
 }
 
 impl Action {
-    /// All of them.
+    /// All actions.
     pub const ALL: [Self; 5] = [
         Self::Read,
         Self::Write,
@@ -41,7 +41,7 @@ impl Action {
         Self::Member,
     ];
 
-    /// The name of the action in rules.
+    /// Returns the name of the action as it is written in rules.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -53,12 +53,13 @@ impl Action {
         }
     }
 
-    /// Returns whether a rule that allows `self` allows `asked`.
+    /// Returns `true` if a rule that allows `self` also allows `asked`.
     pub(super) fn gives(self, asked: Self) -> bool {
         self == asked || (self == Self::Write && asked == Self::Read)
     }
 
-    /// Returns whether a rule that denies `self` denies `asked`: who may not read may not write.
+    /// Returns `true` if a rule that denies `self` also denies `asked`. Denying reads also denies
+    /// writes.
     pub(super) fn takes(self, asked: Self) -> bool {
         self == asked || (self == Self::Read && asked == Self::Write)
     }
@@ -75,7 +76,7 @@ impl From<Access> for Action {
 
 /// The object of an action: the node itself, or one resource.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::exhaustive_enums, reason = "there is nothing else")]
+#[expect(clippy::exhaustive_enums, reason = "there are no other targets")]
 pub enum Target<'a> {
     /// The node as a whole.
     Node,

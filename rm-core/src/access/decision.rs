@@ -9,23 +9,27 @@ use super::identity::Identity;
 use crate::id::{Note, Party};
 use crate::message::{Blocker, BlockerKind};
 
-/// The amount of a resource that an identity may have.
+/// How much of a resource an identity may borrow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a creditor must handle each")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a creditor must handle every variant"
+)]
 pub enum Allowance {
-    /// All of it.
+    /// The whole resource.
     Everything,
-    /// Only shares, which shut nobody out; and the reason why no more.
+    /// Shared access only. Contains the reason why exclusive access is forbidden.
     Shares(Forbidden),
-    /// None; and why.
+    /// No access. Contains the reason.
     Nothing(Forbidden),
 }
 
 impl Allowance {
-    /// Checks whether so much may be had.
+    /// Checks whether this allowance permits `access`.
     ///
     /// # Errors
-    /// Why not.
+    ///
+    /// Returns the reason why the access is forbidden.
     pub const fn check(&self, access: Access) -> Result<(), &Forbidden> {
         match (self, access) {
             (Self::Everything, _) | (Self::Shares(_), Access::Share) => Ok(()),
@@ -33,7 +37,7 @@ impl Allowance {
         }
     }
 
-    /// The most that may be had; `None`: nothing.
+    /// Returns the strongest permitted access, or `None` if no access is permitted.
     #[must_use]
     pub const fn most(&self) -> Option<Access> {
         match self {
@@ -44,20 +48,20 @@ impl Allowance {
     }
 }
 
-/// The explanation of a refusal: which rule forbids it, and whom it took the caller for.
+/// The reason for a denial: the caller's identity, the requested action and the deciding rule.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub struct Forbidden {
-    /// The identity that asked.
+    /// The identity of the caller.
     pub identity: Identity,
-    /// The action that was asked for; `None`: to come in.
+    /// The requested action, or `None` if the caller tried to connect.
     pub action: Option<Action>,
-    /// The deny rule that forbids it, from 1; `None`: no rule allows it.
+    /// The 1-based number of the matching deny rule, or `None` if no rule allows the action.
     pub deny: Option<usize>,
 }
 
 impl Forbidden {
-    /// The rule that it was, in words.
+    /// Returns a human-readable description of the deciding rule.
     #[must_use]
     pub fn rule(&self) -> String {
         match self.deny {
@@ -66,7 +70,7 @@ impl Forbidden {
         }
     }
 
-    /// The refusal as a blocker in the way of a request.
+    /// Converts the denial into a blocker that can be reported for a request.
     pub(crate) fn blocker(&self) -> Blocker {
         Blocker {
             party: Party::default(),
@@ -80,7 +84,7 @@ impl Forbidden {
         }
     }
 
-    /// The action that was asked for, in words.
+    /// Returns the name of the requested action, or `connect` if the caller tried to connect.
     #[must_use]
     pub fn action(&self) -> &'static str {
         self.action.map_or("connect", Action::name)

@@ -1,57 +1,60 @@
-//! The identity of the other end of a connection, as far as the transport can prove it.
+//! The identity of a connection's peer, as verified by the transport.
 //!
-//! The name of a node is what it says of itself; its identity is what was checked: the name in a certificate that was
-//! verified, or the user id that the kernel tells of the process behind a Unix socket. Everybody else is
-//! [`anonymous`](Identity::anonymous).
+//! A node chooses its own name, but its identity is verified. The identity is either the name in a
+//! verified certificate or the user ID that the kernel reports for the peer of a Unix socket. All
+//! other peers are [`anonymous`](Identity::anonymous).
 //!
-//! No certificate can bear the identity of a user id or of nobody, and none a wildcard, so that a rule for one kind
-//! never matches another. The text is printable: it goes into logs and onto terminals as it is.
+//! A certificate cannot carry a Unix identity, the anonymous identity or a wildcard, so a rule for
+//! one kind of identity never matches another kind. An identity is always printable, because it is
+//! written to logs and terminals without escaping.
 
 use core::fmt;
 use std::sync::Arc;
 
 use thiserror::Error;
 
-/// The longest identity, in bytes.
+/// Maximum length of an identity, in bytes.
 pub const IDENTITY_BYTES_MAX: usize = 255;
 
 /// The name of a caller without an identity.
 const ANONYMOUS: &str = "anonymous";
 
-/// The name of a process that is at both ends.
+/// The identity of a process that connects to itself.
 const OWN: &str = "own process";
 
-/// The prefix of the identities of Unix sockets.
+/// Prefix of Unix socket identities.
 const UNIX: &str = "unix:";
 
-/// An identity: 1 to [`IDENTITY_BYTES_MAX`] bytes of printable text. Cheap to clone.
+/// A peer's identity: 1 to [`IDENTITY_BYTES_MAX`] bytes of printable text. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity(Arc<str>);
 
 impl Identity {
-    /// Somebody of whom nothing is known: plain TCP, or TLS without a client certificate.
+    /// Returns the identity of an unauthenticated peer, which uses plain TCP or TLS without a
+    /// client certificate.
     #[must_use]
     pub fn anonymous() -> Self {
         Self(ANONYMOUS.into())
     }
 
-    /// The user `uid` of this host, at the other end of a Unix socket: `unix:uid=1000`.
+    /// Returns the identity of the local user `uid` on a Unix socket, such as `unix:uid=1000`.
     #[must_use]
     pub fn unix(uid: u32) -> Self {
         Self(format!("{UNIX}uid={uid}").into())
     }
 
-    /// The process itself, which called itself. Rules say nothing of it.
+    /// Returns the identity of a process that connects to itself. Access rules do not apply to it.
     #[must_use]
     pub fn own_process() -> Self {
         Self(OWN.into())
     }
 
-    /// The identity that a verified certificate names.
+    /// Creates an identity from the name in a verified certificate.
     ///
     /// # Errors
-    /// [`BadIdentity`] where the name is empty, too long, not printable, a wildcard, or one that belongs to those who
-    /// have no certificate.
+    ///
+    /// Returns [`BadIdentity`] if the name is empty, too long, not printable, a wildcard, or
+    /// reserved for peers without a certificate.
     pub fn certified(name: &str) -> Result<Self, BadIdentity> {
         match name {
             "" => return Err(BadIdentity::Empty),
@@ -68,19 +71,19 @@ impl Identity {
         Ok(Self(name.into()))
     }
 
-    /// The text.
+    /// Returns the identity as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Returns whether this identity is that of the process itself.
+    /// Returns `true` if this is the identity of the process itself.
     #[must_use]
     pub fn is_own_process(&self) -> bool {
         &*self.0 == OWN
     }
 
-    /// Returns whether nothing is known of it.
+    /// Returns `true` if this is the identity of an unauthenticated peer.
     #[must_use]
     pub fn is_anonymous(&self) -> bool {
         &*self.0 == ANONYMOUS
@@ -105,37 +108,48 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// White space other than a blank, control characters, and those that turn the direction of a line.
+/// Returns `true` for control characters, bidirectional text controls, and whitespace other than a
+/// space.
 pub(crate) fn is_unprintable(c: char) -> bool {
     let turns =
         matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     c.is_control() || turns || (c.is_whitespace() && c != ' ')
 }
 
-/// A name in a certificate that can be nobody's identity.
+/// The reason why the name in a certificate is not a valid identity.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadIdentity {
-    /// No text at all.
-    #[error("the name in the certificate is empty: issue it for 1 to {IDENTITY_BYTES_MAX} bytes")]
-    Empty,
-    /// Too long.
+    /// The name is empty.
     #[error(
-        "the name in the certificate has {bytes} bytes: issue it for at most {IDENTITY_BYTES_MAX}"
+        "the name in the certificate is empty: reissue it with a name of 1 to {IDENTITY_BYTES_MAX} bytes"
+    )]
+    Empty,
+    /// The name is too long.
+    #[error(
+        "the name in the certificate has {bytes} bytes: reissue it with a name of at most \
+         {IDENTITY_BYTES_MAX} bytes"
     )]
     TooLong {
-        /// Its length.
+        /// The length of the name in bytes.
         bytes: usize,
     },
-    /// Control characters and the like.
-    #[error("the name in the certificate has characters that cannot be printed: issue another")]
-    Unprintable,
-    /// A wildcard names many.
-    #[error("the name in the certificate is a wildcard, which names nobody: issue another")]
-    Wildcard,
-    /// It belongs to those who have no certificate.
+    /// The name contains unprintable characters, such as control characters.
     #[error(
-        "the name in the certificate is `{ANONYMOUS}` or `{OWN}` or starts with `{UNIX}`, which is how those without one are called: issue another"
+        "the name in the certificate has characters that cannot be printed: reissue it with a \
+     printable name"
+    )]
+    Unprintable,
+    /// The name contains a wildcard, so it does not identify a single peer.
+    #[error(
+        "the name in the certificate is a wildcard, which does not identify a peer: reissue it \
+     with an exact name"
+    )]
+    Wildcard,
+    /// The name is reserved for peers without a certificate.
+    #[error(
+        "the name in the certificate is `{ANONYMOUS}` or `{OWN}` or starts with `{UNIX}`, \
+         which is reserved for peers without a certificate: reissue it with another name"
     )]
     Reserved,
 }
@@ -145,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_names_somebody_with_1_to_255_printable_bytes() {
+    fn certified_name_has_1_to_255_printable_bytes() {
         assert_eq!(
             Identity::certified("spiffe://prod/web").unwrap().as_str(),
             "spiffe://prod/web"
@@ -164,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn no_certificate_is_a_user_of_this_host_or_nobody() {
+    fn certificate_cannot_name_unix_or_anonymous_identity() {
         for name in ["anonymous", "unix:uid=0"] {
             assert_eq!(Identity::certified(name), Err(BadIdentity::Reserved));
         }

@@ -1,7 +1,8 @@
-//! Access control: identities, and the rules of what each may do.
+//! Access control: identities and the rules that apply to them.
 //!
-//! An [`Identity`] is what the transport proved of the other end of a connection. [`Rules`] say what it may do: to which
-//! resources ([`Target`]), and how ([`Action`]). Both are data; who carries them out is the creditor of a session.
+//! An [`Identity`] is what the transport has verified about a connection's peer. [`Rules`] define
+//! which operations ([`Action`]) an identity may perform on which resources ([`Target`]). Both are
+//! plain data. The creditor side of a session enforces the rules.
 //!
 //! ```
 //! use rm_core::access::{Action, Identity, Rule, Rules, Target};

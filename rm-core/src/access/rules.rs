@@ -1,15 +1,19 @@
-//! The rules of a node: which identity may do what with which resources.
+//! A node's access rules, which define what each identity may do with each resource.
 //!
-//! There are two lists. What an *allow* rule names is allowed, unless a *deny* rule names it too; everything else is
-//! forbidden. The order of rules means nothing. So a rule says the same wherever it stands, files of rules can be joined, one
-//! more deny rule can only take away, and one more allow rule can only give.
+//! There are two lists. An action is allowed if it matches an *allow* rule and no *deny* rule.
+//! Everything else is forbidden. The order of the rules does not matter, so rule files can be
+//! concatenated. Adding a deny rule can only remove permissions, and adding an allow rule can only
+//! add permissions.
 //!
-//! Without any rule everything is allowed to everybody whom the transport lets in ([`Rules::open`]).
+//! If there are no rules, every peer that the transport accepts may do everything
+//! ([`Rules::open`]).
 //!
-//! A rule with names or types is about resources. One with neither is about everything, the node itself included.
+//! A rule that lists names or types applies only to resources. A rule with neither applies to all
+//! resources and to the node itself.
 //!
-//! Rules bound what is *asked of this node*: they say nothing of what those do with it who got it. Whoever may borrow may lend
-//! on, so a node in the middle of a tree has rules of its own for those below, and counts as one identity above.
+//! Rules restrict only the requests made *to this node*. They do not restrict what a debtor does
+//! with its credit, and any debtor may lend the credit to other nodes. A relay therefore needs its
+//! own rules for its debtors, and it appears as a single identity to its creditor.
 
 use thiserror::Error;
 
@@ -18,13 +22,13 @@ use super::decision::{Allowance, Forbidden};
 use super::identity::{Identity, is_unprintable};
 use crate::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
 
-/// The most rules of one node: each question goes through all of them.
+/// Maximum number of rules per node. Each check scans all rules.
 pub const RULES_MAX: usize = 1_024;
 
-/// The most identities, names or types in one rule.
+/// Maximum number of identities, names or types in one rule.
 pub const ENTRIES_MAX: usize = 256;
 
-/// The identities that a rule is about: one, or all that start or end in the same way.
+/// A pattern that matches identities exactly, by prefix or by suffix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Pattern {
     Exact(String),
@@ -59,7 +63,7 @@ impl Pattern {
         }
     }
 
-    /// Returns whether this pattern matches whatever `other` matches.
+    /// Returns `true` if this pattern matches every identity that `other` matches.
     fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (_, Self::Exact(text)) => self.matches(text),
@@ -70,23 +74,27 @@ impl Pattern {
     }
 }
 
-/// One rule, of either list.
+/// An allow rule or a deny rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     who: Vec<Pattern>,
-    /// Prefixes of names; none: any name.
+    /// Resource name prefixes. An empty list matches any name.
     names: Vec<Vec<u8>>,
-    /// None: any type.
+    /// Resource types. An empty list matches any type.
     types: Vec<TypeId>,
     what: Vec<Action>,
 }
 
 impl Rule {
-    /// A rule about all resources of all types, and the node itself. An identity with a `*` in front or at the end stands for
-    /// all that end or start so; `*` alone for everybody.
+    /// Creates a rule that applies to all resources of all types and to the node itself.
+    ///
+    /// An identity with a leading `*` matches by suffix, and an identity with a trailing `*`
+    /// matches by prefix. A single `*` matches every identity.
     ///
     /// # Errors
-    /// [`BadRule`] where there is nobody or nothing in it, or too much, or an identity makes no sense.
+    ///
+    /// Returns [`BadRule`] if `who` or `what` is empty, if `who` has too many entries, or if an
+    /// identity pattern is invalid.
     pub fn new<S: AsRef<str>>(
         who: impl IntoIterator<Item = S>,
         what: impl IntoIterator<Item = Action>,
@@ -113,10 +121,12 @@ impl Rule {
         })
     }
 
-    /// Limits the rule to resources whose names start with one of `prefixes` only.
+    /// Limits the rule to resources whose names start with one of `prefixes`.
     ///
     /// # Errors
-    /// [`BadRule`] where there are none, too many, or one that is empty or longer than a name.
+    ///
+    /// Returns [`BadRule`] if there are no prefixes or too many, or if a prefix is empty or exceeds
+    /// the maximum name length.
     pub fn names<B: AsRef<[u8]>>(
         mut self,
         prefixes: impl IntoIterator<Item = B>,
@@ -134,10 +144,11 @@ impl Rule {
         }
     }
 
-    /// Limits the rule to resources of these types only.
+    /// Limits the rule to resources of the given types.
     ///
     /// # Errors
-    /// [`BadRule`] where there are none or too many.
+    ///
+    /// Returns [`BadRule`] if there are no types or too many.
     pub fn types(mut self, types: impl IntoIterator<Item = TypeId>) -> Result<Self, BadRule> {
         self.types = types.into_iter().collect();
         check_count("types", self.types.len())?;
@@ -164,7 +175,7 @@ impl Rule {
         self.what.iter().any(|what| what.takes(asked)) && self.is_about(identity, target)
     }
 
-    /// Returns whether, as a deny rule, it leaves nothing of what `allow` allows.
+    /// Returns `true` if this rule, used as a deny rule, denies everything that `allow` allows.
     fn takes_all_of(&self, allow: &Self) -> bool {
         let who = allow
             .who
@@ -176,7 +187,7 @@ impl Rule {
         let has = |type_id| self.types.contains(type_id);
         let types =
             self.types.is_empty() || (!allow.types.is_empty() && allow.types.iter().all(has));
-        // What `Write` gives beside itself goes with it only if reading is denied.
+        // Allowing `Write` also allows `Read`, which remains allowed unless reads are denied.
         let given = allow.what.iter().flat_map(|what| match what {
             Action::Write => [Action::Write, Action::Read],
             other => [*other, *other],
@@ -195,42 +206,45 @@ fn check_count(key: &'static str, count: usize) -> Result<(), BadRule> {
     }
 }
 
-/// A rule that cannot be one.
+/// The reason why a rule is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadRule {
-    /// A list with nothing in it would match nothing.
-    #[error("`{key}` is empty: name something, or leave the rule out")]
+    /// A list is empty, so the rule would match nothing.
+    #[error("`{key}` is empty: add an entry, or remove the rule")]
     Empty {
-        /// The key without a value.
+        /// The key of the empty list.
         key: &'static str,
     },
-    /// A list that is too long.
-    #[error("`{key}` has more than {ENTRIES_MAX} entries: make two rules of it")]
+    /// A list is too long.
+    #[error("`{key}` has more than {ENTRIES_MAX} entries: split the rule in two")]
     TooMany {
         /// The key of the list.
         key: &'static str,
     },
-    /// No identity, and no pattern of identities.
+    /// An entry in `who` is neither an identity nor a valid pattern.
     #[error(
-        "`{}` in `who` can match nobody: write an identity, or its start or end with one `*`, such as `spiffe://prod/*`",
+        "`{}` in `who` cannot match any identity: write an identity, or a prefix or suffix \
+         with one `*`, such as `spiffe://prod/*`",
         .text.escape_debug()
     )]
     Identity {
-        /// The text that stood there.
+        /// The invalid entry.
         text: String,
     },
-    /// A prefix that no name has, or every name.
+    /// A name prefix is empty or exceeds the maximum name length.
     #[error(
-        "a prefix in `names` has {bytes} bytes: write 1 to {NAME_BYTES_MAX}, or leave `names` out to mean every resource"
+        "a prefix in `names` has {bytes} bytes: use 1 to {NAME_BYTES_MAX}, or omit `names` \
+         to match every resource"
     )]
     Name {
-        /// Its length.
+        /// The length of the prefix in bytes.
         bytes: usize,
     },
 }
 
-/// The two lists. Cheap to ask, and not changed any more: whoever wants other rules makes others.
+/// An immutable set of allow and deny rules. Checks are cheap. To change the rules, create a new
+/// set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
     allow: Vec<Rule>,
@@ -239,16 +253,19 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// No rules: everything is allowed to everybody whom the transport lets in.
+    /// Creates an empty rule set, which allows everything to every peer that the transport accepts.
     #[must_use]
     pub fn open() -> Self {
         Self::default()
     }
 
-    /// Makes a set of allow and deny rules. If there are none at all, that is [`open`](Self::open).
+    /// Creates a set of allow and deny rules. If both lists are empty, the result is the same as
+    /// [`open`](Self::open).
     ///
     /// # Errors
-    /// [`BadRules`] where there are too many, deny rules with nothing that is allowed, or an allow rule that allows nothing.
+    ///
+    /// Returns [`BadRules`] if there are too many rules, if there are only deny rules, or if an
+    /// allow rule is a duplicate or is entirely overridden by a deny rule.
     pub fn new(allow: Vec<Rule>, deny: Vec<Rule>) -> Result<Self, BadRules> {
         let count = allow.len() + deny.len();
         if count > RULES_MAX {
@@ -279,16 +296,17 @@ impl Rules {
         })
     }
 
-    /// Returns whether everything is allowed, because there are no rules.
+    /// Returns `true` if there are no rules, so everything is allowed.
     #[must_use]
     pub const fn is_open(&self) -> bool {
         !self.is_closed
     }
 
-    /// Checks whether `identity` may do `action` to `target`.
+    /// Checks whether `identity` may perform `action` on `target`.
     ///
     /// # Errors
-    /// [`Forbidden`], which says why not.
+    ///
+    /// Returns [`Forbidden`] if a deny rule matches or no allow rule matches.
     pub fn check(
         &self,
         identity: &Identity,
@@ -314,10 +332,12 @@ impl Rules {
         is_allowed.then_some(()).ok_or_else(|| forbidden(None))
     }
 
-    /// Checks whether `identity` may do `action` to anything at all.
+    /// Checks whether any allow rule permits `identity` to perform `action` on some target. Ignores
+    /// deny rules.
     ///
     /// # Errors
-    /// [`Forbidden`] where no rule allows it for anything.
+    ///
+    /// Returns [`Forbidden`] if no rule allows the action on any target.
     pub fn check_any(&self, identity: &Identity, action: Action) -> Result<(), Forbidden> {
         let gives = |rule: &Rule| {
             rule.what.iter().any(|what| what.gives(action))
@@ -363,19 +383,19 @@ impl Rules {
         })
     }
 
-    /// The number of rules.
+    /// Returns the number of rules.
     #[must_use]
     pub fn len(&self) -> usize {
         self.allow.len() + self.deny.len()
     }
 
-    /// Returns whether there are none.
+    /// Returns `true` if there are no rules.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.is_open()
     }
 
-    /// The amount of a resource that `identity` may have.
+    /// Returns how much of a resource `identity` may borrow.
     #[must_use]
     pub fn allowance(&self, identity: &Identity, type_id: TypeId, key: &ResourceKey) -> Allowance {
         let target = Target::Resource(type_id, key);
@@ -388,10 +408,12 @@ impl Rules {
         }
     }
 
-    /// Checks whether `identity` may come in at all: some rule allows it something.
+    /// Checks whether `identity` may connect, which requires at least one allow rule that matches
+    /// it.
     ///
     /// # Errors
-    /// [`Forbidden`] where none does.
+    ///
+    /// Returns [`Forbidden`] if no allow rule matches the identity.
     pub fn admit(&self, identity: &Identity) -> Result<(), Forbidden> {
         let is_known = |rule: &Rule| rule.who.iter().any(|who| who.matches(identity.as_str()));
         if self.is_open() || self.allow.iter().any(is_known) {
@@ -405,39 +427,41 @@ impl Rules {
     }
 }
 
-/// Rules that cannot be meant so.
+/// The reason why a rule set is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadRules {
-    /// More than a node takes.
+    /// There are more rules than a node supports.
     #[error(
-        "there are {count} rules: {RULES_MAX} are allowed, so put several identities or names into one"
+        "there are {count} rules, but the limit is {RULES_MAX}: combine several identities \
+         or names in one rule"
     )]
     TooMany {
         /// The number of rules.
         count: usize,
     },
-    /// Deny rules only take away.
+    /// There are only deny rules, so nothing would be allowed.
     #[error(
         "there are only [[deny]] rules, so nothing is allowed: add an [[allow]] rule, such as who = [\"*\"]"
     )]
     NothingAllowed,
-    /// A rule that stands there twice.
-    #[error("[[allow]] rule {number} is the same as rule {same}: leave one out")]
+    /// An allow rule appears twice.
+    #[error("[[allow]] rule {number} is the same as rule {same}: remove one of them")]
     Twice {
-        /// The later.
+        /// The 1-based number of the later rule.
         number: usize,
-        /// The earlier.
+        /// The 1-based number of the earlier rule.
         same: usize,
     },
-    /// A rule of which nothing is left.
+    /// A deny rule overrides an entire allow rule.
     #[error(
-        "[[allow]] rule {number} allows nothing, because [[deny]] rule {deny} denies all of it: leave one out"
+        "[[allow]] rule {number} allows nothing, because [[deny]] rule {deny} denies all of \
+         it: remove one of them"
     )]
     Unreachable {
-        /// The allow rule.
+        /// The 1-based number of the allow rule.
         number: usize,
-        /// The deny rule.
+        /// The 1-based number of the deny rule.
         deny: usize,
     },
 }

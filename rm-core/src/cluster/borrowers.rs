@@ -1,33 +1,38 @@
-//! The list of the borrowers of a root, kept where it outlives the root.
+//! The list of a root's borrowers, which is persisted so that it survives a restart of the root.
 //!
-//! A root that starts without books owes everything to somebody unknown, until the leases of its former life are over. With
-//! a complete list of those who may have something that wait ends as soon as each of them has claimed what it has.
+//! A root that starts without ledgers must assume that all credit is lent to unknown debtors until
+//! the leases from its previous incarnation expire. With a complete list of possible borrowers, the
+//! root can stop waiting as soon as each of them has claimed its loans.
 //!
-//! The list has runs of nodes, not locks: it changes when a session begins or ends. A session that ends takes its run off the
-//! list, unless that may still have something of the former life.
+//! The list contains process incarnations, not locks, so it changes only when a session begins or
+//! ends. When a session ends, its incarnation is removed from the list, unless it may still have
+//! loans from the root's previous incarnation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::Party;
 
-/// The runs that may trust something of a root, or of a former life of it.
+/// The process incarnations that may have valid loans from a root or from its previous incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Borrowers {
-    /// Those with sessions, and how many.
+    /// The number of sessions of each incarnation that has any.
     present: BTreeMap<Party, usize>,
-    /// Those of the former life that have not claimed all they have; `None`: anybody may be one.
+    /// Borrowers from the root's previous incarnation that have not yet claimed all their loans.
+    /// `None` means that these borrowers are unknown.
     former: Option<BTreeSet<Party>>,
 }
 
 impl Borrowers {
-    /// The list of a new life. `former` is that of the one before, if there is a complete one.
+    /// Creates the list for a new incarnation of the root. `former` is the previous incarnation's
+    /// list, if a complete one exists.
     #[must_use]
     pub const fn after(former: Option<BTreeSet<Party>>) -> Self {
         let present = BTreeMap::new();
         Self { present, former }
     }
 
-    /// A session begins. Returns whether its run was not on the list: it has to be, before anything is lent over the session.
+    /// Records the start of a session. Returns `true` if `party` is new to the list, in which case
+    /// the list must be persisted before any credit is lent over the session.
     pub fn add(&mut self, party: Party) -> bool {
         let was_former = self.is_former(party);
         let sessions = self.present.entry(party).or_insert(0);
@@ -35,7 +40,8 @@ impl Borrowers {
         *sessions == 1 && !was_former
     }
 
-    /// A session is over, and what was lent over it is back. Returns whether its run is not on the list any more.
+    /// Records that a session has ended and its loans have been reclaimed. Returns `true` if
+    /// `party` is no longer on the list.
     pub fn remove(&mut self, party: Party) -> bool {
         if let Some(sessions) = self.present.get_mut(&party) {
             *sessions -= 1;
@@ -47,21 +53,22 @@ impl Borrowers {
         !self.is_former(party)
     }
 
-    /// A run has claimed all that it had of the former life.
+    /// Records that `party` has claimed all its loans from the root's previous incarnation.
     pub fn on_claims_said(&mut self, party: Party) {
         if let Some(former) = &mut self.former {
             former.remove(&party);
         }
     }
 
-    /// Nobody trusts anything of the former life any more. Returns whether that makes another list.
+    /// Records that all loans from the previous incarnation have expired. Returns `true` if the
+    /// list changed.
     pub fn on_grace_over(&mut self) -> bool {
         let former = self.former.replace(BTreeSet::new());
         let is_gone = |party: &Party| !self.present.contains_key(party);
         former.is_none_or(|former| former.iter().any(is_gone))
     }
 
-    /// All who are on it; `None`: it is not complete.
+    /// Returns all listed incarnations, or `None` if the list is incomplete.
     #[must_use]
     pub fn list(&self) -> Option<BTreeSet<Party>> {
         let former = self.former.as_ref()?;
@@ -91,10 +98,13 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_listed_while_it_has_a_session() {
+    fn incarnation_is_listed_while_it_has_a_session() {
         let mut list = Borrowers::after(set(&[]));
         assert!(list.add(party(1)));
-        assert!(!list.add(party(1)), "a later session of the same run");
+        assert!(
+            !list.add(party(1)),
+            "a later session of the same incarnation"
+        );
         assert!(!list.remove(party(1)));
         assert_eq!(list.list(), set(&[1]));
         assert!(list.remove(party(1)));
@@ -102,10 +112,10 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_the_former_life_stays_until_it_has_claimed_what_it_has() {
+    fn previous_borrower_stays_listed_until_it_has_claimed_its_loans() {
         let mut list = Borrowers::after(set(&[1, 2]));
         assert!(!list.add(party(1)));
-        assert!(!list.remove(party(1)), "it may still have something");
+        assert!(!list.remove(party(1)), "the borrower may still have loans");
         assert_eq!(list.list(), set(&[1, 2]));
         list.add(party(1));
         list.on_claims_said(party(1));
@@ -116,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_former_list_there_is_none_until_the_grace_is_over() {
+    fn list_is_incomplete_during_grace_period_without_previous_list() {
         let mut list = Borrowers::after(None);
         list.add(party(1));
         assert_eq!(list.list(), None);

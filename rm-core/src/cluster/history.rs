@@ -1,18 +1,22 @@
-//! A member's memory of the views in which it was a root, and what follows for resources it has no book of.
+//! A member's history of views, which determines the state of resources that have no ledger.
 //!
-//! Most resources of a cluster have no book at the moment: nothing of them is lent, and their root forgot them. So
-//! "there is no book" must be able to say "all of it is here". It says so where this member has been the root without
-//! a gap since it last knew what was out; and when a resource moves, the former root's word is worth the same, if that
-//! root tells in which views it was active ([`ReportedPast`]).
+//! At any time, most resources of a cluster have no ledger, because nothing is lent and their root
+//! has evicted them. A missing ledger must therefore usually mean that the root has all the credit.
+//! That conclusion is valid if this member has been the root continuously since it last knew the
+//! outstanding loans. When a resource moves, the new root can draw the same conclusion from the
+//! previous root's report, which lists the views in which that root was active ([`ReportedPast`]).
 //!
 //! # Invariants
 //!
-//! * The views are those this member has adopted, in order; at most [`PAST_MAX`], the oldest is forgotten first.
-//!   Who relied on a forgotten one waits a lease: safe, and slow.
-//! * A member that was *active* for a resource in some view stays so while it is the root in each view it adopts, also
-//!   over views that it skipped: nobody else can have become active without its report.
-//! * Of several words about one resource the one of the highest view holds, and none if somebody to whom the resource
-//!   was given since is no member any more: that one may have lent it.
+//! * The history contains the views that this member has adopted, in order. It holds at most
+//!   [`PAST_MAX`] views and drops the oldest first. A root that needs a dropped view waits for one
+//!   lease, which is safe but slow.
+//! * A member that was *active* for a resource in some view stays active as long as it is the root
+//!   in every view that it adopts. This holds even across views that it skipped, because no other
+//!   member can become active without its report.
+//! * If several reports cover one resource, the report with the highest view applies. No report
+//!   applies if the resource was later assigned to a member that has since left, because that
+//!   member may have lent it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,71 +31,75 @@ use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
-/// So many views a member remembers.
+/// Maximum number of past views that a member retains.
 pub const PAST_MAX: usize = 8;
 
-/// The span that is told where nothing is trusted any more, but values may be lost: nothing at all would say that none is.
+/// The duration reported when no loan is valid any longer but values may have been lost. A duration
+/// of zero would mean that no value was lost.
 const DOUBT: Duration = Duration::from_nanos(1);
 
-/// The part that a root takes for a resource.
+/// This member's root status for a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stance {
-    /// Another member is its root.
+    /// Another member is the root.
     NotMine,
-    /// This one is, and does not know yet what is lent.
+    /// This member is the root, but is still recovering and does not yet know the outstanding
+    /// loans.
     Gathering,
-    /// This one is, and of a resource without a book it knows this.
+    /// This member is the active root. Contains the state to assume if the resource has no ledger.
     Active(MissingBook),
 }
 
-/// The state of a resource without a book, as far as it is known.
+/// The known state of a resource that has no ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MissingBook {
-    /// Nothing of it is lent.
+    /// No credit is lent.
     Free,
-    /// Nothing of it is lent, but it may have a value that is lost.
+    /// No credit is lent, but the resource's value may have been lost.
     Doubtful,
-    /// All of it may be lent to somebody unknown: that pseudo debtor, until then.
+    /// All credit may be lent to an unknown node. The given pseudo debtor represents that node
+    /// until the given time.
     Unknown(PeerId, Time),
 }
 
-/// One view that was adopted.
+/// A view that this member has adopted.
 #[derive(Clone, Debug)]
 struct Past {
     view: Arc<View>,
     activation: Option<Arc<Activation>>,
 }
 
-/// The state of knowledge when the books of a view's newly won resources were opened.
+/// What this member knew when it became active for the resources that it gained in a view.
 #[derive(Clone, Debug)]
 struct Activation {
     view: Arc<View>,
-    /// Of resources that nobody told of.
+    /// The state of resources that no report covers.
     lost: MissingBook,
-    /// Whether there can be any.
+    /// Whether there may be resources that no report covers.
     may_be_lost: bool,
-    /// The report of each member on its past, this one included.
+    /// The history reported by each member, including this one.
     told: Vec<MemberHistory>,
-    /// The types of which a resource without a book may have lost its value.
+    /// The types whose resources may have lost their values if they have no ledger.
     doubted_types: BTreeSet<TypeId>,
 }
 
-/// The past of one member, as that member told it.
+/// The history that one member reported.
 #[derive(Clone, Debug)]
 struct MemberHistory {
     by: RootId,
-    /// The views, and where it was active in one, what it knew of resources without a book.
+    /// The member's views. Each view in which the member was active includes the state of its
+    /// resources without a ledger.
     past: Vec<(Arc<View>, Option<MissingBook>)>,
     /// The types for which `Free` in `past` means `Doubtful`.
     doubted_types: BTreeSet<TypeId>,
 }
 
-/// The word of one member about one resource.
+/// What one member's report implies about one resource.
 struct Testimony {
-    /// The newest view in which it was active as its root.
+    /// The newest view in which the member was active as the resource's root.
     version: u32,
     absent: MissingBook,
-    /// The roots since then.
+    /// The roots to which the resource was assigned after that view.
     given: Vec<RootId>,
 }
 
@@ -108,7 +116,7 @@ impl History {
         Self { me, past }
     }
 
-    /// The present view.
+    /// Returns the current view.
     pub(crate) fn view(&self) -> Option<&Arc<View>> {
         self.past.last().map(|past| &past.view)
     }
@@ -139,8 +147,8 @@ impl History {
         self.past.push(Past { view, activation });
     }
 
-    /// Returns what is known about resources without a book, if this member was the only root of
-    /// the last view that had a root, and was active in it.
+    /// Returns the known state of resources without a ledger, if this member was the only root in
+    /// the last view that had a root and was active in that view.
     pub(crate) fn as_only_root(&self, now: Time) -> Option<MissingValues> {
         let last = self.past.iter().rfind(|it| roots(&it.view).count() > 0)?;
         let activation = last.activation.as_ref()?;
@@ -155,14 +163,14 @@ impl History {
         })
     }
 
-    /// Returns whether the books of the present view have been opened.
+    /// Returns `true` if this member is active in the current view.
     pub(crate) fn is_active(&self) -> bool {
         let present = self.past.last();
         present.is_some_and(|past| past.activation.is_some())
     }
 
-    /// Opens the books of the present view: every other member has told of its past. Of what nobody told, something may
-    /// be lent under the view's lease, or that of a former life.
+    /// Activates the current view once every other member has reported its history. Resources that
+    /// no report covers may be lent under the view's lease or under a previous incarnation's lease.
     pub(crate) fn activate(
         &mut self,
         now: Time,
@@ -170,14 +178,15 @@ impl History {
         former_lease: Duration,
         pseudo_debtors: &mut PseudoDebtors,
     ) {
-        // Whatever it doubts, its own resources know.
+        // No types are needed here, because this member's own resources already record whether
+        // their values are possibly stale.
         let own = (self.me, now, self.reported(now, &BTreeSet::new()));
         let Some(present) = self.past.last_mut() else {
             return;
         };
         let view = Arc::clone(&present.view);
         let mut told: Vec<_> = others.into_iter().chain([own]).collect();
-        // What is said of this very view says nothing yet.
+        // Only reports about earlier views are relevant.
         for (_, _, past) in &mut told {
             past.retain(|past| past.view.epoch() < view.epoch());
         }
@@ -205,7 +214,8 @@ impl History {
         present.activation = Some(Arc::new(activation));
     }
 
-    /// Of what nobody told when the books of that view were opened, nobody has anything any more. Returns its pseudo debtor.
+    /// Records that all loans that were unreported at the activation of view `epoch` have ended.
+    /// Returns the pseudo debtor that represented them.
     pub(crate) fn end_lost(&mut self, now: Time, epoch: u32) -> Option<PeerId> {
         let mut past = self.past.iter_mut();
         let past = past.find(|past| past.view.epoch() == epoch)?;
@@ -217,7 +227,8 @@ impl History {
         Some(peer)
     }
 
-    /// True while credit that no member reported when the books of that view were opened may still be trusted.
+    /// Returns `true` while loans that were unreported at the activation of view `epoch` may still
+    /// be valid.
     pub(crate) fn has_lost(&self, now: Time, epoch: u32) -> bool {
         let past = self.past.iter().find(|past| past.view.epoch() == epoch);
         let activation = past.and_then(|past| past.activation.as_ref());
@@ -225,7 +236,8 @@ impl History {
             .is_some_and(|it| matches!(it.lost, MissingBook::Unknown(_, until) if now < until))
     }
 
-    /// True for the pseudo debtor of a view with which no book was lost: no loan is in its name.
+    /// Returns `true` if `pseudo_debtor` belongs to a view in which no ledger was lost, so that it
+    /// has no loans.
     pub(crate) fn is_idle(&self, pseudo_debtor: PeerId) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
         activations.any(|it| {
@@ -234,8 +246,9 @@ impl History {
         })
     }
 
-    /// The one member that is gone since the view before the present one, where that is all that is not known: every other
-    /// has opened its books of that view, and has told.
+    /// Returns the member that has left since the previous view, if its state is the only missing
+    /// information. Every other member of the previous view must have been active in it and must
+    /// have reported.
     pub(crate) fn only_gone(&self, others: &[(RootId, Time, Vec<ReportedPast>)]) -> Option<RootId> {
         let present = self.view()?;
         let own = self
@@ -254,7 +267,7 @@ impl History {
         let before = views.filter(|(view, _)| view.epoch() < present.epoch());
         let (newest, _) = before.max_by_key(|(view, _)| view.epoch())?;
         if newest.epoch() + 1 != present.epoch() {
-            // One in between may have had other members.
+            // An intermediate view may have had other members.
             return None;
         }
         let was_active = |id: RootId| {
@@ -268,20 +281,20 @@ impl History {
         (!present.has(only)).then_some(only)
     }
 
-    /// Returns whether the present view makes this member the root of a resource.
+    /// Returns `true` if this member is the root of the resource in the current view.
     pub(crate) fn is_mine(&self, type_id: TypeId, key: &ResourceKey) -> bool {
         let root = self.view().and_then(|view| view.root_id(type_id, key));
         root == Some(self.me)
     }
 
-    /// The part that this member takes for a resource.
+    /// Returns this member's root status for a resource.
     pub(crate) fn stance(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> Stance {
         let mine = |past: &&Past| past.view.root_id(type_id, key) == Some(self.me);
         let mut opened = None;
         let mut is_mine = false;
         for past in self.past.iter().rev().take_while(mine) {
             is_mine = true;
-            // The oldest since it became the root: there the book was opened.
+            // The ledger was opened by the oldest activation since this member became the root.
             opened = past.activation.as_ref().or(opened);
         }
         match opened {
@@ -294,8 +307,9 @@ impl History {
         }
     }
 
-    /// Returns the report for other members: the views in which this member was active, and how long
-    /// loans without a ledger may remain valid. Resources of the `doubted` types may have lost a value.
+    /// Returns the report for other members: the views in which this member was active, and how
+    /// long loans without a ledger may remain valid. Resources of the `doubted` types may have lost
+    /// a value.
     pub(crate) fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
@@ -309,7 +323,8 @@ impl History {
         reported.collect()
     }
 
-    /// The time for which something without a book may still be trusted, in true time; the lease where the books are not open.
+    /// Returns how long loans without a ledger may remain valid, in real time. Returns the lease
+    /// duration if this member is not yet active.
     pub(crate) fn grace(&self, now: Time) -> Duration {
         self.past.last().map_or(Duration::ZERO, |past| {
             let opened = past.activation.as_ref();
@@ -317,7 +332,8 @@ impl History {
         })
     }
 
-    /// The newest view in which somebody was active for a resource of which that member told no book; 0: none.
+    /// Returns the newest view in which a reporting member was the active root of a resource for
+    /// which it reported no ledger. Returns 0 if there is no such view.
     pub(crate) fn version_without_book(&self, type_id: TypeId, key: &ResourceKey) -> u32 {
         let opened = self.past.last().and_then(|past| past.activation.as_ref());
         let told = opened.iter().flat_map(|opened| &opened.told);
@@ -327,7 +343,7 @@ impl History {
 }
 
 impl Activation {
-    /// The state of a resource that has no book, as far as it is known.
+    /// Returns the known state of a resource that has no ledger.
     fn absent(&self, type_id: TypeId, key: &ResourceKey) -> MissingBook {
         let words = self.told.iter().filter_map(|told| told.word(type_id, key));
         match words.max_by_key(|word| word.version) {
@@ -348,7 +364,7 @@ impl Activation {
         }
     }
 
-    /// Returns `true` if resources without a book may have lost their values, whatever their type.
+    /// Returns `true` if resources of any type may have lost their values when they have no ledger.
     fn has_doubts(&self) -> bool {
         let told = self.told.iter().flat_map(|told| &told.past);
         let mut told = told.filter_map(|(_, absent)| *absent);
@@ -356,7 +372,7 @@ impl Activation {
         told.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
     }
 
-    /// The time for which anything without a book may still be trusted, in true time. Rounded up.
+    /// Returns how long loans without a ledger may remain valid, in real time, rounded up.
     fn remaining(&self, now: Time) -> Duration {
         let told = self.told.iter().flat_map(|told| &told.past);
         let told = told.filter_map(|(_, absent)| *absent);
@@ -398,7 +414,8 @@ impl MemberHistory {
         }
     }
 
-    /// The member's testimony on one resource, if it was ever active as its root.
+    /// Returns what this member's report implies about a resource, if the member was ever its
+    /// active root.
     fn word(&self, type_id: TypeId, key: &ResourceKey) -> Option<Testimony> {
         let mut word: Option<Testimony> = None;
         let mut is_active = false;
@@ -431,20 +448,21 @@ impl MemberHistory {
     }
 }
 
-/// The time from which on the members can tell of each resource.
+/// The point since which the members' reports cover every resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Since {
-    /// The first view of the cluster: nothing was lent before.
+    /// The first view of the cluster, before which nothing was lent.
     Founding,
-    /// A view in which each of its members opened its books.
+    /// A view in which every member became active.
     Opened,
 }
 
-/// The view since which those who told know together of each resource that was lent; `None`: there may be one that nobody can
-/// tell of.
+/// Returns the view since which the reports together cover every resource that was lent. Returns
+/// `None` if there may be a resource that no report covers.
 ///
-/// A view counts for that if all of its members have told, and those of each later one that anybody adopted. One that
-/// nobody adopted was never active: its members, who include those of the first, would all have had to adopt it.
+/// A view qualifies if all its members have reported, and so have the members of every later view
+/// that any member adopted. A view that no member adopted was never active, because activation
+/// requires all its members to adopt it, and those include the members of the first view.
 fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     if present.is_founding() {
         return Some(Since::Founding);
@@ -456,13 +474,13 @@ fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
     };
     let views = told.iter().flat_map(|told| &told.past);
     let views: BTreeMap<_, _> = views.map(|(view, _)| (view.epoch(), view)).collect();
-    // Nobody has forgotten one yet.
+    // In a young cluster, no member has dropped a view from its history yet.
     let age = present.epoch().checked_sub(present.founded());
     let is_young = age.is_some_and(|age| age < PAST_MAX as u32);
     for (&epoch, view) in views.iter().rev() {
         let mut roots = roots(view);
         if roots.clone().next().is_none() {
-            // No member opened a book in this view, so it accounts for no resource.
+            // No member opened a ledger in this view, so the view covers no resource.
             continue;
         }
         if !roots.clone().all(|id| past_of(id).is_some()) {

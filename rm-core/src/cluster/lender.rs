@@ -1,26 +1,34 @@
-//! The lender: one member's part as a root, from view to view.
+//! The lender, which is a member's role as a root across view changes.
 //!
-//! It drives a [`Domain`] of the role [`Root`](crate::runtime::Role::Root) that has no local holds: what its own process
-//! uses is borrowed from it like by anybody else, so that an eviction does not take it.
+//! The lender drives a [`Domain`] with the role [`Root`](crate::runtime::Role::Root) that has no
+//! local holds. The member's own process borrows from the lender like any other debtor, so its
+//! holds survive an eviction of the lender.
 //!
-//! # The course of a view
+//! # Steps of a view change
 //!
-//! 1. **Adopt.** Resources that moved away stop at once: their books become *copies*, with the trust of each debtor
-//!    frozen as it is. Resources that stay go on, with numbers above those of all older views. Resources that came are
-//!    *gathering*: claims and requests are written down, and nothing is confirmed or granted.
-//! 2. **Report.** Every other member is told that this one has adopted the view, in which views it was active, and the
-//!    copies of what that member is now the root of.
-//! 3. **Activate**, when every other member has told the same and the own membership is good. From then on no former
-//!    root grants or extends anything. Each resource opens with the copy of the highest version, if everybody whom it
-//!    was given to is a member; else with what is known of resources without a book ([`history`](super::history)).
+//! 1. **Adopt.** Resources that moved to another member stop immediately. Their ledgers become
+//!    *copies*, in which each debtor's lease expiry is frozen. Resources that stay continue, with
+//!    numbers above those of all older views. Resources that moved here are *recovering*: claims
+//!    and requests are recorded, but nothing is confirmed or granted.
+//! 2. **Report.** This member sends every other member a report. The report confirms that the view
+//!    was adopted, lists the views in which this member was active, and contains the copies for
+//!    which the receiver is now the root.
+//! 3. **Activate.** This step starts when all other members have reported and this member's own
+//!    membership is valid. From then on, no previous root grants or extends a loan. Each resource
+//!    opens with the copy that has the highest version, if every root to which that copy was
+//!    assigned is still a member. Otherwise it opens with the known state of resources without a
+//!    ledger ([`history`](super::history)).
 //!
 //! # Invariants
 //!
-//! * Nothing is granted, confirmed or extended at or past `good_until`, and no view becomes active.
-//! * Very many resources are opened some at a time. A view is active, for others too, once all of them are.
-//! * A copy that never was active here is dropped at the next view: its giver still has it.
-//! * A copy of one's own is kept until its receiver says that it is active.
-//! * A view without this registration ends it for good: all books are dropped.
+//! * At or after `good_until`, nothing is granted, confirmed or extended, and no view becomes
+//!   active.
+//! * Large numbers of resources are opened in batches. A view counts as active, here and for other
+//!   members, only after all resources are open.
+//! * A copy that was never active here is dropped at the next view, because its sender still has
+//!   it.
+//! * A copy that was active here is kept until its receiver reports that it is active.
+//! * A view without this registration ends the lender permanently, and all ledgers are dropped.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,86 +54,95 @@ use crate::view::{RootId, View};
 mod activation;
 mod succession;
 
-/// The highest number of a resource type that every released version knows.
+/// The highest resource type ID that every released version knows.
 const FIRST_RELEASE_TYPE_MAX: TypeId = TypeId(5);
-/// The lowest number of a resource type that an application defines.
+/// The lowest ID of an application-defined resource type.
 const APPLICATION_TYPE_MIN: TypeId = TypeId(1_024);
 
-/// The debtor of a session, and the time until which it may trust what it has.
+/// The debtor of a session, and the time until which its loans may be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "made by the driver")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the driver")]
 pub struct Frozen {
-    /// Its run.
+    /// The debtor's process incarnation.
     pub party: Party,
-    /// The time at which what it was lent would be taken back, by this node's clock, if it does not renew.
+    /// The time, on this node's clock, at which the loans would be reclaimed if the debtor does not
+    /// renew its lease.
     pub until: Time,
 }
 
-/// The outcome of a view that came to a lender.
+/// The result of passing a view to a lender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use = "an evicted lender is over"]
-#[expect(clippy::exhaustive_enums, reason = "a driver must handle each")]
+#[must_use = "an evicted lender has shut down"]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a driver must handle every variant"
+)]
 pub enum Adopted {
-    /// This registration is no member: the lender is over, and its books are gone.
+    /// This registration is no longer a member. The lender has shut down and dropped its ledgers.
     Evicted,
-    /// It changes nothing: it is older than the present one, or the same, or from before this registration joined.
+    /// The view changes nothing. It is not newer than the current view, or it precedes the view in
+    /// which this registration joined.
     Known,
-    /// It is the present one now.
+    /// The view is now the current view.
     Present,
 }
 
-/// The book of a resource that is not active here.
+/// The ledger of a resource that is not active at this member.
 #[derive(Clone, Debug)]
 struct Copy {
     version: u32,
     given: Vec<RootId>,
-    /// It was active here. If not, somebody reported it.
+    /// Whether the ledger was active at this member. If not, another member reported it.
     is_own: bool,
     book: Book<Opaque>,
-    /// Of each loan, when its trust is over, by this node's clock.
+    /// The expiry time of each loan, on this node's clock.
     until: Vec<Time>,
 }
 
 type Key = (TypeId, ResourceKey);
 
-/// The most resources that one tick opens: a few hundred microseconds of work, for which the driver keeps others waiting.
+/// Maximum number of resources opened in one tick. This takes a few hundred microseconds, during
+/// which the driver's other work has to wait.
 const BOOKS_MAX: usize = 1 << 8;
 
-/// One member's part as a root. The [module](crate::cluster) says what it does.
+/// A member's role as a root. See the [module documentation](crate::cluster).
 #[derive(Debug)]
 pub struct Lender {
     me: RootId,
-    /// Others keep it alive.
+    /// A weak reference, because the domain is owned elsewhere.
     domain: WeakDomain,
     history: History,
     pseudo_debtors: PseudoDebtors,
     reporting: Reporting,
     copies: BTreeMap<Key, Vec<Copy>>,
-    /// The work that is left until the present view is active.
+    /// The remaining work to activate the current view.
     pending: Option<PendingActivation>,
     good_until: Time,
-    /// The longest lease under which anything may have been lent before its first view.
+    /// The longest lease under which credit may have been lent before this lender's first view.
     former_lease: Duration,
-    /// The runs that may still have credit lent before its first view, if all of them are known.
+    /// The process incarnations that may still have credit lent before the first view, if all of
+    /// them are known.
     first_borrowers: Option<BTreeSet<Party>>,
-    /// The runs that may still have credit of a member that is gone, by the view in which they are waited for.
+    /// The process incarnations that may still have credit from a departed member, keyed by the
+    /// epoch in which the wait for them began.
     waits: BTreeMap<u32, BTreeSet<Party>>,
-    /// The runs that have claimed all they have by the present view, while somebody is waited for.
+    /// The process incarnations that have claimed all their loans in the current view. Tracked only
+    /// while this lender may need to wait for claims.
     claimed: BTreeSet<Party>,
     lists: Lists,
-    /// The number of such waits that ended because all had claimed theirs.
+    /// The number of waits that ended early because all borrowers had claimed their loans.
     settled: u64,
     /// The predecessor's ledgers, until the first view decides whether they are current.
     saved: Option<SavedLedgers>,
     /// The loans in those ledgers, if the predecessor was a standalone server.
     inherited: Option<InheritedLoans>,
-    /// The types of which a book was dropped because they are not registered here.
+    /// The types for which a ledger was dropped because the type is not registered here.
     dropped_types: BTreeSet<TypeId>,
     is_over: bool,
 }
 
 impl Lender {
-    /// The lender of the registration `me`, that lends by `domain`.
+    /// Creates the lender for the registration `me`, which lends through `domain`.
     #[must_use]
     pub fn new(me: RootId, domain: &Domain) -> Self {
         let history = History::new(me);
@@ -152,44 +169,47 @@ impl Lender {
         }
     }
 
-    /// Tells the lender that something may be trusted that was lent under a lease of that length, before its first view: a
-    /// shorter one must not shorten the wait.
+    /// Sets the duration of the lease under which credit was lent before this lender's first view.
+    /// Those loans may still be valid, so a shorter current lease must not shorten the wait for
+    /// them.
     #[must_use]
     pub const fn after_lease(mut self, former: Duration) -> Self {
         self.former_lease = former;
         self
     }
 
-    /// Nobody else has anything that was lent before its first view: once they have claimed it, others need not wait for it.
+    /// Declares that only the borrowers in `former` may have credit lent before the first view.
+    /// Once they have claimed their loans, other requests no longer need to wait.
     ///
-    /// Only for a lender that is the one member of its views: others may have lent what nobody told of. To be called before
-    /// the first view is adopted.
+    /// Use this only if the lender is the sole member of its views, because other members may have
+    /// made unreported loans. Call it before the first view is adopted.
     pub fn know_borrowers(&mut self, former: BTreeSet<Party>) {
         self.first_borrowers = Some(former);
     }
 
-    /// The longest lease under which a debtor may trust what it claims here.
+    /// Returns the longest lease under which a loan claimed at this lender may be valid.
     #[must_use]
     pub fn claimed_lease(&self, terms: LeaseTerms) -> Duration {
         self.former_lease.max(terms.length())
     }
 
-    /// The identity of this member.
+    /// Returns the identity of this member.
     #[must_use]
     pub const fn id(&self) -> RootId {
         self.me
     }
 
-    /// The present view.
+    /// Returns the current view.
     #[must_use]
     pub fn view(&self) -> Option<&Arc<View>> {
         self.history.view()
     }
 
-    /// A view came. `frozen` tells of each session with a debtor.
+    /// Adopts a new view. `frozen` returns the debtor and the lease expiry of each session.
     ///
-    /// Before, the driver has told it to every session, and answers no renewal under an older epoch from then on: an
-    /// answer that comes after this must not extend what moved.
+    /// Before this call, the driver must pass the view to every session and stop answering renewals
+    /// under an older epoch. Otherwise a later answer could extend the loan of a resource that has
+    /// moved.
     pub fn adopt(
         &mut self,
         now: Time,
@@ -215,7 +235,7 @@ impl Lender {
             return Adopted::Known;
         };
         self.resume(now, view);
-        // What has begun to be active is so as a whole, before it moves on.
+        // Finish any activation in progress before moving to the next view.
         self.go_on(now, &domain, usize::MAX);
         for copies in self.copies.values_mut() {
             copies.retain(|copy| copy.is_own);
@@ -223,7 +243,7 @@ impl Lender {
         self.history.adopt(Arc::clone(view));
         self.lists.adopt(view.epoch() == former + 1);
         self.claimed.clear();
-        // From here on no resource comes to be that is another's.
+        // From here on, the domain creates no resource that belongs to another root.
         domain.set_tenure(&self.history);
         domain.on_epoch(view.epoch());
         let me = self.me;
@@ -235,7 +255,8 @@ impl Lender {
         Adopted::Present
     }
 
-    /// Takes the books of what is another's from now on out of the domain.
+    /// Removes the ledgers of resources that now belong to another root from the domain, and keeps
+    /// them as copies.
     fn give_up(
         &mut self,
         domain: &Domain,
@@ -249,7 +270,7 @@ impl Lender {
             let (lessee, until) = match (pseudo_debtors.find(peer), frozen(peer)) {
                 (Some(pseudo_debtor), _) => (pseudo_debtor.lessee, pseudo_debtor.until),
                 (None, Some(session)) => (Lessee::Party(session.party), session.until),
-                // A session that is over, so that nobody trusts it any more, and whose loans are just being taken back.
+                // The session has ended, so its loans have expired and are being reclaimed.
                 (None, None) => (Lessee::Party(Party::default()), Time::ZERO),
             };
             let end = ends.entry(lessee).or_insert(until);
@@ -265,10 +286,11 @@ impl Lender {
             is_collapsed,
         } in books
         {
-            // Where a book had too many loans to be told apart, nobody knows whose they were.
+            // A ledger with too many loans is collapsed, so the holders of its loans are unknown.
             let until = |loan: &BookLoan<Opaque>| match is_collapsed {
                 true => last,
-                // One that is not there was a pseudo debtor, which is over: its loans are just being taken back.
+                // A missing entry was a pseudo debtor that has expired. Its loans are being
+                // reclaimed.
                 false => ends.get(&loan.lessee).copied().unwrap_or(Time::ZERO),
             };
             let until = book.loans.iter().map(until).collect();
@@ -280,16 +302,16 @@ impl Lender {
                 until,
             };
             let copies = self.copies.entry((type_id, key)).or_default();
-            // There is at most one of one's own, and this one is newer.
+            // Keep at most one own copy. This one is the newest.
             copies.clear();
             copies.push(copy);
         }
     }
 
-    /// Writes down to whom each copy is given now.
+    /// Records the root to which `view` assigns each copy.
     fn give(&mut self, view: &View) {
         for copies in self.copies.values_mut() {
-            // One that somebody was given who is no member any more can never be used again.
+            // A copy that was assigned to a member that has since left can never be used again.
             copies.retain(|copy| copy.given.iter().all(|&id| view.has(id)));
         }
         self.copies.retain(|_, copies| !copies.is_empty());
@@ -327,15 +349,16 @@ impl Lender {
         self.reporting.begin(view.epoch(), view.lease(), reports);
     }
 
-    /// Returns the types of which a resource lost its value at this member.
+    /// Returns the types for which a resource lost its value at this member.
     fn doubted_types(&self, domain: &Domain) -> BTreeSet<TypeId> {
         let dropped = self.dropped_types.iter().copied();
         domain.doubted_types().chain(dropped).collect()
     }
 
-    /// Marks the types that the first release does not know as doubted in a report of that release.
+    /// Marks values as possibly stale for all types that the first release does not know, if
+    /// `report` comes from that release.
     ///
-    /// Such a member drops the books of these types, and still reports that no value is lost.
+    /// Such a member drops the ledgers of these types, but still reports that no value was lost.
     fn doubt_later_types(&self, report: &mut Report) {
         let Some(domain) = self.domain.upgrade().filter(|_| !report.keeps_borrowers) else {
             return;
@@ -347,10 +370,11 @@ impl Lender {
         }
     }
 
-    /// A part of another member's report came. Returns the answer.
+    /// Handles a part of another member's report and returns the acknowledgment.
     ///
-    /// One of a view that is not the present one is not answered: it is said again.
-    #[must_use = "the reporter waits for the answer"]
+    /// Returns `None` if the part does not belong to the current view. The sender then retransmits
+    /// it.
+    #[must_use = "the reporting member waits for the acknowledgment"]
     pub fn on_report(&mut self, now: Time, from: RootId, mut report: Report) -> Option<Body> {
         if self.is_over {
             return None;
@@ -401,17 +425,18 @@ impl Lender {
         self.copies.entry(key).or_default().push(copy);
     }
 
-    /// A member has this one's list of borrowers up to that change of it.
+    /// Records that member `from` has received all changes of this member's borrower list before
+    /// number `next`.
     pub fn on_borrowers_ack(&mut self, from: RootId, epoch: u32, next: u64) {
         if self.view().is_some_and(|view| view.epoch() == epoch) {
             self.lists.on_ack(from, next);
         }
     }
 
-    /// A member has a part of this one's report.
+    /// Records that member `from` has received a part of this member's report.
     pub fn on_report_ack(&mut self, from: RootId, epoch: u32, part: u32, is_active: bool) {
         if self.reporting.on_ack(from, epoch, part, is_active) {
-            // What it was given has a newer version there than here.
+            // The receiver now has newer versions of the ledgers that were handed to it.
             let view = self.history.view().map(Arc::clone);
             let is_its = |(type_id, key): &Key| {
                 let root = view.as_ref().and_then(|view| view.root_id(*type_id, key));
@@ -422,15 +447,15 @@ impl Lender {
         self.begin_list();
     }
 
-    /// There is a new connection over which that member can be told, of a new session or of one that goes on: all that it may
-    /// have missed is due at once.
+    /// Handles a new connection to member `to`, for either a new or a resumed session. All messages
+    /// that the member may have missed become due immediately.
     pub fn on_connected(&mut self, to: RootId) {
         self.reporting.on_connected(to);
         self.lists.on_connected(to);
     }
 
-    /// Returns the next thing to be told to a member now. Ask until there is none: after each input, and at
-    /// [`next_tick`](Self::next_tick).
+    /// Returns the next message to send to member `to`. Call this repeatedly until it returns
+    /// `None`, after each input and at [`next_tick`](Self::next_tick).
     #[must_use]
     pub fn say(&mut self, now: Time, to: RootId) -> Option<Body> {
         if let Some(part) = self.reporting.take_due_ack(to).filter(|_| !self.is_over) {
@@ -444,7 +469,8 @@ impl Lender {
         report.map(Body::Report)
     }
 
-    /// The own membership is known to be good until then; in the past: not any more.
+    /// Sets the time until which this member's membership is known to be valid. A time in the past
+    /// means that it is no longer valid.
     pub fn on_good_until(&mut self, now: Time, until: Time) {
         self.good_until = until;
         if let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) {
@@ -453,14 +479,15 @@ impl Lender {
         }
     }
 
-    /// The time until which the own membership is known to be good.
+    /// Returns the time until which this member's membership is known to be valid.
     #[must_use]
     pub const fn good_until(&self) -> Time {
         self.good_until
     }
 
-    /// A debtor has claimed all that it had of this member's resources by the view of `epoch`. Returns whether it knows of
-    /// this life: so that it has nothing left of the one before.
+    /// Records that a debtor has claimed all its loans of this member's resources in the view of
+    /// `epoch`. Returns `true` if the debtor knows the current view, and therefore has no unclaimed
+    /// loans from a previous incarnation.
     pub fn on_claims_said(&mut self, now: Time, party: Party, epoch: u32) -> bool {
         let is_recent = self.view().is_some_and(|view| epoch >= view.epoch());
         if is_recent && (!self.is_active() || !self.waits.is_empty()) {
@@ -473,69 +500,75 @@ impl Lender {
         is_recent
     }
 
-    /// A run asks for a session. Returns whether it may have one now: the others are to know of it first. If not, ask again
-    /// ([`is_listed`](Self::is_listed)) after each acknowledgement and each view.
+    /// Handles a session request from `party`. Returns `true` if the session may start now.
+    ///
+    /// Another member must first learn of the new borrower. If this returns `false`, check
+    /// [`is_listed`](Self::is_listed) after each acknowledgment and each view change.
     pub fn on_borrower(&mut self, now: Time, party: Party) -> bool {
         self.lists.enter(now, party)
     }
 
-    /// Returns whether a run that asked may have a session.
+    /// Returns `true` if `party`, which has requested a session, may start it.
     #[must_use]
     pub fn is_listed(&self, party: Party) -> bool {
         self.lists.is_listed(party)
     }
 
-    /// A run has a session more.
+    /// Records that `party` has opened a session.
     pub fn on_session(&mut self, party: Party) {
         self.lists.open(party);
     }
 
-    /// A run has one session less, and what was lent over that session is back.
+    /// Records that a session of `party` has ended and its loans have been reclaimed.
     pub fn on_session_over(&mut self, party: Party) {
         self.lists.close(party);
     }
 
-    /// A run that asked for a session got none.
+    /// Records that `party` requested a session but did not get one.
     pub fn on_borrower_refused(&mut self, party: Party) {
         self.lists.leave(party);
     }
 
-    /// Returns whether runs have waited for their sessions, and nobody was heard, for longer than `patience`.
+    /// Returns `true` if borrowers have been waiting for sessions for longer than `patience`
+    /// without an acknowledgment from any member.
     #[must_use]
     pub fn keeps_borrowers_waiting(&self, now: Time, patience: Duration) -> bool {
         self.lists.is_stuck(now, patience)
     }
 
-    /// Returns whether another view is needed, of the same members, because none of them can be told of new debtors: in a new
-    /// one nobody was told yet.
+    /// Returns `true` if a new view with the same members is needed because no member acknowledges
+    /// new borrowers. A new view unblocks them, because no borrower list has been announced in it
+    /// yet.
     ///
-    /// That takes half of a lease. A member that is dead is out of the view by then, and no view may lie between the last one
-    /// with it and the first one without it: its heirs know its debtors by the last.
+    /// The timeout is half a lease, by which time a dead member has been removed from the view. No
+    /// view may lie between the last view with that member and the first view without it, because
+    /// its successors rely on the borrower list of the last one.
     #[must_use]
     pub fn needs_epoch(&self, now: Time) -> bool {
         let lease = self.view().map(|view| view.lease().length());
         lease.is_some_and(|lease| self.keeps_borrowers_waiting(now, lease / 2))
     }
 
-    /// The number of times that it waited no longer for what was lent before, because all who had borrowed had claimed theirs.
+    /// Returns how many times the wait for earlier loans ended early because all borrowers had
+    /// claimed their loans.
     #[must_use]
     pub const fn settled(&self) -> u64 {
         self.settled
     }
 
-    /// Time passed: to be called at [`next_tick`](Self::next_tick).
+    /// Runs the work that is due. Call this at [`next_tick`](Self::next_tick).
     pub fn on_tick(&mut self, now: Time) {
         let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
         };
-        // Until all books are open, any pseudo debtor may come to owe more.
+        // Until all ledgers are open, any pseudo debtor may still be assigned more loans.
         if self.pending.is_none() {
             domain.on_debtors_down(self.pseudo_debtors.take_over(now));
         }
         self.activate(now);
     }
 
-    /// The next time at which there is something to do for time.
+    /// Returns the next time at which timed work is due.
     #[must_use]
     pub fn next_tick(&self) -> Option<Time> {
         let pending = self.pending.as_ref().map(|pending| pending.due);
@@ -547,24 +580,26 @@ impl Lender {
         times.into_iter().flatten().min().filter(|_| !self.is_over)
     }
 
-    /// Returns whether the books of the present view are open.
+    /// Returns `true` if all ledgers of the current view are open.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.history.is_active() && self.pending.is_none()
     }
 
-    /// The members that have not told of the present view yet.
+    /// Returns the members that have not yet reported for the current view.
     pub fn missing(&self) -> impl Iterator<Item = RootId> + '_ {
         self.reporting.missing()
     }
 
-    /// Returns whether all that was given away has been taken over: a member that leaves may go.
+    /// Returns `true` if other members have taken over all resources that this member gave up, so
+    /// that a leaving member may exit.
     #[must_use]
     pub fn is_relieved(&self) -> bool {
         self.is_active() && self.copies.is_empty() && self.reporting.is_heard()
     }
 
-    /// The time for which something that this lender knows nothing of may still be in somebody's hands; zero: it knows all.
+    /// Returns how long loans unknown to this lender may remain valid. Zero means that the lender
+    /// knows all loans.
     #[must_use]
     pub fn grace(&self, now: Time) -> Duration {
         let inherited = self.inherited.as_ref().map(|loans| loans.remaining(now));

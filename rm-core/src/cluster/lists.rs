@@ -1,17 +1,22 @@
-//! Copies of the lists of borrowers, which members keep for each other.
+//! Replication of borrower lists between members.
 //!
-//! A member that dies leaves loans that nobody has a book of. Its heirs have to wait for the leases of its debtors, unless they
-//! know who these are: then until each has claimed what it has. So every member tells the others who has a session with it:
-//! runs of nodes, not locks. Each change of a list has a number, and goes with a [`Report`](super::Report) until it is
-//! acknowledged.
+//! When a member dies, the ledgers of its loans are lost. Its successors must wait until its
+//! debtors' leases expire. If they know the debtors, they only need to wait until each debtor has
+//! claimed its loans. Every member therefore sends the others a list of the process incarnations
+//! that have a session with it. The list contains no locks. Each change to the list is numbered and
+//! is sent in a [`Report`](super::Report) until it is acknowledged.
 //!
 //! # Invariants
 //!
-//! * A member tells its list only while it owes nothing that a former root lent: else its debtors are not all there are.
-//! * It begins once another member can be told: over a session that this member lends by.
-//! * From the first word of it on, a new debtor is lent to once one other member has it on the list.
-//! * A list is that of one view. Heirs go by the lists of the view just before theirs, and only where a single member is gone and
-//!   all others tell them what they have: whoever acknowledged an entry is among those.
+//! * A member announces its list only while it has no outstanding loans from a previous root.
+//!   Otherwise the list would miss some debtors.
+//! * A member starts announcing once it can reach another member, over a session in which it is the
+//!   creditor.
+//! * After the first announcement, a new debtor receives credit only once another member has
+//!   acknowledged its entry.
+//! * A list belongs to one view. Successors use the lists of the immediately preceding view, and
+//!   only if exactly one member has left and all others have reported their copies. The member that
+//!   acknowledged an entry is then among those that reported.
 
 use core::time::Duration;
 use std::collections::btree_map::Entry;
@@ -21,83 +26,98 @@ use crate::id::Party;
 use crate::time::Time;
 use crate::view::RootId;
 
-/// The most changes that are told at once, and the most runs in one part of a report.
+/// Maximum number of changes in one message, and of process incarnations in one part of a report.
 pub const RUNS_MAX: usize = 4_096;
 
-/// A change of a list.
+/// A change to a borrower list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct BorrowerChange {
-    /// The run that comes or goes.
+    /// The process incarnation that is added or removed.
     pub party: Party,
-    /// It has nothing any more.
+    /// Whether the incarnation is removed because it no longer has any loans.
     pub is_gone: bool,
 }
 
-/// Changes of the list of whoever says them.
+/// A batch of changes to the sender's borrower list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct BorrowerChanges {
-    /// The number of the first; the others follow it one by one. The first of a view is 0.
+    /// The sequence number of the first change. The other changes are numbered consecutively.
+    /// Numbering starts at 0 in each view.
     pub first: u64,
-    /// With so many changes the list is complete.
+    /// The number of changes that make up the initial list. A copy is complete once it includes
+    /// them.
     pub initial: u64,
     /// The changes.
     pub changes: Vec<BorrowerChange>,
 }
 
-/// The copy that a member has of the borrowers of one that is gone.
+/// A member's copy of the borrower list of a departed member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct KeptBorrowers {
-    /// The member whose list it is.
+    /// The member to which the list belongs.
     pub of: RootId,
-    /// Whether it is complete.
+    /// Whether the copy is complete.
     pub is_complete: bool,
-    /// The runs on it, or a part of them.
+    /// The process incarnations on the list, or a subset of them.
     pub parties: Vec<Party>,
 }
 
-/// The own list, and those of others.
+/// This member's borrower list and its copies of other members' lists.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
-    /// Own debtors, and how many sessions each has.
+    /// The number of sessions of each of this member's debtors.
     present: BTreeMap<Party, usize>,
-    /// The own list as it is told; `None`: nobody was told anything in this view.
+    /// The state of announcing this member's list. `None` if announcing has not started in this
+    /// view.
     told: Option<AnnouncedList>,
     kept: BTreeMap<RootId, Kept>,
-    /// Those of the view before.
+    /// The copies from the previous view.
     former: BTreeMap<RootId, Kept>,
 }
 
-/// The own list as it is told.
+/// The replication state of this member's borrower list.
 #[derive(Clone, Debug)]
 struct AnnouncedList {
-    /// The number of the first change that is kept.
+    /// The sequence number of the first retained change.
     base: u64,
     changes: VecDeque<BorrowerChange>,
     initial: u64,
     readers: BTreeMap<RootId, Reader>,
-    /// Somebody has all before this number.
+    /// At least one member has acknowledged all changes before this number.
     taken: u64,
-    /// Entries that nobody has acknowledged, by run: their number, and since when they wait.
+    /// The entries that no member has acknowledged, each with its sequence number and the time at
+    /// which it started waiting.
     open: BTreeMap<Party, (u64, Time)>,
-    /// Since when nobody has answered, though a run waited for that: also where it gave up.
+    /// The time since which a borrower has been waiting without any acknowledgment. Remains set if
+    /// the borrower gives up.
     unheard: Option<Time>,
 }
 
-/// A member that is told.
+/// The replication progress of a member that receives the list.
 #[derive(Clone, Copy, Debug, Default)]
 struct Reader {
-    /// It has all before this number; `None`: it has not answered.
+    /// The member has acknowledged all changes before this number. `None` if it has not answered
+    /// yet.
     acked: Option<u64>,
     said: Option<Time>,
 }
 
-/// The list of another.
+/// A copy of another member's borrower list.
 #[derive(Clone, Debug, Default)]
 struct Kept {
-    /// The number of the next change; `None`: none came.
+    /// The sequence number of the next expected change. `None` if no changes have arrived.
     next: Option<u64>,
     initial: u64,
     parties: BTreeSet<Party>,
@@ -120,14 +140,14 @@ impl AnnouncedList {
 }
 
 impl Lists {
-    /// A view is adopted. `is_next`: the former was the one just before it.
+    /// Starts a new view. `is_next` is `true` if the new view immediately follows the previous one.
     pub(super) fn adopt(&mut self, is_next: bool) {
         let kept = core::mem::take(&mut self.kept);
         self.former = if is_next { kept } else { BTreeMap::new() };
         self.told = None;
     }
 
-    /// Begins to tell the own list, if it is not told yet and somebody keeps it.
+    /// Starts announcing this member's list, unless it is already announced or `readers` is empty.
     pub(super) fn begin(&mut self, readers: impl Iterator<Item = RootId>) {
         if self.told.is_some() {
             return;
@@ -152,7 +172,8 @@ impl Lists {
         });
     }
 
-    /// A run asks for a session. Returns whether it may be lent to.
+    /// Adds `party`, which requests a session, to the list. Returns `true` if credit may be lent to
+    /// it.
     pub(super) fn enter(&mut self, now: Time, party: Party) -> bool {
         if let Entry::Vacant(entry) = self.present.entry(party) {
             entry.insert(0);
@@ -165,18 +186,19 @@ impl Lists {
         self.is_listed(party)
     }
 
-    /// Returns whether a run may be lent to: nobody has been told of a list without it.
+    /// Returns `true` if credit may be lent to `party`, because it has no unacknowledged entry in
+    /// an announced list.
     pub(super) fn is_listed(&self, party: Party) -> bool {
         let told = self.told.as_ref();
         told.is_none_or(|told| !told.open.contains_key(&party))
     }
 
-    /// Counts one more session of a run.
+    /// Increments the session count of `party`.
     pub(super) fn open(&mut self, party: Party) {
         *self.present.entry(party).or_insert(0) += 1;
     }
 
-    /// Counts one session less of a run: what was lent over that session is back.
+    /// Decrements the session count of `party`, after the session's loans have been reclaimed.
     pub(super) fn close(&mut self, party: Party) {
         if let Some(sessions) = self.present.get_mut(&party) {
             *sessions = sessions.saturating_sub(1);
@@ -184,7 +206,7 @@ impl Lists {
         self.leave(party);
     }
 
-    /// Takes it off the list, if it has no session.
+    /// Removes `party` from the list if it has no session.
     pub(super) fn leave(&mut self, party: Party) {
         if self.present.get(&party) == Some(&0) {
             self.present.remove(&party);
@@ -195,13 +217,15 @@ impl Lists {
         }
     }
 
-    /// Returns whether nobody has answered for longer than `patience`, while runs waited for their entries.
+    /// Returns `true` if borrowers have waited for longer than `patience` without an acknowledgment
+    /// from any member.
     pub(super) fn is_stuck(&self, now: Time, patience: Duration) -> bool {
         let unheard = self.told.as_ref().and_then(|told| told.unheard);
         unheard.is_some_and(|since| now.since(since) > patience)
     }
 
-    /// Returns what is to be said to a member now, if anything; again after `again` where it is not acknowledged.
+    /// Returns the changes to send to member `to` now, if any. Unacknowledged changes are
+    /// retransmitted after `again`.
     pub(super) fn say(
         &mut self,
         now: Time,
@@ -225,7 +249,8 @@ impl Lists {
         })
     }
 
-    /// There is a new connection with a member: changes that were said over the former may be lost.
+    /// Handles a new connection to a member. Changes sent over the previous connection may have
+    /// been lost.
     pub(super) fn on_connected(&mut self, to: RootId) {
         let told = self.told.as_mut();
         if let Some(reader) = told.and_then(|told| told.readers.get_mut(&to)) {
@@ -233,7 +258,7 @@ impl Lists {
         }
     }
 
-    /// The time at which something is to be said to a member that is ready for it.
+    /// Returns the next time at which changes are due for a member that is ready to receive them.
     pub(super) fn next_say(
         &self,
         again: Duration,
@@ -247,7 +272,7 @@ impl Lists {
             .min()
     }
 
-    /// A member has all changes before `next`.
+    /// Records that member `from` has received all changes before `next`.
     pub(super) fn on_ack(&mut self, from: RootId, next: u64) {
         let Some(told) = &mut self.told else {
             return;
@@ -270,7 +295,8 @@ impl Lists {
         }
     }
 
-    /// Another member tells of its list. Returns the number of the change that it is to tell next.
+    /// Applies changes to another member's list. Returns the sequence number of the next expected
+    /// change.
     pub(super) fn on_changes(&mut self, from: RootId, told: BorrowerChanges) -> u64 {
         let kept = self.kept.entry(from).or_default();
         let next = kept.next.unwrap_or(0);
@@ -291,12 +317,14 @@ impl Lists {
         next
     }
 
-    /// The number of the change that a member is to tell next; `None`: it has told nothing of its list in this view.
+    /// Returns the sequence number of the next change expected from `member`, or `None` if it has
+    /// sent no changes in this view.
     pub(super) fn next_of(&self, member: RootId) -> Option<u64> {
         self.kept.get(&member)?.next
     }
 
-    /// Returns what is kept of the lists of those who were members in the view before and are not in this one.
+    /// Returns the copies of the lists of members that were in the previous view but are not in the
+    /// current one.
     pub(super) fn of_gone(&self, is_member: impl Fn(RootId) -> bool) -> Vec<KeptBorrowers> {
         let gone = self.former.iter().filter(|(of, _)| !is_member(**of));
         let lists = gone.map(|(&of, kept)| KeptBorrowers {
@@ -308,7 +336,8 @@ impl Lists {
     }
 }
 
-/// All who may have something of a member that is gone, by what everybody has of its list; `None`: nobody has all of it.
+/// Merges all copies of the list of the departed member `of`, which yields every node that may have
+/// credit from it. Returns `None` if no copy is complete.
 pub(super) fn union<'a>(
     of: RootId,
     lists: impl Iterator<Item = &'a KeptBorrowers>,
@@ -344,7 +373,7 @@ mod tests {
         Time::from_nanos(millis * 1_000_000)
     }
 
-    /// Carries what `from` has to say to `to`, and the answer.
+    /// Delivers the pending changes from `from` to `to`, and the acknowledgments back.
     fn tell(now: u64, (from, from_id): (&mut Lists, RootId), (to, to_id): (&mut Lists, RootId)) {
         while let Some(changes) = from.say(at(now), to_id, AGAIN) {
             let next = to.on_changes(from_id, changes);
@@ -353,15 +382,18 @@ mod tests {
     }
 
     #[test]
-    fn a_new_debtor_is_lent_to_once_another_member_knows_it() {
+    fn new_debtor_gets_credit_once_another_member_knows_it() {
         let [mut one, mut two] = [Lists::default(), Lists::default()];
         let ids = [member(1), member(2)];
-        assert!(one.enter(at(0), party(1)), "nobody was told anything");
+        assert!(
+            one.enter(at(0), party(1)),
+            "the list has not been announced yet"
+        );
         one.open(party(1));
         one.begin([ids[1]].into_iter());
         assert!(
             one.enter(at(0), party(1)),
-            "it is on the list from the start"
+            "the borrower is on the initial list"
         );
         assert!(!one.enter(at(0), party(2)));
         assert!(!one.is_stuck(at(900), 2 * AGAIN) && one.is_stuck(at(1_100), 2 * AGAIN));
@@ -374,11 +406,14 @@ mod tests {
         let lists = two.of_gone(|id| id == ids[1]);
         assert_eq!(union(ids[0], lists.iter()), Some([party(2)].into()));
         two.adopt(true);
-        assert!(two.of_gone(|_| false).is_empty(), "it is that of one view");
+        assert!(
+            two.of_gone(|_| false).is_empty(),
+            "a list is kept for only one view"
+        );
     }
 
     #[test]
-    fn a_run_that_gave_up_was_not_heard_of_either() {
+    fn list_counts_as_stuck_even_if_waiting_borrowers_give_up() {
         let [mut one, mut two] = [Lists::default(), Lists::default()];
         let ids = [member(1), member(2)];
         one.begin([ids[1]].into_iter());
@@ -392,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_list_is_none_and_a_word_that_is_lost_is_said_again() {
+    fn partial_list_is_unusable_and_lost_changes_are_retransmitted() {
         let mut one = Lists::default();
         for boot in 0..=RUNS_MAX as u64 {
             one.enter(at(0), party(boot));
@@ -406,7 +441,11 @@ mod tests {
         assert_eq!(one.next_say(AGAIN, |_| true), Some(at(500)));
         assert_eq!(one.say(at(500), other, AGAIN), Some(first.clone()));
         let next = two.on_changes(me, first.clone());
-        assert_eq!(two.on_changes(me, first), next, "it came twice");
+        assert_eq!(
+            two.on_changes(me, first),
+            next,
+            "duplicate changes are ignored"
+        );
         let halfway = {
             let mut two = two.clone();
             two.adopt(true);
@@ -421,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_without_entries_is_told_too() {
+    fn empty_list_is_announced() {
         let [mut one, mut two] = [Lists::default(), Lists::default()];
         let (me, other) = (member(1), member(2));
         one.begin([other].into_iter());

@@ -1,11 +1,14 @@
-//! Members and views: who lends what, from one view of the cluster to the next.
+//! Cluster members and the handover of resources between them when the view changes.
 //!
-//! A clustered node has two parts that fail apart. Its **lender** is the root of what the view gives it, and has a
-//! registration: it loses its books when that leaves the view. Its **borrower** uses resources, its own lender's
-//! included, and has sessions with all members; it keeps what it borrowed when a lender dies, and claims it from the
-//! next. A client is a borrower alone. Recovery is described in `docs/RECOVERY.md`.
+//! A clustered node has two parts that fail independently. Its **lender** is the root of the
+//! resources that the view assigns to it. The lender has a registration and loses its ledgers when
+//! that registration leaves the view. Its **borrower** uses resources, including those of its own
+//! lender, and has sessions with all members. When a lender dies, the borrower keeps its loans and
+//! claims them from the next lender. A client is only a borrower. Recovery is described in
+//! `docs/RECOVERY.md`.
 //!
-//! Both are pure: what decides is here and in [`owner`](crate::owner), bytes and clocks are the driver's.
+//! Both parts are pure state machines. The logic is in this module and in [`owner`](crate::owner),
+//! and the driver provides I/O and clocks.
 
 mod borrowers;
 mod history;

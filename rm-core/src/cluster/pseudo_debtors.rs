@@ -1,11 +1,13 @@
-//! Pseudo debtors: placeholders for what was lent to nodes that have no session here.
+//! Pseudo debtors, which are placeholders for debtors that have no session with this root.
 //!
-//! A root that takes a resource over knows what is lent, and to whom, but not over which session: it owes each such
-//! loan to a *pseudo debtor*, which says nothing and is taken back from when its trust is surely over. What is
-//! not known at all is lent to a pseudo debtor whom nobody knows.
+//! A root that takes over a resource knows the loans and their holders, but has no session to
+//! associate them with. It assigns each such loan to a *pseudo debtor*, which sends no messages.
+//! The loan is reclaimed once it has certainly expired. Credit whose state is entirely unknown is
+//! assigned to a pseudo debtor with an unknown holder.
 //!
-//! Loans of one lessee that end at nearly the same time share a pseudo debtor ([`together`]): so there are a few for each lessee,
-//! however many resources it has.
+//! Loans of the same holder that expire at nearly the same time share a pseudo debtor
+//! ([`together`]). Each holder therefore needs only a few pseudo debtors, regardless of how many
+//! resources it has.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,37 +16,37 @@ use crate::id::PeerId;
 use crate::ledger::Lessee;
 use crate::time::Time;
 
-/// The numbers of pseudo debtors begin here, above those of all sessions.
+/// The first peer ID of a pseudo debtor, which is above all session IDs.
 const FIRST: u64 = 1 << 62;
 
-/// Returns whether that is no session, but a pseudo debtor.
+/// Returns `true` if `peer` is a pseudo debtor rather than a session.
 #[must_use]
 pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
     peer.0 >= FIRST
 }
 
-/// One pseudo debtor.
+/// A placeholder for a debtor without a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PseudoDebtor {
     pub(crate) lessee: Lessee,
-    /// The end of its trust, by this node's clock.
+    /// The time at which its loans expire, on this node's clock.
     pub(crate) until: Time,
 }
 
-/// The common end of loans that end at about `until`, so that they are taken back together: later than that, by no more than a
-/// thirty-second of the lease.
+/// Rounds `until` up by at most 1/32 of the lease, so that loans that expire at about the same time
+/// are reclaimed together.
 pub(crate) fn together(until: Time, lease: Duration) -> Time {
     let grain = (lease.as_nanos() as u64 / 32).max(1);
     let later = until.as_nanos().checked_next_multiple_of(grain);
     later.map_or(Time::MAX, Time::from_nanos)
 }
 
-/// All of one lender.
+/// All pseudo debtors of one lender.
 #[derive(Clone, Debug)]
 pub(crate) struct PseudoDebtors {
     next: u64,
     all: BTreeMap<PeerId, PseudoDebtor>,
-    /// The end of each, in order.
+    /// The pseudo debtors, ordered by expiry time.
     ends: BTreeSet<(Time, PeerId)>,
 }
 
@@ -57,7 +59,7 @@ impl PseudoDebtors {
         }
     }
 
-    /// One for `lessee`, which is over at `until`.
+    /// Adds a pseudo debtor for `lessee` that expires at `until`.
     pub(crate) fn add(&mut self, lessee: Lessee, until: Time) -> PeerId {
         let peer = PeerId(self.next);
         self.next += 1;
@@ -70,7 +72,7 @@ impl PseudoDebtors {
         self.all.get(&peer).copied()
     }
 
-    /// Removes and returns the pseudo debtors whose time is over by now.
+    /// Removes and returns the pseudo debtors that have expired by `now`.
     pub(crate) fn take_over(&mut self, now: Time) -> Vec<PeerId> {
         let mut over = Vec::new();
         while let Some(&(until, peer)) = self.ends.first()
@@ -83,19 +85,19 @@ impl PseudoDebtors {
         over
     }
 
-    /// Forgets one that is over before its time.
+    /// Removes a pseudo debtor before it expires.
     pub(crate) fn remove(&mut self, peer: PeerId) {
         if let Some(pseudo_debtor) = self.all.remove(&peer) {
             self.ends.remove(&(pseudo_debtor.until, peer));
         }
     }
 
-    /// All of them.
+    /// Returns the IDs of all pseudo debtors.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerId> + '_ {
         self.all.keys().copied()
     }
 
-    /// The time at which the next is over.
+    /// Returns the earliest expiry time.
     pub(crate) fn next_end(&self) -> Option<Time> {
         self.ends.first().map(|&(until, _)| until)
     }

@@ -1,4 +1,5 @@
-//! Reports between members about a view: that they have adopted it, and what they know of resources that moved.
+//! Reports, by which members confirm that they have adopted a view and hand over the resources that
+//! moved.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -10,78 +11,94 @@ use crate::id::{ResourceKey, TypeId};
 use crate::ledger::Book;
 use crate::view::{RootId, View};
 
-/// The most books in one part of a report.
+/// Maximum number of ledgers in one part of a report.
 pub const PART_BOOKS_MAX: usize = 256;
 
-/// A part ends when its books take about so many bytes.
+/// Approximate maximum size of the ledgers in one part of a report, in bytes.
 pub const PART_BYTES: usize = 256 << 10;
-/// The most loans in a book that is handed over. Of one that has more, the receiver learns that all of them may be lent.
+/// Maximum number of loans in a ledger that is handed over. If a ledger has more, the receiver only
+/// learns that all their credit may be lent.
 pub const BOOK_LOANS_MAX: usize = 1_024;
 
-/// The most types that a report lists as doubted. Beyond that, it reports all types as doubted.
+/// Maximum number of types that a report lists as having possibly stale values. Beyond this limit,
+/// the report marks all types.
 pub const DOUBTED_TYPES_MAX: usize = 256;
 
-/// A report about a view: "I have adopted this one", and what the receiver is now the root of.
+/// A member's confirmation that it has adopted a view, with the ledgers for which the receiver is
+/// now the root.
 ///
-/// It goes in parts, each of which is said until it is acknowledged; all but the first have only books.
+/// A report is sent in parts, and each part is retransmitted until it is acknowledged. Only the
+/// first part contains the sender's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Report {
-    /// The view.
+    /// The epoch of the view.
     pub epoch: u32,
     /// The reporter's registration.
     pub reg: u64,
-    /// The number of this part: from 0.
+    /// The number of this part, starting at 0.
     pub part: u32,
-    /// Whether it is the last.
+    /// Whether this is the last part.
     pub is_last: bool,
-    /// The views that the reporter has adopted, the oldest first. In the first part.
+    /// The views that the reporter has adopted, oldest first. Set only in the first part.
     pub past: Vec<ReportedPast>,
-    /// Books of which the receiver is now the root.
+    /// The ledgers for which the receiver is now the root.
     pub books: Vec<ReportedBook>,
-    /// Whether the reporter keeps lists of borrowers.
+    /// Whether the reporter keeps copies of other members' borrower lists.
     pub keeps_borrowers: bool,
-    /// The member's copies of the lists of members that are gone. In parts without books.
+    /// The reporter's copies of the borrower lists of departed members. These precede the ledgers.
     pub kept: Vec<KeptBorrowers>,
-    /// Changes of its own list, after all parts.
+    /// Changes to the reporter's own borrower list. Sent after all parts have been acknowledged.
     pub borrowers: Option<BorrowerChanges>,
 }
 
 /// A view that the reporter has adopted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct ReportedPast {
     /// The view.
     pub view: Arc<View>,
-    /// Whether the reporter was active in it. Then: how long something of what it has told no book of may still be
-    /// trusted, in true time. Zero: nothing, and no value is lost.
+    /// How long loans for which no ledger is reported may remain valid, in real time. Zero means
+    /// that there are no such loans and no value was lost. `None` if the reporter was not active in
+    /// the view.
     pub remaining: Option<Duration>,
-    /// If not empty, nothing is trusted and only values of these types may be lost.
+    /// If not empty, no unreported loan is valid, and only values of these types may have been
+    /// lost.
     ///
-    /// `remaining` is then one nanosecond, so that older versions doubt the values of all types.
+    /// `remaining` is then one nanosecond, so that older versions treat the values of all types as
+    /// possibly stale.
     pub doubted_types: BTreeSet<TypeId>,
 }
 
-/// One book that is handed over.
+/// A ledger that is handed over to a new root.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct ReportedBook {
     /// The type of the resource.
     pub type_id: TypeId,
-    /// Its name.
+    /// The name of the resource.
     pub key: ResourceKey,
-    /// The newest view in which the book was active.
+    /// The newest view in which the ledger was active.
     pub version: u32,
-    /// To whom it was given since, the receiver included.
+    /// The roots to which the ledger has been assigned since then, including the receiver.
     pub given: Vec<RootId>,
-    /// The book itself.
+    /// The ledger.
     pub book: Book<Opaque>,
-    /// Of each loan, how long it may still be trusted, in true time.
+    /// How long each loan may remain valid, in real time.
     pub remaining: Vec<Duration>,
 }
 
 impl Report {
-    /// The number of the part alone.
+    /// Returns a copy of this part with only its header fields.
     pub(super) fn without_content(&self) -> Self {
         Self {
             past: Vec::new(),
@@ -98,7 +115,7 @@ impl Report {
 }
 
 impl ReportedBook {
-    /// About how many bytes it takes on the wire.
+    /// Returns the approximate encoded size in bytes.
     pub(super) fn bytes(&self) -> usize {
         let loans = self.book.loans.iter();
         let loans: usize = loans.map(|loan| 64 + loan.credit.0.len()).sum();

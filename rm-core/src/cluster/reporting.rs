@@ -1,13 +1,16 @@
-//! The exchange of reports: which member has told of the present view, and what is still to be told to whom.
+//! The exchange of reports. Tracks which members have reported for the current view and which parts
+//! remain to be sent.
 //!
-//! A report goes part by part: the next when the one before is acknowledged. A part that is not acknowledged is said
-//! again over each new connection, and after [`AGAIN`]. So a part that is lost or doubled does no harm, and nothing is
-//! gathered beyond what the present view needs.
+//! A report is sent one part at a time, each after the previous part has been acknowledged. An
+//! unacknowledged part is retransmitted on each new connection and after [`AGAIN`]. Lost or
+//! duplicated parts are therefore harmless, and nothing is buffered beyond what the current view
+//! needs.
 //!
-//! The acknowledgement travels over another connection than the part, and that one may come later. So the last
-//! acknowledgement is said again over each new connection too.
+//! An acknowledgment travels over a different connection than its part, and that connection may be
+//! established later. The last acknowledgment is therefore also retransmitted on each new
+//! connection.
 //!
-//! A new view throws away what is not finished: the next reports are of that view.
+//! A new view discards all unfinished reports and starts a new exchange.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -18,58 +21,62 @@ use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::RootId;
 
-/// A part that is not acknowledged is said again after a thirty-second of the lease, and no later than this.
+/// Maximum retransmission interval for an unacknowledged part of a report. The interval is 1/32 of
+/// the lease if that is shorter.
 pub const AGAIN: Duration = Duration::from_millis(500);
 
-/// The reports that one member is still to be sent.
+/// The state of the report that is being sent to one member.
 #[derive(Clone, Debug)]
 struct UnsentReports {
     parts: Vec<Report>,
-    /// The first that is not acknowledged.
+    /// The index of the first unacknowledged part.
     next: usize,
-    /// The time at which it was said.
+    /// The time at which that part was last sent.
     said: Option<Time>,
-    /// It has opened the books of this view: what it was given is now its own.
+    /// Whether the receiver is active in this view, and has therefore taken over the ledgers sent
+    /// to it.
     is_active: bool,
 }
 
-/// The reports that one member has sent so far.
+/// The parts of a report that have been received from one member.
 #[derive(Clone, Debug, Default)]
 struct ReceivedReports {
     parts: u32,
     is_complete: bool,
     past: Vec<ReportedPast>,
-    /// The arrival of its last part.
+    /// The time at which the latest part arrived.
     arrived: Time,
     keeps_borrowers: bool,
     kept: Vec<KeptBorrowers>,
-    /// The last part that came is to be acknowledged again.
+    /// Whether the latest part must be acknowledged again.
     is_ack_due: bool,
 }
 
-/// The reports of one view, both ways.
+/// The outgoing and incoming reports of one view.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reporting {
     epoch: u32,
-    /// A part that is not acknowledged is said again after so long.
+    /// The retransmission interval for unacknowledged parts.
     again: Duration,
     outgoing: BTreeMap<RootId, UnsentReports>,
     incoming: BTreeMap<RootId, ReceivedReports>,
 }
 
-/// The outcome of a report that came in.
+/// The result of receiving a part of a report.
 #[derive(Debug)]
 pub(crate) enum Arrival {
-    /// Books, and the acknowledgement is to be said.
+    /// The part is new and must be acknowledged. Contains its ledgers.
     Fresh(Vec<ReportedBook>),
-    /// It is known: acknowledge it again.
+    /// The part is a duplicate and must be acknowledged again.
     Known,
-    /// It is of another view than the present one, or a part before it is missing: say nothing.
+    /// The part belongs to another view, or an earlier part is missing. It must not be
+    /// acknowledged.
     Stray,
 }
 
 impl Reporting {
-    /// A new view: each other member is to be told those parts, and is to tell.
+    /// Starts the exchange for a new view. Each member in `reports` is sent the given parts and is
+    /// expected to send its own report.
     pub(crate) fn begin(
         &mut self,
         epoch: u32,
@@ -92,7 +99,7 @@ impl Reporting {
         }
     }
 
-    /// A part of a member's report came.
+    /// Handles a part of a member's report.
     pub(crate) fn on_report(&mut self, now: Time, from: RootId, report: Report) -> Arrival {
         let Some(incoming) = self.incoming.get_mut(&from) else {
             return Arrival::Stray;
@@ -112,7 +119,8 @@ impl Reporting {
         Arrival::Fresh(report.books)
     }
 
-    /// A member has that part. Returns whether it is word, for the first time, that it has opened its books.
+    /// Records that a member has received a part. Returns `true` if this is the first
+    /// acknowledgment to report that the member is active.
     pub(crate) fn on_ack(&mut self, from: RootId, epoch: u32, part: u32, is_active: bool) -> bool {
         let Some(outgoing) = self.outgoing.get_mut(&from) else {
             return false;
@@ -127,7 +135,8 @@ impl Reporting {
         is_active && !core::mem::replace(&mut outgoing.is_active, true)
     }
 
-    /// There is a new connection with a member: what was said over the former may be lost.
+    /// Handles a new connection to a member. Messages sent over the previous connection may have
+    /// been lost.
     pub(crate) fn on_connected(&mut self, to: RootId) {
         if let Some(outgoing) = self.outgoing.get_mut(&to) {
             outgoing.said = None;
@@ -137,13 +146,15 @@ impl Reporting {
         }
     }
 
-    /// Returns the epoch and the part that are to be acknowledged to a member again: once for each new connection.
+    /// Returns the epoch and the part to acknowledge again to member `to`. Returns them once per
+    /// new connection.
     pub(crate) fn take_due_ack(&mut self, to: RootId) -> Option<(u32, u32)> {
         let incoming = self.incoming.get_mut(&to)?;
         core::mem::take(&mut incoming.is_ack_due).then(|| (self.epoch, incoming.parts - 1))
     }
 
-    /// Returns what is to be said to a member now, if anything. The last part is said until that member is active.
+    /// Returns the part to send to member `to` now, if any. The last part is retransmitted until
+    /// that member is active.
     pub(crate) fn say(&mut self, now: Time, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get_mut(&to)?;
         if outgoing.next_say(self.again)? > now {
@@ -152,23 +163,23 @@ impl Reporting {
         outgoing.said = Some(now);
         match outgoing.parts.get(outgoing.next) {
             Some(part) => Some(part.clone()),
-            // Known by now: its number alone asks whether the other is active.
+            // The member has all parts. An empty part only asks whether the member is active.
             None => outgoing.parts.last().map(Report::without_content),
         }
     }
 
-    /// Returns whether every other member has told of the present view.
+    /// Returns `true` if every other member has reported for the current view.
     pub(crate) fn is_complete(&self) -> bool {
         self.incoming.values().all(|incoming| incoming.is_complete)
     }
 
-    /// Returns whether every other member has acknowledged all that it was told, and has opened its books.
+    /// Returns `true` if every other member has acknowledged all parts and is active.
     pub(crate) fn is_heard(&self) -> bool {
         let mut outgoing = self.outgoing.values();
         outgoing.all(|outgoing| outgoing.next == outgoing.parts.len() && outgoing.is_active)
     }
 
-    /// The members that have not told yet.
+    /// Returns the members whose reports are still incomplete.
     pub(crate) fn missing(&self) -> impl Iterator<Item = RootId> + '_ {
         let missing = self
             .incoming
@@ -177,7 +188,7 @@ impl Reporting {
         missing.map(|(&id, _)| id)
     }
 
-    /// Returns what the others told of their past, and when the last part came.
+    /// Returns the history that each other member reported, with the arrival time of its last part.
     pub(crate) fn pasts(&self) -> Vec<(RootId, Time, Vec<ReportedPast>)> {
         let pasts = self.incoming.iter();
         pasts
@@ -185,35 +196,36 @@ impl Reporting {
             .collect()
     }
 
-    /// The members that keep lists of borrowers.
+    /// Returns the members that keep copies of borrower lists.
     pub(crate) fn keepers(&self) -> impl Iterator<Item = RootId> + '_ {
         let keepers = self.incoming.iter().filter(|(_, it)| it.keeps_borrowers);
         keepers.map(|(&id, _)| id)
     }
 
-    /// The others' copies of the lists of members that are gone.
+    /// Returns the other members' copies of the borrower lists of departed members.
     pub(crate) fn kept(&self) -> impl Iterator<Item = &KeptBorrowers> {
         self.incoming.values().flat_map(|incoming| &incoming.kept)
     }
 
-    /// So long after it was said something is said again.
+    /// Returns the retransmission interval.
     pub(crate) const fn again(&self) -> Duration {
         self.again
     }
 
-    /// Returns whether a member has all parts.
+    /// Returns `true` if member `to` has acknowledged all parts.
     pub(crate) fn has_all(&self, to: RootId) -> bool {
         let outgoing = self.outgoing.get(&to);
         outgoing.is_some_and(|outgoing| outgoing.next == outgoing.parts.len())
     }
 
-    /// The last part without its content, to go with other news; `None`: the member has not got all parts yet.
+    /// Returns the last part without its content, for use as a carrier of other updates. Returns
+    /// `None` if the member has not acknowledged all parts yet.
     pub(crate) fn last_part(&self, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get(&to).filter(|_| self.has_all(to))?;
         outgoing.parts.last().map(Report::without_content)
     }
 
-    /// The time at which something is to be said again.
+    /// Returns the time of the next transmission.
     pub(crate) fn next_say(&self) -> Option<Time> {
         let open = self.outgoing.values();
         open.filter_map(|outgoing| outgoing.next_say(self.again))
@@ -229,7 +241,7 @@ impl UnsentReports {
     }
 }
 
-/// The parts of one report.
+/// Splits a report into parts.
 pub(crate) fn parts(
     epoch: u32,
     reg: u64,
@@ -250,7 +262,7 @@ pub(crate) fn parts(
     };
     let mut parts = vec![Report { past, ..part(0) }];
     for list in kept {
-        // One without runs has a part, too.
+        // An empty list also needs a part.
         let count = list.parties.len().div_ceil(RUNS_MAX).max(1);
         for piece in 0..count {
             let runs = list.parties.iter().skip(piece * RUNS_MAX).take(RUNS_MAX);

@@ -1,11 +1,14 @@
-//! A failure detector: the registered members, and for how long nothing was heard of each.
+//! A failure detector that tracks the time since each registered node's last heartbeat.
 //!
 //! # Invariants
 //!
-//! * Silence is counted on the own clock, from when a modification revision was *received*. The heartbeat behind it was
-//!   sent before that, so whoever sent it stops trusting before silence has lasted `wait(M)`.
-//! * A record that is gone is silent too: it was deleted by the coordinator's own cleaning up, and its node may not know.
-//! * All silences start anew after an outage. Nobody could be heard then, and none is to be blamed for it.
+//! * The time is measured on the local clock, from when a modification revision was *received*. The
+//!   heartbeat was sent before that, so its sender stops relying on its membership before `wait(M)`
+//!   has elapsed here.
+//! * A member whose record is gone is timed in the same way. The cluster coordinator's garbage
+//!   collection deleted the record, and the member may not know that.
+//! * All timers restart after an outage. No heartbeat could be observed during the outage, so it
+//!   must not count against any member.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -15,30 +18,31 @@ use crate::view::View;
 
 use super::store::{Record, RecordKey, Snapshot};
 
-/// One registration, as it was last seen.
+/// The last observed state of a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LastHeartbeat {
     pub(super) key: RecordKey,
     pub(super) record: Record,
-    /// The revision that wrote it last.
+    /// The revision that last modified the record.
     pub(super) modified: u64,
-    /// Its node wrote it again since it registered, so that one knows its `reg`.
+    /// Whether the node has rewritten the record since it registered, which proves that it knows
+    /// its `reg`.
     pub(super) is_confirmed: bool,
-    /// Since when it is silent.
+    /// The time at which the last heartbeat was observed.
     pub(super) since: Time,
 }
 
-/// The liveness of all that are registered.
+/// The liveness of all registered nodes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Liveness {
-    /// By `reg`.
+    /// The registrations, keyed by `reg`.
     entries: BTreeMap<u64, LastHeartbeat>,
-    /// Members of the view whose record is gone, and since when that is known.
+    /// The members of the view whose record is gone, with the time at which that was observed.
     gone: BTreeMap<u64, Time>,
 }
 
 impl Liveness {
-    /// Takes in what stands at the coordinator.
+    /// Updates the state from a snapshot of the cluster coordinator.
     pub(super) fn update(&mut self, now: Time, snapshot: &Snapshot, view: Option<&View>) {
         self.entries.retain(|reg, entry| {
             let stored = snapshot.records.get(&entry.key);
@@ -68,7 +72,7 @@ impl Liveness {
         }
     }
 
-    /// Nobody could be heard until now.
+    /// Restarts all timers after an outage, during which no heartbeat could be observed.
     pub(super) fn start_anew(&mut self, now: Time) {
         for entry in self.entries.values_mut() {
             entry.since = now;
@@ -78,7 +82,7 @@ impl Liveness {
         }
     }
 
-    /// The registrations, by `reg`.
+    /// Returns the registrations, ordered by `reg`.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &LastHeartbeat)> {
         self.entries.iter().map(|(&reg, entry)| (reg, entry))
     }
@@ -87,13 +91,14 @@ impl Liveness {
         self.entries.get(&reg)
     }
 
-    /// Since when nothing was heard of it. `None` where nothing ever was.
+    /// Returns the time since which registration `reg` has been unresponsive, or `None` if it is
+    /// unknown.
     pub(super) fn silent_since(&self, reg: u64) -> Option<Time> {
         let entry = self.entries.get(&reg).map(|entry| entry.since);
         entry.or_else(|| self.gone.get(&reg).copied())
     }
 
-    /// Returns whether nothing was heard of it for `span`.
+    /// Returns `true` if no heartbeat from `reg` has been observed for at least `span`.
     pub(super) fn is_silent(&self, reg: u64, now: Time, span: Duration) -> bool {
         self.silent_since(reg)
             .is_some_and(|since| now >= since.after(span))

@@ -1,38 +1,49 @@
-//! Coordination: how a node becomes a member, for how long it knows that it is one, and how views come about.
+//! Cluster membership: how a node joins, how long its membership is valid, and how views are
+//! created.
 //!
-//! Nodes talk about membership through a *coordinator*, a linearizable store of keys. [`Coordination`] is the part of
-//! one node: a state machine without clock and I/O. Its driver hands it what happened and asks it what to do:
+//! Nodes agree on membership through a *cluster coordinator*, which is a linearizable key-value
+//! store. [`Coordination`] implements the protocol for one node, as a state machine without a clock
+//! or I/O. The driver feeds it events and polls it for commands:
 //!
-//! * [`poll`](Coordination::poll) gives the next [`Command`], until there is none; a command is a [`Transaction`];
-//! * what became of it goes to [`on_registered`](Coordination::on_registered),
-//!   [`on_heartbeat`](Coordination::on_heartbeat) or [`on_proposed`](Coordination::on_proposed): always, and within a
-//!   time that the driver sets, if only as [`Answer::Unknown`];
-//! * what stands at the coordinator goes to [`on_store`](Coordination::on_store), at each change;
-//! * [`next_tick`](Coordination::next_tick) says when to poll again.
+//! * Call [`poll`](Coordination::poll) until it returns no more [`Command`]s. Each command contains
+//!   a [`Transaction`].
+//! * Pass the result of each command to [`on_registered`](Coordination::on_registered),
+//!   [`on_heartbeat`](Coordination::on_heartbeat) or [`on_proposed`](Coordination::on_proposed).
+//!   Every command needs a result within a timeout that the driver chooses, even if the result is
+//!   [`Answer::Unknown`].
+//! * Pass the coordinator's contents to [`on_store`](Coordination::on_store) whenever they change.
+//! * Poll again at [`next_tick`](Coordination::next_tick).
 //!
 //! # Rules
 //!
-//! * A node registers by writing a [`Record`]. The revision of that write is its `reg`; a later one is another life.
-//! * Every `M/4` it writes the record again, guarded by its creation revision. A success for the write that was sent at
-//!   `s` makes membership good until `s + trust(M)`. Later than that the node is *suspended*, until a write
-//!   succeeds. It is *evicted* only by a view without it, or by the loss of its record: then it registers anew.
-//! * Any registered node may propose a view. It evicts a member whose record stood at the same modification revision
-//!   for `wait(M)` of its own clock, counted from receiving it, anew after an outage; or that has left; or of
-//!   whose death it was given proof. The transaction compares the revision of the view, the unchanged record
-//!   of every member that it evicts, and the presence of every one that it keeps.
-//! * There is at most one new epoch a second, so joins and departures share epochs. Who proposes first is settled by
-//!   rank; who loses reads again.
-//! * A registration joins when its node has written it twice: a registration that was delayed, and of which its node
-//!   knows nothing, never does. It joins when no other of its name is a member.
+//! `M` is the duration of the membership lease.
 //!
-//! # Why no node believes in a membership that is over
+//! * A node registers by writing a [`Record`]. The revision of that write is its `reg`. A later
+//!   registration is a different incarnation of the member.
+//! * Every `M/4`, the node rewrites the record, conditional on its creation revision. If a write
+//!   sent at time `s` succeeds, the membership is valid until `s + trust(M)`. After that, the node
+//!   is *suspended* until another write succeeds. It is *evicted* only by a view that omits it or
+//!   by the loss of its record, and then it registers again.
+//! * Any registered node may propose a view. The proposal evicts a member that has left, that is
+//!   proven dead, or whose record has kept the same modification revision for `wait(M)`. That time
+//!   is measured on the proposer's clock from the receipt of the revision, and it restarts after an
+//!   outage. The transaction checks the revision of the view, that the record of each evicted
+//!   member is unchanged, and that the record of each remaining member exists.
+//! * There is at most one new epoch per second, so several joins and departures can share an epoch.
+//!   Nodes propose in rank order. A node whose proposal loses reads the store again.
+//! * A registration joins the view only after its node has written the record twice. A delayed
+//!   registration that its node does not know about therefore never joins. A registration also
+//!   waits until no other member has its name.
 //!
-//! The last write that succeeded was sent before its modification revision was seen by whoever evicts. Trust ends `M`
-//! after the sending, the eviction begins `M` after the sight, each by a clock that is corrected for its own drift. The
-//! comparison rules out that a later write succeeded. If one is still under way, the record is gone when it arrives.
-//! The coordinator's own timers play no part in this.
+//! # Why a node never relies on a membership that has ended
 //!
-//! # A store that lost its past
+//! The node's last successful write was sent before the evicting node observed its modification
+//! revision. The membership is valid until `M` after the write was sent, and the eviction starts
+//! `M` after the observation. Each side corrects for the drift of its own clock. The comparison in
+//! the transaction guarantees that no later write has succeeded. If a write is still in flight, the
+//! record is gone when it arrives. The argument does not depend on the coordinator's own timers.
+//!
+//! # Loss of the store's history
 //!
 //! The first epoch of an empty store is the number of minutes since 2020. A node that remembers a
 //! cluster which the store does not continue resets the cluster, as `recovery.rs` describes. A
@@ -66,109 +77,115 @@ pub use self::store::{
 use self::liveness::Liveness;
 use self::recovery::Recovery;
 
-/// The shortest time between two epochs, in true time.
+/// Minimum interval between two epochs, in real time.
 pub const EPOCH_EVERY: Duration = Duration::from_secs(1);
-/// The number of proofs of death that are remembered; of more, the smallest registration is forgotten.
+/// Maximum number of registrations remembered as proven dead. Beyond this limit, the lowest
+/// registration is dropped.
 pub const DEAD_MAX: usize = 256;
 
-/// An operation that a node wants done at the coordinator.
+/// An operation for the driver to run at the cluster coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a driver must do each")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a driver must implement every variant"
+)]
 pub enum Command {
-    /// Register. The revision that does it is the node's `reg`.
+    /// Register the node. The revision of this write becomes the node's `reg`.
     Register(Transaction),
-    /// Say that the node is alive.
+    /// Send a heartbeat, which shows that the node is alive.
     Heartbeat(Beat, Transaction),
     /// Write a new view.
     Propose(Transaction),
 }
 
-/// The identity of a heartbeat: handed back with its answer.
+/// Identifies a heartbeat. The driver passes it back with the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Beat {
     reg: u64,
     sent: Time,
 }
 
-/// The standing of a node: outside, on its way in, a member, or gone.
+/// The phase of a node's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MembershipPhase {
-    /// It is not registered, and registers at that time.
+    /// The node is not registered and will register at `register_at`.
     Out { register_at: Time },
-    /// A registration is under way.
+    /// A registration is in flight.
     Registering,
-    /// It has a record.
+    /// The node has a record.
     In(Registration),
-    /// It left, and is no member of any view.
+    /// The node has left the cluster and will not register again.
     Left,
 }
 
-/// One registration of this node, and its heartbeats.
+/// One registration of this node, and the state of its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Registration {
     reg: u64,
-    /// Whether a view has it.
+    /// Whether the registration is in a view.
     is_member: bool,
-    /// Until when the last heartbeat that succeeded lasts.
+    /// The time until which the last successful heartbeat keeps the membership valid.
     good_until: Option<Time>,
-    /// The arrival of the last answer of success.
+    /// The time at which the last successful answer arrived.
     answered: Time,
-    /// The heartbeat that is under way, by the time of its sending.
+    /// The send time of the heartbeat in flight, if any.
     beating: Option<Time>,
-    /// The time at which the next one is due.
+    /// The time at which the next heartbeat is due.
     beat_at: Time,
 }
 
-/// The proposals of one node.
+/// The state of this node's view proposals.
 #[derive(Clone, Debug, Default)]
 struct Proposing {
     is_under_way: bool,
-    /// Since when there is something to propose.
+    /// The time since which a view change has been pending.
     due_since: Option<Time>,
-    /// The earliest time to propose it. Known after each poll.
+    /// The earliest time to propose the change. Updated by each poll.
     at: Option<Time>,
-    /// Not before this: the last one was answered.
+    /// The end of the backoff after the last proposal was answered.
     not_before: Time,
-    /// A new epoch with the same members is wanted after this one.
+    /// If set, a new epoch is wanted after this one even if the members do not change.
     after: Option<u32>,
 }
 
-/// One node's part in the cluster: see the [module](self).
+/// The membership state machine of one node. See the [module documentation](self).
 #[derive(Clone, Debug)]
 pub struct Coordination {
     name: Vec<u8>,
     run: u64,
     attempt: u32,
     record: Record,
-    /// It must be written, whenever the next heartbeat is due.
+    /// Whether the record has changed and must be written without waiting for the next heartbeat.
     has_news: bool,
     standing: MembershipPhase,
     is_connected: bool,
-    /// The largest registration that this node had.
+    /// The highest registration number that this node has had.
     last_reg: u64,
     liveness: Liveness,
-    /// The revision as of which that is.
+    /// The revision of the latest snapshot.
     revision: u64,
-    /// The view at the coordinator, and since when it is known.
+    /// The view stored at the coordinator. `stored_since` is the time at which it was first
+    /// observed.
     stored: Option<Stored<View>>,
     stored_since: Time,
-    /// The view of the largest epoch so far.
+    /// The view with the highest epoch seen so far.
     view: Option<View>,
     dead: BTreeSet<u64>,
     proposing: Proposing,
     looked: Time,
     refusal: Option<Refusal>,
-    /// A registration that came to nothing: its record goes with the next.
+    /// The record of an unusable registration, which the next registration deletes.
     useless: Option<RecordKey>,
     recovery: Recovery,
 }
 
 impl Coordination {
-    /// A node that is not registered, and not connected to its coordinator. `run` is a number that the process drew at random
-    /// at its start.
+    /// Creates the state of a node that is neither registered nor connected to the cluster
+    /// coordinator. `run` is a random number that the process chose at startup.
     ///
     /// # Errors
-    /// Where no view could have it as a member: see [`BadRecord`].
+    ///
+    /// Returns [`BadRecord`] if the name or the record is not valid for a member of a view.
     pub fn new(now: Time, name: &[u8], run: u64, record: Record) -> Result<Self, BadRecord> {
         record.check(name)?;
         Ok(Self {
@@ -194,10 +211,11 @@ impl Coordination {
         })
     }
 
-    /// The time until which membership is good; the moment itself is outside. `None` where the node is no member, or has given
-    /// its membership up.
+    /// Returns the time until which the membership is valid, exclusive. Returns `None` if the node
+    /// is not a member or has given up its membership.
     ///
-    /// Compare it with the clock before each use: past it the node is suspended, and nobody says so.
+    /// Compare the result with the clock before each use. After that time the node is suspended,
+    /// and no event signals the suspension.
     #[must_use]
     pub fn good_until(&self) -> Option<Time> {
         match self.standing {
@@ -206,7 +224,8 @@ impl Coordination {
         }
     }
 
-    /// The registration, if there is one. Books of another one are void.
+    /// Returns the current registration number, if any. Ledgers from any other registration are
+    /// invalid.
     #[must_use]
     pub fn reg(&self) -> Option<u64> {
         match self.standing {
@@ -217,31 +236,33 @@ impl Coordination {
         }
     }
 
-    /// The view of the largest epoch that was seen.
+    /// Returns the view with the highest epoch seen so far.
     #[must_use]
     pub fn view(&self) -> Option<&View> {
         self.view.as_ref()
     }
 
-    /// Returns whether this member has left: no view has it, and it will not register again.
+    /// Returns `true` if this node has left, which means that it is not in the view and will not
+    /// register again.
     #[must_use]
     pub fn has_left(&self) -> bool {
         self.standing == MembershipPhase::Left
     }
 
-    /// The reason why it can be no member.
+    /// Returns the reason why this node cannot become a member, if any.
     #[must_use]
     pub fn refusal(&self) -> Option<&Refusal> {
         self.refusal.as_ref()
     }
 
-    /// Returns whether the refusal stands until somebody changes something.
+    /// Returns `true` if the refusal is permanent and requires an operator's intervention.
     #[must_use]
     pub const fn is_refused_for_good(&self) -> bool {
         matches!(self.refusal, Some(Refusal::OtherLease { .. }))
     }
 
-    /// The member that has this node's name, and must be out before this one joins.
+    /// Returns the registration of the member that has this node's name, if any. That member must
+    /// leave the view before this node can join.
     #[must_use]
     pub fn waits_for(&self) -> Option<u64> {
         let stored = self.stored.as_ref().filter(|_| !self.recovery.needs_reset);
@@ -250,7 +271,8 @@ impl Coordination {
         (self.reg() != Some(holder.reg)).then_some(holder.reg)
     }
 
-    /// The time to poll again, if nothing happens before. It is [`Time::MAX`] while only the connection can change something.
+    /// Returns the time at which to poll again if no event occurs earlier. Returns [`Time::MAX`] if
+    /// no timer is pending, for example while disconnected.
     #[must_use]
     pub fn next_tick(&self) -> Time {
         if !self.is_connected || self.is_refused_for_good() {
@@ -271,15 +293,17 @@ impl Coordination {
                     let at = self.proposing.at.unwrap_or(Time::MAX);
                     at.min(self.next_silence().unwrap_or(Time::MAX))
                 };
-                // The pulse: who looks less often takes itself to have been paused.
+                // Liveness check: a node that is polled less often than this assumes that it was
+                // paused.
                 beat.min(propose).min(self.looked.after(self.every()))
             }
         };
         tick.min(self.reset_at().unwrap_or(Time::MAX))
     }
 
-    /// Returns what to do next. Ask until it is `None`. `first_epoch` is the epoch of an empty store: the minutes since 2020 by
-    /// the wall clock.
+    /// Returns the next command to run. Call this repeatedly until it returns `None`. `first_epoch`
+    /// is the epoch to use for an empty store, which is the number of minutes since 2020 on the
+    /// wall clock.
     #[must_use]
     pub fn poll(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.look(now);
@@ -299,7 +323,8 @@ impl Coordination {
         command.or_else(|| self.reset(now, first_epoch))
     }
 
-    /// The coordinator can be reached again. Its driver reads it afresh.
+    /// Records that the cluster coordinator is reachable again. The driver must then read a fresh
+    /// snapshot.
     pub fn on_connected(&mut self, now: Time) {
         self.look(now);
         self.is_connected = true;
@@ -310,13 +335,15 @@ impl Coordination {
         }
     }
 
-    /// The coordinator cannot be reached. What is under way is answered all the same.
+    /// Records that the cluster coordinator is unreachable. The driver must still report a result
+    /// for each command in flight.
     pub fn on_disconnected(&mut self, now: Time) {
         self.look(now);
         self.is_connected = false;
     }
 
-    /// Takes in the outcome of a proposal. Before the next one, the driver hands in what stands at the coordinator now.
+    /// Handles the result of a proposal. The driver must pass in a current snapshot before the next
+    /// proposal.
     pub fn on_proposed(&mut self, now: Time, answer: Answer) {
         self.look(now);
         self.proposing.is_under_way = false;
@@ -327,7 +354,8 @@ impl Coordination {
         };
     }
 
-    /// Takes in what stands at the coordinator. One that is older than what was handed in before changes nothing.
+    /// Handles a snapshot of the cluster coordinator. Ignores a snapshot that is older than the
+    /// previous one.
     pub fn on_store(&mut self, now: Time, snapshot: &Snapshot) {
         self.look(now);
         if snapshot.revision < self.revision {
@@ -348,7 +376,7 @@ impl Coordination {
         let MembershipPhase::In(life) = self.standing else {
             return;
         };
-        // An answer may overtake the news of what it did.
+        // The result of a registration may arrive before a snapshot that contains it.
         let is_known = snapshot.revision >= life.reg;
         let has_left = self.is_known_to_leave(life.reg) && !life.is_member;
         if has_left || (is_known && self.liveness.entry(life.reg).is_none()) {
@@ -356,7 +384,8 @@ impl Coordination {
         }
     }
 
-    /// Proof that the process behind a registration is dead, such as the exclusive lock of its data directory.
+    /// Records proof that the process behind registration `reg` is dead, such as acquiring the
+    /// exclusive lock on its data directory.
     pub fn on_proof_of_death(&mut self, now: Time, reg: u64) {
         self.look(now);
         if self.reg() != Some(reg) {
@@ -367,7 +396,8 @@ impl Coordination {
         }
     }
 
-    /// Go, in good order: stay a member, but be the root of nothing. Where it is no member, it leaves.
+    /// Starts a drain, in which the node remains a member but is the root of no resource. A node
+    /// that is not a member leaves immediately.
     pub fn drain(&mut self, now: Time) {
         let is_member = matches!(self.standing, MembershipPhase::In(life) if life.is_member);
         if !is_member {
@@ -378,7 +408,8 @@ impl Coordination {
         }
     }
 
-    /// Go now. Membership is given up at once, and the others may evict this node as soon as they are told.
+    /// Leaves the cluster. The node gives up its membership immediately, and other nodes may evict
+    /// it as soon as they see its updated record.
     pub fn leave(&mut self, now: Time) {
         self.look(now);
         self.set_state(RecordState::Left);
@@ -387,10 +418,11 @@ impl Coordination {
         }
     }
 
-    /// Bid for resources with that weight from now on.
+    /// Sets the weight that determines this node's share of the resources.
     ///
     /// # Errors
-    /// Where it is out of bounds; nothing changes then.
+    ///
+    /// Returns [`BadRecord`] and changes nothing if the weight is out of range.
     pub fn set_weight(&mut self, now: Time, weight: u32) -> Result<(), BadRecord> {
         self.look(now);
         let record = Record {
@@ -403,13 +435,15 @@ impl Coordination {
         Ok(())
     }
 
-    /// Ask for a new epoch with the same members. It follows within about a second, where the coordinator answers.
+    /// Requests a new epoch with the same members. If the cluster coordinator is reachable, the
+    /// epoch starts within about one second.
     pub fn request_epoch(&mut self, now: Time) {
         self.look(now);
         self.proposing.after = self.stored.as_ref().map(|stored| stored.value.epoch());
     }
 
-    /// The time is `now`. Who looks up after so long was paused, and heard nobody meanwhile.
+    /// Advances the time to `now`. A gap of more than half the membership lease means that this
+    /// process was paused and could not observe heartbeats, so the failure detector restarts.
     fn look(&mut self, now: Time) {
         if now.since(self.looked) > self.record.lease.member_length() / 2 {
             self.liveness.start_anew(now);
@@ -417,17 +451,18 @@ impl Coordination {
         self.looked = self.looked.max(now);
     }
 
-    /// The interval of heartbeats.
+    /// Returns the heartbeat interval.
     fn every(&self) -> Duration {
         (self.record.lease.member_length() / 4).max(GUARD)
     }
 
-    /// The delay of a retry.
+    /// Returns the retry delay.
     fn retry(&self) -> Duration {
         (self.record.lease.member_length() / 16).max(GUARD)
     }
 
-    /// Returns whether the record says that it left. An earlier heartbeat that was delayed may have unsaid it.
+    /// Returns `true` if the stored record of `reg` has the state `Left`. An earlier, delayed
+    /// heartbeat may have overwritten that state.
     fn is_known_to_leave(&self, reg: u64) -> bool {
         let entry = self.liveness.entry(reg);
         entry.is_some_and(|entry| entry.record.state == RecordState::Left)
@@ -443,7 +478,7 @@ impl Coordination {
         self.record.state = state;
     }
 
-    /// Takes the view in. Returns whether this node can be a member where it stands.
+    /// Processes the stored view. Returns `false` if this node cannot be a member of that cluster.
     fn take_view(&mut self, now: Time, stored: &Stored<View>) -> bool {
         let (ours, cluster) = (self.record.lease.length(), stored.value.lease().length());
         if ours != cluster {

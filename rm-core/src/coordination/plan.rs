@@ -1,10 +1,12 @@
-//! The plan of the next view: who goes, who stays, who comes, and who of those that could propose it does so first.
+//! Planning of the next view: which members are evicted, stay or join, and which node proposes the
+//! view first.
 //!
-//! # Order
+//! # Proposal order
 //!
-//! Proposers are ranked: members before others, then by registration. The one of rank `n` waits `n` steps once there is
-//! something to propose, so as a rule one proposes and the others see its view. Nothing rests on that: of two
-//! proposals that compare the same view, the coordinator does one.
+//! Proposers are ranked, members before non-members and then by registration number. Once a change
+//! is pending, the proposer of rank `n` waits for `n` retry delays. Usually only one node proposes
+//! and the others see its view. Correctness does not depend on this, because the cluster
+//! coordinator commits only one of two proposals that are based on the same view.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -17,10 +19,10 @@ use super::liveness::LastHeartbeat;
 use super::store::{Change, Compare, Key, RecordState, Transaction};
 use super::{Command, Coordination, EPOCH_EVERY, MembershipPhase};
 
-/// The most comparisons of one transaction: etcd's limit.
+/// Maximum number of comparisons in one transaction, which is etcd's limit.
 pub(super) const COMPARES_MAX: usize = 128;
 
-/// The changes that the next view brings.
+/// The membership changes in the next view.
 #[derive(Debug)]
 struct ViewChange {
     members: Vec<Member>,
@@ -28,7 +30,7 @@ struct ViewChange {
 }
 
 impl Coordination {
-    /// The proposal that is due, if one is.
+    /// Returns a proposal if one is due.
     pub(super) fn propose(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.proposing.at = None;
         if self.proposing.is_under_way || self.recovery.needs_reset || !self.hears(now) {
@@ -54,7 +56,7 @@ impl Coordination {
         Some(Command::Propose(transaction))
     }
 
-    /// The time at which the silence of a member becomes its eviction, if nothing is heard.
+    /// Returns the next time at which a member becomes evictable, unless a heartbeat arrives first.
     pub(super) fn next_silence(&self) -> Option<Time> {
         let wait = self.wait();
         let stored = self.stored.as_ref()?;
@@ -64,12 +66,13 @@ impl Coordination {
         ends.filter(|&end| end > self.looked).min()
     }
 
-    /// The length of a silence that evicts.
+    /// Returns how long a member must be unresponsive before it is evicted.
     fn wait(&self) -> Duration {
         LeaseTerms::wait(self.record.lease.member_length())
     }
 
-    /// Returns whether what it does not hear says something: it heard the coordinator lately, and is registered.
+    /// Returns `true` if this node is registered and has recently reached the cluster coordinator.
+    /// Only then is the absence of other nodes' heartbeats meaningful.
     fn hears(&self, now: Time) -> bool {
         let lately = self.record.lease.member_length() / 2;
         match self.standing {
@@ -84,7 +87,7 @@ impl Coordination {
         }
     }
 
-    /// The next view, where it differs from the one that stands.
+    /// Returns the next view if it differs from the stored view or a new epoch is needed.
     fn plan(&self, now: Time) -> Option<ViewChange> {
         let view = self.stored.as_ref().map(|stored| &stored.value);
         let before = view.map_or(&[][..], View::members);
@@ -96,7 +99,8 @@ impl Coordination {
             } else if let Some(entry) = self.liveness.entry(member.reg) {
                 members.push(entry.record.member(&member.name, member.reg));
             } else {
-                // It may still believe in its membership, and its presence could not be compared.
+                // The member may still rely on its membership, but it has no record for the
+                // transaction to check.
                 return None;
             }
         }
@@ -112,7 +116,7 @@ impl Coordination {
         is_due.then_some(ViewChange { members, evicted })
     }
 
-    /// Returns whether that member can no longer believe in its membership.
+    /// Returns `true` if member `reg` can no longer consider its membership valid.
     fn must_go(&self, reg: u64, now: Time) -> bool {
         let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)
@@ -120,7 +124,8 @@ impl Coordination {
             || (self.reg() != Some(reg) && self.liveness.is_silent(reg, now, self.wait()))
     }
 
-    /// The nodes that may join beside `members`: of each name the latest registration.
+    /// Returns the nodes that may join `members`. Only the latest registration of each name
+    /// qualifies.
     fn joins(&self, now: Time, members: &[Member]) -> Vec<Member> {
         let mut names: BTreeSet<&[u8]> = members.iter().map(|it| it.name.as_slice()).collect();
         let regs: BTreeSet<u64> = members.iter().map(|it| it.reg).collect();
@@ -143,7 +148,7 @@ impl Coordination {
             .collect()
     }
 
-    /// The number of those that seem alive and propose before this node.
+    /// Returns the number of apparently live nodes that propose before this node.
     fn rank(&self, now: Time) -> u32 {
         let is_member = |reg: u64| {
             let members = self.stored.as_ref().map(|stored| stored.value.members());
@@ -168,7 +173,8 @@ impl Coordination {
         let mut compares = vec![self.view_is_unchanged()];
         let mut changes = Vec::new();
         for reg in plan.evicted {
-            // One whose record is gone has nothing to compare: no record has its creation revision again.
+            // A deleted record needs no comparison, because no record can have its creation
+            // revision again.
             if let Some(entry) = self.liveness.entry(reg) {
                 let key = Key::Record(entry.key.clone());
                 compares.push(Compare::Modified(key, entry.modified));
@@ -182,7 +188,8 @@ impl Coordination {
         let stored = self.stored.as_ref().map(|stored| &stored.value);
         let next = stored.map_or(Some(first_epoch), |view| view.epoch().checked_add(1))?;
         let epoch = next.max(self.recovery.epoch_floor.checked_add(1)?);
-        // Each member was checked, and the members of one view are told apart by name and registration.
+        // This cannot fail, because each member was validated and all names and registrations are
+        // distinct.
         let view = View::new(epoch, self.record.lease.length(), plan.members).ok()?;
         // Only a node that remembers no cluster gets here without a stored view.
         let first = Origin {

@@ -33,7 +33,7 @@ use super::{Command, Coordination, MembershipPhase};
 /// stopped. A cluster has at most one new epoch per second.
 pub const EPOCH_MARGIN: u32 = 64;
 
-/// The facts about a view that a node needs to recognize the view's descendants.
+/// The properties of a view that a node needs to recognize the view's descendants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a driver stores each field")]
 pub struct SeenView {
@@ -160,7 +160,7 @@ fn former_lease(view: &View) -> Option<Duration> {
 }
 
 impl Coordination {
-    /// Tells a new node what its data directory records about an earlier cluster.
+    /// Gives a new node the information that its data directory records about an earlier cluster.
     #[must_use]
     pub const fn remembering(mut self, remembered: Remembered) -> Self {
         self.recovery.remembered = Some(remembered);
@@ -217,7 +217,7 @@ impl Coordination {
         }
     }
 
-    /// Returns the time at which a reset view is to be written, if one is due.
+    /// Returns the time at which to write a reset view, if one is needed.
     pub(super) fn reset_at(&self) -> Option<Time> {
         let is_due = self.recovery.needs_reset && !self.proposing.is_under_way;
         is_due.then_some(self.proposing.not_before)
@@ -226,7 +226,7 @@ impl Coordination {
     /// Returns the proposal of a reset view, if one is due now.
     pub(super) fn reset(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.reset_at().filter(|&at| at <= now)?;
-        // If no view can be made, try again later instead of spinning.
+        // If no valid view can be built, retry later instead of spinning.
         self.proposing.not_before = now.after(self.retry());
         let remembered = self.recovery.remembered?;
         let stored = self.stored.as_ref().map(|stored| &stored.value);

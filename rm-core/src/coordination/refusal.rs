@@ -4,40 +4,46 @@ use core::time::Duration;
 
 use thiserror::Error;
 
-/// The text that begins each [`Refusal`] caused by a coordinator's loss of data. Clients receive
-/// refusals as text, and recognize these by it.
+/// The prefix of each [`Refusal`] message that is caused by data loss at the cluster coordinator.
+/// Clients receive refusals as text and recognize these refusals by the prefix.
 pub const LOST_PAST: &str = "the coordinator lost its past";
 
-/// The reason why a node can be no member, until somebody changes something.
+/// The reason why a node cannot become a member.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The cluster has another lease.
+    /// The cluster uses a different lease duration.
     #[error(
-        "this node has a lease of {ours:?}, and its cluster one of {cluster:?}: start the node with that (--lease {cluster:?}), or stop all nodes and found the cluster anew"
+        "this node has a lease of {ours:?}, but its cluster has a lease of {cluster:?}: \
+         start the node with the cluster's lease (--lease {cluster:?}), or stop all nodes \
+         and create a new cluster"
     )]
     OtherLease {
         /// The lease that this node is configured with.
         ours: Duration,
-        /// The lease that the first view was written with.
+        /// The lease stored in the cluster's first view.
         cluster: Duration,
     },
-    /// The coordinator gave a registration that is not larger than an earlier one.
+    /// The cluster coordinator assigned a registration number that is not higher than an earlier
+    /// one.
     #[error(
-        "{LOST_PAST}: it gave this node the registration {got}, and had given {had} before; the node comes back by itself once the numbers are larger, or immediately if you restart it"
+        "{LOST_PAST}: it gave this node the registration {got} after the earlier \
+         registration {had}; the node rejoins automatically once the numbers are higher, or \
+         immediately if you restart it"
     )]
     WentBack {
-        /// The number that it gave earlier.
+        /// The earlier registration number.
         had: u64,
-        /// The number that it gave now.
+        /// The new registration number.
         got: u64,
     },
-    /// The cluster was reset, and admits no members until the old leases have run down.
+    /// The cluster was reset and admits no members until the old leases have expired.
     #[error(
-        "{LOST_PAST}: the cluster admits no members for {wait:.1?}, because clients may still hold locks under the old leases; it resumes by itself"
+        "{LOST_PAST}: the cluster admits no members for {wait:.1?}, because clients may \
+         still hold locks under the old leases; it resumes automatically"
     )]
     Reset {
-        /// The length of the wait.
+        /// The duration of the wait.
         wait: Duration,
     },
 }

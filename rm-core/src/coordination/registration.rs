@@ -1,4 +1,4 @@
-//! The registration of a node at the coordinator, and the heartbeats that keep it alive.
+//! A node's registration at the cluster coordinator, and the heartbeats that keep it alive.
 
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
@@ -21,7 +21,7 @@ impl Coordination {
         })
     }
 
-    /// Takes in the outcome of a registration.
+    /// Handles the result of a registration.
     pub fn on_registered(&mut self, now: Time, answer: Answer) {
         self.look(now);
         if self.standing != MembershipPhase::Registering {
@@ -72,7 +72,7 @@ impl Coordination {
         Some(Command::Heartbeat(beat, transaction))
     }
 
-    /// Takes in the outcome of a heartbeat.
+    /// Handles the result of a heartbeat.
     pub fn on_heartbeat(&mut self, now: Time, beat: Beat, answer: Answer) {
         self.look(now);
         let (terms, retry) = (self.record.lease, self.retry());
@@ -96,7 +96,7 @@ impl Coordination {
                 }
             }
             Answer::Refused => self.fall_out(now),
-            // The next one is due soon: this one may have been lost on the way.
+            // This heartbeat may have been lost, so send the next one soon.
             Answer::Unknown => life.beat_at = life.beat_at.min(now.after(retry)),
         }
     }
@@ -109,7 +109,8 @@ impl Coordination {
         }
     }
 
-    /// Ends the member's registration: a view without it, or no record any more. Who was about to go has nothing left to hand over.
+    /// Ends the registration after an eviction or the loss of its record. A node that was leaving
+    /// has nothing left to hand over, so it does not register again.
     pub(super) fn fall_out(&mut self, now: Time) {
         self.standing = match self.record.state {
             RecordState::Full => MembershipPhase::Out { register_at: now },

@@ -1,14 +1,17 @@
-//! The model of the coordinator's store: the records that stand there, and the one way to change them.
+//! The model of the cluster coordinator's store: its records and the transactions that change them.
 //!
-//! The coordinator is a linearizable store of keys, such as etcd. Each commit that changes something has a *revision*,
-//! a number that rises. Each key has the revision that made it and the one that wrote it last. All of a cluster stands
-//! under two kinds of key: one [`View`], and one [`Record`] for each registration of a node.
+//! The coordinator is a linearizable key-value store, such as etcd. Each commit that changes the
+//! store has a *revision*, which is an increasing number. Each key has a creation revision and a
+//! modification revision. A cluster stores two kinds of values: one [`View`], and one [`Record`]
+//! for each registration of a node.
 //!
 //! # Invariants
 //!
-//! * A key that was deleted and made again has another creation revision. So that number names one registration, and a
-//!   comparison with it can never hold again once the record is gone.
-//! * Nothing is changed but by a [`Transaction`]: all of its comparisons hold and all of it is done, or nothing is.
+//! * A key that is deleted and created again has a new creation revision. A creation revision
+//!   therefore identifies one registration, and a comparison with it always fails once the record
+//!   is deleted.
+//! * The store changes only through a [`Transaction`], which is atomic. If all its comparisons
+//!   hold, all its changes are applied. Otherwise none are.
 
 use std::collections::BTreeMap;
 
@@ -24,41 +27,43 @@ use crate::view::{ADDRESS_BYTES_MAX, Member, MemberState, View, WEIGHT_MAX};
 pub struct RecordKey {
     /// The node's configured name.
     pub name: Vec<u8>,
-    /// The run of the node: drawn at random by the process.
+    /// The node's incarnation, which is a random number chosen by the process.
     pub run: u64,
-    /// The number of the registration among those of that run, from 1.
+    /// The number of this registration attempt within the incarnation, starting at 1.
     pub attempt: u32,
 }
 
-/// The record of a registered node: what it says of itself.
+/// The information that a registered node publishes about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a store writes each field")]
 pub struct Record {
-    /// The address at which others reach it, such as `10.0.0.1:7600`.
+    /// The address at which other nodes reach this node, such as `10.0.0.1:7600`.
     pub address: String,
-    /// Its share of the resources, beside the others'.
+    /// The node's share of the resources, relative to the weights of the other nodes.
     pub weight: u32,
-    /// The lease it is configured with. Nodes of another lease than the cluster's do not become members.
+    /// The node's configured lease. A node cannot become a member if its lease differs from the
+    /// cluster's.
     pub lease: LeaseTerms,
-    /// Whether it stays.
+    /// Whether the node is staying or leaving.
     pub state: RecordState,
 }
 
-/// The stage of a registered node: a full member, leaving, or gone.
+/// The state of a registered node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "a store writes it")]
 pub enum RecordState {
-    /// It may be the root of resources.
+    /// The node may be the root of resources.
     #[default]
     Full,
-    /// It hands over what it was the root of.
+    /// The node is handing over its resources.
     Leaving,
-    /// It gave its membership up before it wrote this: whoever sees it may evict it at once.
+    /// The node gave up its membership before it wrote this state, so any node may evict it
+    /// immediately.
     Left,
 }
 
 impl Record {
-    /// The member of a view that this record asks for.
+    /// Returns the view member that corresponds to this record.
     #[must_use]
     pub fn member(&self, name: &[u8], reg: u64) -> Member {
         let state = match self.state {
@@ -74,10 +79,11 @@ impl Record {
         }
     }
 
-    /// Checks whether a node of that name may register with it.
+    /// Checks whether a node called `name` may register with this record.
     ///
     /// # Errors
-    /// Where no view could have it as a member.
+    ///
+    /// Returns [`BadRecord`] if the name, the weight or the address is invalid.
     pub fn check(&self, name: &[u8]) -> Result<(), BadRecord> {
         BadName::check(name)?;
         if !(1..=WEIGHT_MAX).contains(&self.weight) {
@@ -90,70 +96,76 @@ impl Record {
     }
 }
 
-/// A record that no view could have as a member.
+/// The reason why a record is not valid for a member of a view.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BadRecord {
-    /// So many bytes.
-    #[error("the address has {0} bytes: give 1 to {ADDRESS_BYTES_MAX}")]
+    /// The address is empty or too long. Contains its length in bytes.
+    #[error("the address has {0} bytes: use 1 to {ADDRESS_BYTES_MAX} bytes")]
     Address(usize),
-    /// The name cannot be one.
+    /// The name is invalid.
     #[error(transparent)]
     Name(#[from] BadName),
-    /// It is out of bounds.
-    #[error("the weight is {0}: give 1 to {WEIGHT_MAX}")]
+    /// The weight is out of range.
+    #[error("the weight is {0}: use a value from 1 to {WEIGHT_MAX}")]
     Weight(u32),
 }
 
-/// A stored value with its revisions: what stands under a key, and since when.
+/// A stored value with its creation and modification revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "a store makes it")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by a store")]
 pub struct Stored<T> {
-    /// The revision that made the key.
+    /// The revision that created the key.
     pub created: u64,
-    /// The revision that wrote it last.
+    /// The revision that last modified the key.
     pub modified: u64,
-    /// The value that was written.
+    /// The stored value.
     pub value: T,
 }
 
-/// All that stands at the coordinator, as of one revision.
+/// The contents of the cluster coordinator at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "a store makes it")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by a store")]
 pub struct Snapshot {
-    /// As of which revision.
+    /// The revision at which the snapshot was taken.
     pub revision: u64,
-    /// The view, if there ever was one.
+    /// The view, if one has been written.
     pub view: Option<Stored<View>>,
     /// The registrations. The creation revision of each is its `reg`.
     pub records: BTreeMap<RecordKey, Stored<Record>>,
 }
 
-/// A key.
+/// A key in the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "a store has both")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a store supports both kinds of key"
+)]
 pub enum Key {
-    /// Of the view.
+    /// The key of the view.
     View,
-    /// Of a registration.
+    /// The key of a registration.
     Record(RecordKey),
 }
 
 /// A precondition of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a store compares each")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a store implements every comparison"
+)]
 pub enum Compare {
     /// The key does not exist.
     Absent(Key),
-    /// The key was made by that revision.
+    /// The key has the given creation revision.
     Created(Key, u64),
-    /// The key was written last by that revision.
+    /// The key has the given modification revision.
     Modified(Key, u64),
 }
 
 /// A change that a transaction makes to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a store does each")]
+#[expect(clippy::exhaustive_enums, reason = "a store implements every change")]
 pub enum Change {
     /// Writes a registration.
     PutRecord(RecordKey, Record),
@@ -163,27 +175,28 @@ pub enum Change {
     Delete(RecordKey),
 }
 
-/// A transaction: comparisons, and what is done if all of them hold.
+/// A store transaction, whose changes are applied only if all its comparisons hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a store executes it")]
 pub struct Transaction {
     /// The preconditions.
     pub compares: Vec<Compare>,
-    /// The changes, which are made at once.
+    /// The changes, which are applied atomically.
     pub changes: Vec<Change>,
 }
 
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "there is no fourth")]
+#[expect(clippy::exhaustive_enums, reason = "there are no other outcomes")]
 pub enum Answer {
-    /// All of it was done.
+    /// The transaction was committed.
     Done {
-        /// The revision that did it.
+        /// The revision of the commit.
         revision: u64,
     },
-    /// A comparison did not hold, and nothing was done.
+    /// A comparison failed, and no changes were applied.
     Refused,
-    /// No answer came, or an error. It may have been done, may be done later, or never.
+    /// The request timed out or failed. The transaction may have been committed, may be committed
+    /// later, or may never be committed.
     Unknown,
 }

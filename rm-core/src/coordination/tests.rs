@@ -1,4 +1,5 @@
-//! Tests of coordination, one rule each, on a store that does everything at once.
+//! Tests of the membership protocol against a store that commits immediately. Each test checks one
+//! rule.
 
 use core::time::Duration;
 
@@ -10,7 +11,7 @@ const M: Duration = Duration::from_secs(4);
 const MS: Duration = Duration::from_millis(1);
 const FIRST: u32 = 3_000_000;
 
-/// A store without a network.
+/// An in-memory store.
 #[derive(Default)]
 struct Store(Snapshot);
 
@@ -67,14 +68,14 @@ impl Store {
     }
 }
 
-/// Nodes whose clocks agree, and their store.
+/// A store and a set of nodes with synchronized clocks.
 struct Room {
     now: Time,
     store: Store,
     nodes: Vec<Coordination>,
-    /// Who does nothing.
+    /// The indices of the nodes that are paused.
     silent: Vec<usize>,
-    /// How often each node looks.
+    /// The interval at which each node is polled.
     step: Duration,
 }
 
@@ -112,7 +113,7 @@ impl Room {
         }
     }
 
-    /// Everybody does what is due, step by step.
+    /// Advances the time in steps and runs each node's due work.
     fn pass(&mut self, span: Duration) {
         let until = self.now.after(span);
         while self.now < until {
@@ -146,7 +147,7 @@ impl Room {
 }
 
 #[test]
-fn the_first_epoch_of_an_empty_store_is_given_and_all_become_members() {
+fn empty_store_starts_at_given_epoch_and_all_nodes_join() {
     let room = Room::of(&["a", "b", "c"]);
     assert_eq!(room.store.names(), ["a", "b", "c"]);
     assert!((FIRST..FIRST + 2).contains(&room.store.view().epoch()));
@@ -154,7 +155,7 @@ fn the_first_epoch_of_an_empty_store_is_given_and_all_become_members() {
 }
 
 #[test]
-fn a_silent_member_is_evicted_after_the_wait_and_not_before() {
+fn unresponsive_member_is_evicted_only_after_timeout() {
     let mut room = Room::of(&["a", "b"]);
     room.pass(M / 4);
     let heard = room.nodes[0]
@@ -167,11 +168,14 @@ fn a_silent_member_is_evicted_after_the_wait_and_not_before() {
     assert_eq!(room.store.names(), ["a", "b"]);
     room.pass(20 * MS);
     assert_eq!(room.store.names(), ["a"]);
-    assert!(!room.is_good(1), "it stopped believing before");
+    assert!(
+        !room.is_good(1),
+        "the membership expired before the eviction"
+    );
 }
 
 #[test]
-fn an_evicted_node_comes_back_as_another_member() {
+fn evicted_node_rejoins_with_new_registration() {
     let mut room = Room::of(&["a", "b"]);
     let before = room.nodes[1].reg();
     room.silent.push(1);
@@ -185,7 +189,7 @@ fn an_evicted_node_comes_back_as_another_member() {
 }
 
 #[test]
-fn a_node_whose_heartbeats_fail_for_a_while_is_suspended_and_goes_on() {
+fn node_is_suspended_while_heartbeats_fail_and_then_resumes() {
     let mut room = Room::of(&["a"]);
     let (reg, good) = (room.nodes[0].reg(), room.nodes[0].good_until().unwrap());
     room.silent.push(0);
@@ -197,7 +201,7 @@ fn a_node_whose_heartbeats_fail_for_a_while_is_suspended_and_goes_on() {
 }
 
 #[test]
-fn there_is_at_most_one_epoch_a_second() {
+fn at_most_one_epoch_starts_per_second() {
     let mut room = Room::of(&["a"]);
     let epoch = room.store.view().epoch();
     for _ in 0..300 {
@@ -208,7 +212,7 @@ fn there_is_at_most_one_epoch_a_second() {
 }
 
 #[test]
-fn a_new_epoch_on_request_has_the_same_members() {
+fn requested_epoch_keeps_the_same_members() {
     let mut room = Room::of(&["a", "b"]);
     let before = room.store.view().clone();
     room.nodes[0].request_epoch(room.now);
@@ -218,7 +222,7 @@ fn a_new_epoch_on_request_has_the_same_members() {
 }
 
 #[test]
-fn a_node_of_another_lease_is_refused_and_both_leases_are_named() {
+fn lease_mismatch_is_refused_and_names_both_leases() {
     let mut room = Room::of(&["a"]);
     let other = record(Duration::from_secs(30));
     let mut other = Coordination::new(room.now, b"b", 1, other).unwrap();
@@ -234,7 +238,7 @@ fn a_node_of_another_lease_is_refused_and_both_leases_are_named() {
 }
 
 #[test]
-fn a_second_node_of_a_name_joins_only_when_the_first_is_out() {
+fn node_with_duplicate_name_joins_only_after_first_is_evicted() {
     let mut room = Room::of(&["a", "b"]);
     let first = room.nodes[1].reg().unwrap();
     room.nodes.push(node(room.now, "b", 8));
@@ -247,7 +251,7 @@ fn a_second_node_of_a_name_joins_only_when_the_first_is_out() {
 }
 
 #[test]
-fn proof_of_death_evicts_at_once() {
+fn proof_of_death_evicts_immediately() {
     let mut room = Room::of(&["a", "b"]);
     room.silent.push(1);
     let dead = room.nodes[1].reg().unwrap();
@@ -257,21 +261,24 @@ fn proof_of_death_evicts_at_once() {
 }
 
 #[test]
-fn who_drains_stays_a_member_and_who_leaves_is_out_at_once() {
+fn draining_node_stays_member_and_leaving_node_is_evicted_immediately() {
     let mut room = Room::of(&["a", "b"]);
     room.nodes[1].drain(room.now);
     room.pass(2 * EPOCH_EVERY);
     assert_eq!(room.store.view().members()[1].state, MemberState::Leaving);
     assert!(room.is_good(1));
     room.nodes[1].leave(room.now);
-    assert!(!room.is_good(1), "before anybody is told");
+    assert!(
+        !room.is_good(1),
+        "the membership ends before other nodes are notified"
+    );
     room.pass(2 * EPOCH_EVERY);
     assert_eq!(room.store.names(), ["a"]);
     assert!(room.nodes[1].has_left());
 }
 
 #[test]
-fn a_weight_goes_into_the_view() {
+fn new_weight_appears_in_view() {
     let mut room = Room::of(&["a", "b"]);
     room.nodes[1].set_weight(room.now, 3).unwrap();
     assert!(room.nodes[1].set_weight(room.now, 17).is_err());
@@ -280,11 +287,11 @@ fn a_weight_goes_into_the_view() {
 }
 
 #[test]
-fn a_registration_of_which_its_node_does_not_know_never_joins() {
+fn unconfirmed_registration_never_joins() {
     let mut room = Room::of(&["a"]);
     let mut stranger = node(room.now, "z", 1);
     let Some(Command::Register(registration)) = stranger.poll(room.now, FIRST) else {
-        panic!("it registers");
+        panic!("the node should register");
     };
     room.store.commit(&registration);
     room.pass(2 * M);
@@ -292,7 +299,7 @@ fn a_registration_of_which_its_node_does_not_know_never_joins() {
 }
 
 #[test]
-fn a_store_that_lost_all_gets_a_larger_epoch_and_takes_nodes_back_when_its_numbers_are_larger() {
+fn emptied_store_gets_higher_epoch_and_nodes_rejoin_with_higher_registrations() {
     let mut room = Room::of(&["a", "b"]);
     let before = room.store.view().epoch();
     room.store.0 = Snapshot::default();
@@ -318,7 +325,7 @@ fn a_store_that_lost_all_gets_a_larger_epoch_and_takes_nodes_back_when_its_numbe
 }
 
 #[test]
-fn a_store_that_went_back_is_led_beyond_all_that_was_seen() {
+fn rolled_back_store_advances_past_all_seen_epochs() {
     let mut room = Room::of(&["a"]);
     let old = room.store.0.view.clone();
     for _ in 0..2 {
@@ -333,7 +340,7 @@ fn a_store_that_went_back_is_led_beyond_all_that_was_seen() {
 }
 
 #[test]
-fn a_full_cluster_that_restarts_fits_into_transactions() {
+fn restart_of_full_cluster_stays_within_transaction_limits() {
     let names: Vec<String> = (0..64).map(|index| format!("n{index:02}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut room = Room::empty(&names);
@@ -348,7 +355,7 @@ fn a_full_cluster_that_restarts_fits_into_transactions() {
     assert!((64..128).all(|index| room.is_good(index)));
 }
 
-/// Returns the contents of a data directory in which an older version noted only a registration.
+/// Returns the contents of a data directory in which an older version recorded only a registration.
 fn registered(reg: u64, minute: u32) -> Remembered {
     let lease = LEASE_DEFAULT;
     Remembered::Registration { reg, minute, lease }

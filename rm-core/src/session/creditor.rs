@@ -1,18 +1,24 @@
-//! The creditor's side of one session: from an accepted hello to the return of what was lent.
+//! The creditor's side of one session, from an accepted hello until the loans are reclaimed.
 //!
-//! It is live from the start and ends in void: by the debtor's goodbye, by a later session of the same run,
-//! or when the lease ran out. A broken connection ends nothing: the debtor may come back over another
-//! ([`resume`](CreditorSession::resume)), and both sides go on where the other left off. Even a debtor that breaks the
-//! rules may still trust; with it nothing goes on, so the session waits for the lease.
+//! The session is live from the start. It is terminated when the debtor sends `Bye`, when the same
+//! incarnation opens a later session, or when the lease expires. A broken connection does not end
+//! the session. The debtor may reconnect ([`resume`](CreditorSession::resume)), and each side
+//! continues with the first item that the other has not received. A debtor that violates the
+//! protocol may still consider its lease valid, so its session stops communicating but waits for
+//! the lease to expire.
 //!
 //! # Invariants
 //!
-//! * A renewal is answered after its receipt was noted, never once the session is void, and only while the
-//!   creditor's own membership is good: for no longer than the creditor itself is trusted.
-//! * Only [`on_tick`](CreditorSession::on_tick) takes back for time. So a driver that reads its sockets
-//!   before it runs timers (see [`JumpWatch`](super::JumpWatch)) takes nothing back needlessly.
-//! * The answer to a renewal leaves before any item: credit never overtakes the trust it is used under.
-//! * Over a new connection nothing may be lent until the debtor has shown that it hears: a hello proves nothing.
+//! * A renewal is answered only after its receipt has been recorded, only before the session is
+//!   terminated, and only while the creditor's own membership is valid. The answer never grants a
+//!   lease that outlasts the creditor's own lease.
+//! * Only [`on_tick`](CreditorSession::on_tick) reclaims credit because of a timeout. A driver that
+//!   reads its sockets before it runs timers (see [`JumpWatch`](super::JumpWatch)) therefore never
+//!   reclaims credit unnecessarily.
+//! * The answer to a renewal is sent before any item, so credit never arrives before the lease that
+//!   covers it.
+//! * Nothing is lent over a new connection until the debtor has proved that it receives packets. A
+//!   hello does not prove that.
 
 use core::time::Duration;
 
@@ -27,39 +33,46 @@ use super::link::{Data, SessionLink, SessionSide, earliest, link_accessors};
 use super::packet::{Body, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
 use super::sequence::{CannotResume, Window, WindowFull};
 
-/// The terms on which a creditor welcomes its debtors: the same for all sessions.
+/// A creditor's session settings, which are the same for all its sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "a plain configuration")]
+#[expect(clippy::exhaustive_structs, reason = "a plain configuration struct")]
 pub struct CreditorConfig {
     /// The creditor's configured name, 1 to 255 bytes.
     pub name: Vec<u8>,
-    /// Its run.
+    /// The creditor's incarnation.
     pub boot: Boot,
-    /// Its registration.
+    /// The creditor's registration number.
     pub reg: u64,
     /// The cluster's lease.
     pub terms: LeaseTerms,
-    /// The longest lease under which a debtor may trust what it claims: the cluster's, or a longer one of a former life.
+    /// The longest lease under which a claimed loan may be valid. This is the cluster's lease, or a
+    /// longer lease of a previous incarnation.
     pub claimed: Duration,
-    /// The amount that may wait for the debtor to acknowledge it.
+    /// The limit on items that the debtor has not yet acknowledged.
     pub window: Window,
 }
 
-/// The membership of a creditor: whether it may say anything that extends trust.
+/// The membership state of a creditor, which determines whether it may extend leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "a driver must know which it is")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a driver must handle every variant"
+)]
 pub enum Membership {
-    /// It is a member beyond doubt, and what it lends is its own.
+    /// The creditor is a confirmed member and is the root of the credit that it lends.
     Good,
-    /// It has borrowed what it lends, and is trusted for so long by its own clock
-    /// ([`Domain::trusted_for`](crate::runtime::Domain::trusted_for)): it answers renewals with no more than that.
+    /// The creditor lends borrowed credit, and its own lease is valid for the given duration on its
+    /// own clock ([`Domain::trusted_for`](crate::runtime::Domain::trusted_for)). It grants leases
+    /// of at most that duration.
     Within(Duration),
-    /// It may have been evicted, or has no session with its own creditor: it answers no renewal until it knows better.
+    /// The creditor may have been evicted, or has no session with its own creditor. It answers no
+    /// renewals in this state.
     Suspended,
 }
 
 impl Membership {
-    /// Returns what a renewal may be answered with now, if at all.
+    /// Returns the lease duration to grant in answer to a renewal, or `None` if no answer may be
+    /// sent now.
     fn offer(self, terms: LeaseTerms) -> Option<Duration> {
         match self {
             Self::Good => Some(terms.length()),
@@ -69,34 +82,35 @@ impl Membership {
     }
 }
 
-/// The creditor's side of one session. The [module](super) says how to drive it.
+/// The creditor's side of one session. See the [module documentation](super) for how to drive it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreditorSession {
     /// The debtor.
     party: Party,
-    /// Which of its sessions.
+    /// The debtor's number for this session.
     number: u64,
     terms: LeaseTerms,
-    /// The longest lease under which it may trust what it claims.
+    /// The longest lease under which the debtor's claimed loans may be valid.
     claimed: Duration,
     lease: CreditorLease,
-    /// What is said first over each connection, but for what is expected next.
+    /// The first packet of each connection. Only `next_expected` changes between connections.
     welcome: Welcome,
-    /// It is to be said.
+    /// Whether the welcome still has to be sent.
     welcome_due: bool,
-    /// The newest renewal that was not answered.
+    /// The newest unanswered renewal.
     answer: Option<u64>,
-    /// The newest answer that the debtor said it has heard; `None`: it has not renewed yet.
+    /// The newest answer that the debtor has confirmed receiving. `None` if the debtor has not
+    /// renewed yet.
     heard: Option<u64>,
-    /// When the debtor last proved that it hears.
+    /// The last time at which the debtor proved that it receives packets.
     proof: Option<Time>,
     link: SessionLink,
     void: Option<VoidReason>,
 }
 
 impl CreditorSession {
-    /// The session that an admitted hello opens (see [`CreditorSessions`](super::CreditorSessions)). Its
-    /// welcome is the first packet to transmit.
+    /// Creates the session for an admitted hello (see
+    /// [`CreditorSessions`](super::CreditorSessions)). The first packet to transmit is the welcome.
     #[must_use]
     pub fn accept(now: Time, config: &CreditorConfig, hello: &Hello) -> Self {
         Self {
@@ -125,9 +139,9 @@ impl CreditorSession {
         }
     }
 
-    /// A packet came. `now` is read after its receipt.
+    /// Handles a received packet. `now` must be read after the packet was received.
     ///
-    /// [`Body::Inspect`], [`Body::Command`] and their answers belong to the driver.
+    /// The driver handles [`Body::Inspect`], [`Body::Command`] and their answers.
     pub fn on_packet(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
         if self.void.is_some() || !self.link.is_open() {
             return;
@@ -155,7 +169,7 @@ impl CreditorSession {
             }
             Body::Gone { .. } => Err(Misbehaviour::Unexpected { packet: "Gone" }),
             Body::Hello(_) => Err(Misbehaviour::Unexpected { packet: "Hello" }),
-            // The driver's.
+            // The driver handles these packets.
             Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
@@ -171,7 +185,7 @@ impl CreditorSession {
             Body::Renew { sent, heard } => {
                 self.lease.on_renew(now);
                 self.answer = Some(sent);
-                // The first one follows the welcome, which it has heard.
+                // The first renewal proves that the debtor received the welcome.
                 if self.heard.is_none_or(|former| heard > former) {
                     self.heard = Some(heard);
                     self.on_proof(now, fx);
@@ -190,14 +204,16 @@ impl CreditorSession {
         }
     }
 
-    /// The debtor said hello over another connection, to go on with this session: see
-    /// [`Admission::Resumes`](super::Admission::Resumes). The welcome is the first packet to transmit over it. From now
-    /// on nothing may be read from an earlier connection, nor written to it.
+    /// Resumes this session on a new connection, in response to the debtor's hello (see
+    /// [`Admission::Resumes`](super::Admission::Resumes)). The first packet to transmit is the
+    /// welcome. After this call, the driver must not read from or write to any earlier connection.
     ///
     /// # Errors
-    /// [`CannotResume`] where the session has ended, or the debtor expects what was never sent or is no longer kept.
-    /// Nothing changes, and an earlier connection stays in use: such a hello may be an old one that comes late.
-    /// Answer it with [`Body::Gone`].
+    ///
+    /// Returns [`CannotResume`] if the session has ended, or if the debtor expects an item that was
+    /// never sent or is no longer retained. The session is unchanged and an earlier connection
+    /// stays in use, because the hello may be an old, delayed one. Answer the hello with
+    /// [`Body::Gone`].
     pub fn resume(
         &mut self,
         now: Time,
@@ -214,21 +230,24 @@ impl CreditorSession {
 
     /// Queues a credit message to the debtor.
     ///
-    /// Between two connections it waits for the next. Once the session has ended it is dropped: the lease settles
-    /// what can no longer be said.
+    /// While the session is disconnected, the message waits for the next connection. Once the
+    /// session has ended, the message is dropped, and the expiry of the lease resolves any
+    /// outstanding loans.
     ///
     /// # Errors
-    /// [`WindowFull`] where more waits than may, though it was merged. The message is gone, so the session is of no
-    /// more use: [`abandon`](Self::abandon) it.
+    ///
+    /// Returns [`WindowFull`] if the queue exceeds its limit even after merging. The message is
+    /// lost and the session is unusable, so the caller must [`abandon`](Self::abandon) it.
     ///
     /// # Panics
-    /// On a message that only a debtor sends.
+    ///
+    /// Panics if the message is one that only a debtor may send.
     pub fn push(&mut self, item: Item) -> Result<(), WindowFull> {
         self.link.push(item)
     }
 
-    /// Time passed: to be called at [`next_tick`](Self::next_tick), after the sockets if the clock jumped.
-    /// More often does no harm.
+    /// Runs the session's timers. Call this at [`next_tick`](Self::next_tick). If the clock has
+    /// jumped, read the sockets first. Extra calls are harmless.
     pub fn on_tick(&mut self, now: Time, fx: &mut SessionEffects) {
         if self.void.is_some() {
             return;
@@ -242,38 +261,40 @@ impl CreditorSession {
         }
     }
 
-    /// The connection broke. The session waits for another one, and no longer than the lease.
+    /// Handles a broken connection. The session waits for a new connection until the lease expires.
     pub fn on_disconnect(&mut self, fx: &mut SessionEffects) {
         self.disconnect(EndReason::Disconnected, fx);
         self.link.on_disconnect();
     }
 
-    /// The session is of no more use: more is to be said than can be kept, or the debtor broke rules that only the
-    /// driver knows. It waits for the lease.
+    /// Abandons an unusable session, for example after its send queue overflowed or the driver
+    /// detected a protocol violation. The session still waits for the lease to expire.
     pub fn abandon(&mut self, why: EndReason, fx: &mut SessionEffects) {
         self.end(why, None, fx);
     }
 
-    /// The same run of the debtor opened a later session, so it has dropped this one: all that was lent is
-    /// taken back at once. Only [`Admission::Succeeds`](super::Admission::Succeeds) proves it.
+    /// Terminates the session and reclaims its loans immediately, because the same incarnation of
+    /// the debtor has dropped it and opened a later one. Call this only after
+    /// [`Admission::Succeeds`](super::Admission::Succeeds), which is the only proof of that.
     pub fn on_superseded(&mut self, fx: &mut SessionEffects) {
         let why = VoidReason::Superseded;
         let reason = why.to_string();
         self.make_void(why, Some(Body::Gone { reason }), fx);
     }
 
-    /// This side stops, and tells the debtor. The session still waits for the lease, which settles what is queued and
-    /// unsent.
+    /// Closes this side of the session and notifies the debtor. The session still waits for the
+    /// lease to expire, which resolves any messages that are queued but unsent.
     pub fn bye(&mut self, reason: &str, fx: &mut SessionEffects) {
         let reason = reason.to_owned();
         self.end(EndReason::Closed, Some(Body::Bye { reason }), fx);
     }
 
-    /// The next packet to write, now that the connection takes one; `None`: nothing to say.
+    /// Returns the next packet to send, or `None` if there is none. Call this when the connection
+    /// is writable.
     ///
-    /// All effects have been worked off. `membership` is as good as known at this moment. `batch` bounds
-    /// the credit messages of one packet. Where [`is_connected`](Self::is_connected) then is false, close
-    /// the connection.
+    /// All effects must have been applied first, and `membership` must be current. `batch` limits
+    /// the credit messages in one packet. If [`is_connected`](Self::is_connected) returns `false`
+    /// afterward, close the connection.
     #[must_use]
     pub fn transmit(&mut self, membership: Membership, batch: Window) -> Option<Body> {
         if !self.link.is_open() {
@@ -292,49 +313,53 @@ impl CreditorSession {
         self.link.next_data(batch)
     }
 
-    /// The next time at which [`on_tick`](Self::on_tick) has something to do; `None`: never.
+    /// Returns the next time at which to call [`on_tick`](Self::on_tick), or `None` if no timer is
+    /// pending.
     #[must_use]
     pub fn next_tick(&self) -> Option<Time> {
         let link = self.link.next_tick(self.terms.silence());
         earliest([self.take_back_at(), link])
     }
 
-    /// The time at which what was lent is taken back, unless a renewal comes; `None`: it was.
+    /// Returns the time at which the loans are reclaimed unless a renewal arrives, or `None` if
+    /// they have already been reclaimed.
     #[must_use]
     pub fn take_back_at(&self) -> Option<Time> {
         self.void.is_none().then(|| self.lease.take_back_at())
     }
 
-    /// Returns whether credit may be lent now: the connection stands, and the debtor proved within L/2 that it hears.
+    /// Returns `true` if credit may be lent now. The connection must be open, and the debtor must
+    /// have proved within the last half lease that it receives packets.
     ///
-    /// Otherwise a link that is dead one way would park credit at a debtor that cannot use it. The proofs:
-    /// a new acknowledgement, and a renewal that says that a further answer was heard. The caller sees to it
-    /// that its own membership is good.
+    /// Without this check, a link that works in only one direction would leave credit with a debtor
+    /// that cannot use it. The proof is either a new acknowledgment or a renewal that confirms a
+    /// newer answer. The caller must check its own membership separately.
     #[must_use]
     pub fn may_lend(&self, now: Time) -> bool {
         let silence: Duration = self.terms.silence();
         self.link.is_open() && self.proof.is_some_and(|at| now < at.after(silence))
     }
 
-    /// The debtor.
+    /// Returns the debtor's process incarnation.
     #[must_use]
     pub const fn party(&self) -> Party {
         self.party
     }
 
-    /// The number of this session among those of the debtor.
+    /// Returns the debtor's number for this session.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.number
     }
 
-    /// The reason why the session is over; `None` while it is not.
+    /// Returns the reason why the session was terminated, or `None` if it has not been terminated.
     #[must_use]
     pub const fn void_reason(&self) -> Option<&VoidReason> {
         self.void.as_ref()
     }
 
-    /// Returns whether the session can go on over another connection, now or once the present one is gone.
+    /// Returns `true` if the session can be resumed on another connection, either now or after the
+    /// current connection closes.
     #[must_use]
     pub const fn can_resume(&self) -> bool {
         !self.link.is_over()
@@ -342,18 +367,20 @@ impl CreditorSession {
 
     link_accessors!();
 
-    /// Returns whether a renewal is still to be answered.
+    /// Returns `true` if a renewal has not been answered yet.
     pub(super) const fn owes_answer(&self) -> bool {
         self.answer.is_some()
     }
 
-    /// The debtor hears us. Whatever else it says is no news: over a link that is dead one way it says much.
+    /// Records proof that the debtor receives packets. Other traffic from the debtor does not
+    /// count, because it also arrives over a link that works in only one direction.
     fn on_proof(&mut self, now: Time, fx: &mut SessionEffects) {
         self.proof = Some(now);
         self.link.on_heard(now, fx);
     }
 
-    /// The connection is over, and there may be another. Proof of hearing was of this one.
+    /// Closes the current connection but keeps the session resumable. Resets the proof of receipt,
+    /// which applies to only one connection.
     fn disconnect(&mut self, why: EndReason, fx: &mut SessionEffects) {
         if self.link.is_open() {
             self.link.on_disconnect();
@@ -364,7 +391,7 @@ impl CreditorSession {
         }
     }
 
-    /// Nothing can be said any more; the session waits for the lease.
+    /// Ends all communication. The session then waits for the lease to expire.
     fn end(&mut self, why: EndReason, last_words: Option<Body>, fx: &mut SessionEffects) {
         if !self.link.is_over() {
             self.link.end(last_words);
@@ -383,8 +410,8 @@ impl CreditorSession {
     }
 }
 
-/// Returns whether a message claims credit that another root lent: it counts as a renewal, since the deadline of what is
-/// claimed may be later than that of the session.
+/// Returns `true` if `message` claims credit that another root lent. A claim counts as a renewal,
+/// because the claimed loan may expire later than the session's lease.
 const fn is_claim(message: &Message<Opaque>) -> bool {
     matches!(message, Message::Claim(_))
 }

@@ -1,28 +1,31 @@
-//! The debtor's side of one session: from hello to the end of trust.
+//! The debtor's side of one session, from the hello until the lease ends.
 //!
 //! ```text
 //! Connecting --Welcome--> Live --deadline, Gone, bye--> Void
 //!      \------refused, broken, no answer in time---------^
 //! ```
 //!
-//! Live, the session may lose its connection ([`SessionEffect::Disconnected`]), which means nothing: what is borrowed
-//! stays usable until the deadline, and what is to be said waits. Over the next connection
-//! ([`reconnect`](DebtorSession::reconnect)) it says hello again, with the number that it expects next; the welcome
-//! says what the creditor expects; both send again from there, and a renewal goes first.
+//! A live session may lose its connection ([`SessionEffect::Disconnected`]) without harm. Borrowed
+//! credit stays usable until the lease deadline, and outgoing messages are queued. On the next
+//! connection ([`reconnect`](DebtorSession::reconnect)), the debtor sends another hello with the
+//! sequence number that it expects next. The welcome contains the number that the creditor expects.
+//! Both sides retransmit from those numbers, and the debtor sends a renewal first.
 //!
-//! Where that cannot be ([`SessionEffect::Ended`]), because the creditor says that it is gone or stops, or breaks the
-//! rules, the session only runs out. A caller that holds nothing ends it at once with [`bye`](DebtorSession::bye).
+//! The session cannot be resumed ([`SessionEffect::Ended`]) if the creditor stops, refuses the
+//! session or violates the protocol. The session then just waits for its lease to expire. A caller
+//! that holds nothing can terminate it immediately with [`bye`](DebtorSession::bye).
 //!
 //! # Invariants
 //!
-//! * Every input looks at the clock first: past the deadline the session is void, and the input changes
-//!   nothing. A process that slept wakes up into this.
-//! * Void is for good, and so is the end of what can be said.
-//! * It goes on only with the run of the creditor that it began with, on the same terms.
-//! * A renewal goes out at once when the session stands, and before all items: whoever is lent credit has an
-//!   answer to a renewal by then.
-//! * A renewal says which answer was heard last. So the creditor knows whether it is heard, and over a link
-//!   that is dead one way parks no credit lease after lease.
+//! * Every input checks the clock first. After the deadline the session is terminated, and the
+//!   input has no other effect. This covers a process that wakes up after a long pause.
+//! * Termination is permanent, and so is the end of communication.
+//! * A session resumes only with the same incarnation of the creditor and the same lease terms.
+//! * A renewal is sent as soon as the session is established, before any item. A debtor therefore
+//!   has an answer to a renewal before it receives credit.
+//! * Each renewal identifies the last answer received. The creditor can thus detect a link that
+//!   works in only one direction, and does not leave credit with such a debtor for one lease after
+//!   another.
 
 use core::time::Duration;
 
@@ -37,30 +40,33 @@ use super::packet::{Body, Capital, Hello, Item};
 use super::sequence::{Outgoing, Window, WindowFull};
 use super::ticket::Ticket;
 
-/// The terms on which a debtor opens a session.
+/// The settings with which a debtor opens a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "a plain configuration")]
+#[expect(clippy::exhaustive_structs, reason = "a plain configuration struct")]
 pub struct DebtorConfig {
     /// The debtor's configured name, 1 to 255 bytes.
     pub name: Vec<u8>,
-    /// Its run.
+    /// The debtor's incarnation.
     pub boot: Boot,
-    /// The proof that it is that run: [`Ticket::boot`] is `boot`, if the creditor checks it.
+    /// The secret that proves the debtor's incarnation. If the creditor checks it, [`Ticket::boot`]
+    /// must equal `boot`.
     pub ticket: Ticket,
-    /// The number of the session among those of that run with this creditor: from 1, one more each time.
+    /// The number of this session between this incarnation and this creditor. Numbers start at 1
+    /// and increase by one.
     pub session: u64,
-    /// The creditor's registration; 0: whoever answers.
+    /// The creditor's expected registration number, or 0 to accept any.
     pub reg: u64,
-    /// The capitals of its types, as it goes by them ([`Domain::capitals`](crate::runtime::Domain::capitals)).
+    /// The capitals of the debtor's resource types, as the debtor defines them
+    /// ([`Domain::capitals`](crate::runtime::Domain::capitals)).
     pub capitals: Vec<Capital>,
-    /// The amount that may wait for the creditor to acknowledge it.
+    /// The limit on items that the creditor has not yet acknowledged.
     pub window: Window,
-    /// The time to wait for a welcome, and then for the first answer to a renewal. For the welcome to go on over another
-    /// connection it waits a quarter of the lease, if that is shorter.
+    /// The timeout for the welcome, and then for the first answer to a renewal. When a session is
+    /// resumed, the timeout for the welcome is at most a quarter of the lease.
     pub patience: Duration,
 }
 
-/// The debtor's side of one session. The [module](super) says how to drive it.
+/// The debtor's side of one session. See the [module documentation](super) for how to drive it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DebtorSession {
     state: DebtorState,
@@ -70,17 +76,17 @@ pub struct DebtorSession {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "nearly all are live, and each packet looks at it"
+    reason = "nearly all sessions are live, and every packet reads the state"
 )]
 enum DebtorState {
     Connecting {
-        /// What was or will be said.
+        /// The hello that opens the session.
         hello: Hello,
-        /// It was said.
+        /// Whether the hello has been sent.
         said: bool,
-        /// When to give up.
+        /// The deadline for the welcome.
         until: Time,
-        /// How long after the welcome to give up where no renewal is answered.
+        /// The timeout for the first answer to a renewal, measured from the welcome.
         patience: Duration,
     },
     Live(Live),
@@ -89,38 +95,38 @@ enum DebtorState {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Live {
-    /// What is said over a further connection, but for what is expected next.
+    /// The hello for later connections. Only `next_expected` changes between connections.
     hello: Hello,
-    /// The creditor's run.
+    /// The creditor's incarnation.
     creditor: Boot,
-    /// A further connection whose welcome has not come.
+    /// The state of a new connection whose welcome has not arrived yet.
     resuming: Option<Resuming>,
     patience: Duration,
     terms: LeaseTerms,
     lease: DebtorLease,
-    /// The number of the newest answer.
+    /// The number of the newest answer to a renewal.
     heard: u64,
-    /// A renewal goes out as soon as the connection takes it.
+    /// Whether to send a renewal as soon as the connection is writable.
     renew_due: bool,
-    /// Jeopardy was told.
+    /// Whether the start of jeopardy has been reported.
     in_jeopardy: bool,
-    /// All claims by some view are queued.
+    /// Set once all claims for a view have been queued.
     claims: Option<Claims>,
 }
 
-/// Word that the debtor has claimed all that it had of the creditor's resources.
+/// A notification that the debtor has claimed all its loans of the creditor's resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Claims {
-    /// By that view.
+    /// The epoch of the view in which the claims were made.
     epoch: u32,
-    /// It goes behind the items up to this number.
+    /// The sequence number of the last item that must be sent before the notification.
     last: u64,
-    /// It was said over the present connection.
+    /// Whether the notification has been sent over the current connection.
     is_said: bool,
 }
 
 impl Live {
-    /// Word of the claims, once they have left.
+    /// Returns the notification packet once all claims have been sent.
     fn next_claims(&mut self, outgoing: &Outgoing) -> Option<Body> {
         let claims = self.claims.as_mut().filter(|claims| !claims.is_said)?;
         let have_left = outgoing.last_sent() >= claims.last || !outgoing.has_unsent();
@@ -132,9 +138,10 @@ impl Live {
 }
 
 impl DebtorSession {
-    /// A packet came.
+    /// Handles a received packet.
     ///
-    /// [`Body::Inspect`], [`Body::Command`] and their answers belong to the driver; here they are a sign of life.
+    /// The driver handles [`Body::Inspect`], [`Body::Command`] and their answers. The session only
+    /// treats them as evidence that the creditor is alive.
     pub fn on_packet(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
         if self.expire(now, fx) || !self.link.is_open() {
             return;
@@ -149,7 +156,7 @@ impl DebtorSession {
             Body::Gone { reason } => self.void(VoidReason::Gone { reason }, None, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
             Body::ClaimsSaid { .. } => self.end(unexpected("ClaimsSaid"), fx),
-            // The driver's.
+            // The driver handles these packets.
             Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
@@ -169,23 +176,27 @@ impl DebtorSession {
         self.mark_renewal(now);
     }
 
-    /// Queues a credit message to the creditor. Before the welcome it waits for it.
+    /// Queues a credit message to the creditor. Messages are not sent before the welcome arrives.
     ///
-    /// Between two connections it waits for the next. Once the session has ended it is dropped: the lease settles
-    /// what can no longer be said.
+    /// While the session is disconnected, the message waits for the next connection. Once the
+    /// session has ended, the message is dropped, and the expiry of the lease resolves any
+    /// outstanding loans.
     ///
     /// # Errors
-    /// [`WindowFull`] where more waits than may, though it was merged. The message is gone, so the session is of no
-    /// more use: [`abandon`](Self::abandon) it.
+    ///
+    /// Returns [`WindowFull`] if the queue exceeds its limit even after merging. The message is
+    /// lost and the session is unusable, so the caller must [`abandon`](Self::abandon) it.
     ///
     /// # Panics
-    /// On a message that only a creditor sends.
+    ///
+    /// Panics if the message is one that only a creditor may send.
     pub fn push(&mut self, item: Item) -> Result<(), WindowFull> {
         self.link.push(item)
     }
 
-    /// The debtor has claimed all it had of the creditor's resources by the view of `epoch`, by messages that were
-    /// pushed before. The creditor is told behind them, over each connection.
+    /// Announces that the messages pushed so far claim all the debtor's loans from this creditor in
+    /// the view of `epoch`. The announcement follows those messages and is repeated on each new
+    /// connection.
     pub fn say_claims(&mut self, epoch: u32) {
         if let DebtorState::Live(live) = &mut self.state {
             live.claims = Some(Claims {
@@ -196,7 +207,8 @@ impl DebtorSession {
         }
     }
 
-    /// Time passed: to be called at [`next_tick`](Self::next_tick). More often does no harm.
+    /// Runs the session's timers. Call this at [`next_tick`](Self::next_tick). Extra calls are
+    /// harmless.
     pub fn on_tick(&mut self, now: Time, fx: &mut SessionEffects) {
         if self.expire(now, fx) {
             return;
@@ -220,7 +232,8 @@ impl DebtorSession {
         self.mark_renewal(now);
     }
 
-    /// The connection broke. What is borrowed stays trusted until its deadline, and what is said waits.
+    /// Handles a broken connection. Borrowed credit stays valid until the lease deadline, and
+    /// outgoing messages are queued.
     pub fn on_disconnect(&mut self, now: Time, fx: &mut SessionEffects) {
         if !self.expire(now, fx) {
             self.disconnect(EndReason::Disconnected, fx);
@@ -228,46 +241,48 @@ impl DebtorSession {
         self.link.on_disconnect();
     }
 
-    /// The session is of no more use: more is to be said than can be kept, or the other side broke rules that only
-    /// the driver knows. What is borrowed stays trusted until its deadline.
+    /// Abandons an unusable session, for example after its send queue overflowed or the driver
+    /// detected a protocol violation. Borrowed credit stays valid until the lease deadline.
     pub fn abandon(&mut self, now: Time, why: EndReason, fx: &mut SessionEffects) {
         if !self.expire(now, fx) {
             self.end(why, fx);
         }
     }
 
-    /// Ends the session at once and, if the connection stands, tells the creditor, which takes back all it
-    /// lent. The caller holds nothing, or gives up what it holds.
+    /// Terminates the session immediately. If the connection is open, notifies the creditor, which
+    /// reclaims all its loans. The caller must hold nothing, or must give up its holds.
     ///
-    /// The goodbye goes behind what is queued, and so do the values that were written here. So the connection is needed
-    /// for as long as the creditor takes to read all of that: [`is_connected`](Self::is_connected). Without one, what is
-    /// queued is lost.
+    /// The `Bye` packet follows all queued messages, which include the values written on this node.
+    /// Keep the connection open while [`is_connected`](Self::is_connected) returns `true`, so that
+    /// the creditor can read them. Without a connection, the queued messages are lost.
     pub fn bye(&mut self, now: Time, reason: &str, fx: &mut SessionEffects) {
         if self.expire(now, fx) {
             return;
         }
         let reason = reason.to_owned();
         let words = Body::Bye { reason };
-        // Before the first answer nothing was borrowed, and before another connection is welcomed nobody knows what
-        // comes next.
+        // There is nothing to flush before the first answer, because nothing has been borrowed.
+        // While resuming, it is unknown which item the creditor expects next.
         if self.deadline().is_some() && self.resuming().is_none() {
             self.link.part(words.clone());
         }
         self.void(VoidReason::Closed, Some(words), fx);
     }
 
-    /// Somebody who used what was borrowed found the deadline past before an answer pushed it on, and has been
-    /// told so: the lease is over, whatever has been answered since.
+    /// Terminates the session because a holder has already observed that the lease expired. The
+    /// expiry is final, even if a later answer has extended the deadline.
     pub fn lapse(&mut self, fx: &mut SessionEffects) {
         if let DebtorState::Live(_) = self.state {
             self.void(VoidReason::Expired, None, fx);
         }
     }
 
-    /// The next packet to write, now that the connection takes one; `None`: nothing to say.
+    /// Returns the next packet to send, or `None` if there is none. Call this when the connection
+    /// is writable.
     ///
-    /// `now` is read just before, and all effects have been worked off. `batch` bounds the credit messages
-    /// of one packet. Where [`is_connected`](Self::is_connected) then is false, close the connection.
+    /// Read `now` immediately before the call, and apply all effects first. `batch` limits the
+    /// credit messages in one packet. If [`is_connected`](Self::is_connected) returns `false`
+    /// afterward, close the connection.
     #[must_use]
     pub fn transmit(&mut self, now: Time, batch: Window) -> Option<Body> {
         if !self.link.is_open() {
@@ -280,7 +295,7 @@ impl DebtorSession {
                 first.then(|| Body::Hello(hello.clone()))
             }
             DebtorState::Live(live) => {
-                // The next tick makes the session void.
+                // The next tick terminates the session.
                 if live.lease.is_over(now) {
                     return None;
                 }
@@ -309,7 +324,8 @@ impl DebtorSession {
         }
     }
 
-    /// The next time at which [`on_tick`](Self::on_tick) has something to do; `None`: never.
+    /// Returns the next time at which to call [`on_tick`](Self::on_tick), or `None` if no timer is
+    /// pending.
     #[must_use]
     pub fn next_tick(&self) -> Option<Time> {
         match &self.state {
@@ -329,7 +345,8 @@ impl DebtorSession {
         }
     }
 
-    /// Returns whether what was borrowed may be used now: what every use of a guard asks.
+    /// Returns `true` if borrowed credit may be used at `now`. Every use of a guard depends on this
+    /// check.
     #[must_use]
     pub fn is_trusted(&self, now: Time) -> bool {
         match &self.state {
@@ -338,7 +355,8 @@ impl DebtorSession {
         }
     }
 
-    /// The time until which what was borrowed may be used; `None`: it may not.
+    /// Returns the time until which borrowed credit may be used, or `None` if there is no valid
+    /// lease.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         match &self.state {
@@ -347,7 +365,7 @@ impl DebtorSession {
         }
     }
 
-    /// The reason why the session is over; `None` while it is not.
+    /// Returns the reason why the session was terminated, or `None` if it has not been terminated.
     #[must_use]
     pub const fn void_reason(&self) -> Option<&VoidReason> {
         match &self.state {
@@ -356,7 +374,7 @@ impl DebtorSession {
         }
     }
 
-    /// Returns whether word that everything is claimed has not been said yet.
+    /// Returns `true` if the announcement that all claims are complete has not been sent yet.
     #[must_use]
     pub fn has_claims_to_say(&self) -> bool {
         match &self.state {
@@ -365,7 +383,8 @@ impl DebtorSession {
         }
     }
 
-    /// Returns whether the session can go on over another connection, now or once the present one is gone.
+    /// Returns `true` if the session can be resumed on another connection, either now or after the
+    /// current connection closes.
     #[must_use]
     pub const fn can_resume(&self) -> bool {
         matches!(self.state, DebtorState::Live(_)) && !self.link.is_over()
@@ -405,7 +424,8 @@ impl DebtorSession {
         }
     }
 
-    /// The connection is over, and there may be another. Without trust there is nothing to go on with.
+    /// Closes the current connection but keeps the session resumable. A session without a valid
+    /// lease ends instead.
     fn disconnect(&mut self, why: EndReason, fx: &mut SessionEffects) {
         if !self.link.is_open() {
             return;
@@ -421,7 +441,8 @@ impl DebtorSession {
         fx.push(SessionEffect::Disconnected(why));
     }
 
-    /// Nothing can be said any more. So the session is over, unless something may be borrowed over it.
+    /// Ends all communication. Also terminates the session, unless it has a lease under which
+    /// credit may be borrowed.
     fn end(&mut self, why: EndReason, fx: &mut SessionEffects) {
         if self.link.is_over() {
             return;
@@ -437,7 +458,8 @@ impl DebtorSession {
         fx.push(SessionEffect::Ended(why));
     }
 
-    /// Makes the session void where its time is over. Returns whether it is void.
+    /// Terminates the session if its deadline has passed. Returns `true` if the session is
+    /// terminated.
     fn expire(&mut self, now: Time, fx: &mut SessionEffects) -> bool {
         match &mut self.state {
             DebtorState::Connecting { until, .. } => {
@@ -451,8 +473,8 @@ impl DebtorSession {
                     return false;
                 }
                 if live.lease.was_trusted() {
-                    // No goodbye: what a holder set in motion may take a moment to stop, and the creditor
-                    // waits a little longer than the lease for just that.
+                    // Do not send `Bye`. Work that a holder started may take a moment to stop,
+                    // which is why the creditor waits slightly longer than the lease.
                     self.void(VoidReason::Expired, None, fx);
                 } else {
                     self.void_with_bye(VoidReason::Unanswered, fx);
@@ -463,14 +485,15 @@ impl DebtorSession {
         true
     }
 
-    /// Void, and the creditor is told why, so that it need not wait.
+    /// Terminates the session and sends the reason to the creditor, so that it need not wait for
+    /// the lease.
     fn void_with_bye(&mut self, why: VoidReason, fx: &mut SessionEffects) {
         let reason = why.to_string();
         self.void(why, Some(Body::Bye { reason }), fx);
     }
 
     fn void(&mut self, why: VoidReason, last_words: Option<Body>, fx: &mut SessionEffects) {
-        // Who never said hello over this connection needs no goodbye.
+        // No `Bye` is needed if no hello was sent over this connection.
         let is_unmet = |resuming: Resuming| !resuming.said;
         let met = !matches!(self.state, DebtorState::Connecting { said: false, .. })
             && !self.resuming().is_some_and(is_unmet);
@@ -479,8 +502,8 @@ impl DebtorSession {
         fx.push(SessionEffect::Void(why));
     }
 
-    /// Marks a renewal that is due. Also while nothing is heard: after a pause there may be nothing to hear before
-    /// it is answered.
+    /// Schedules a renewal if one is due. Renewals continue while the creditor seems unresponsive,
+    /// because after a pause the answer to a renewal may be the only packet that it has to send.
     fn mark_renewal(&mut self, now: Time) {
         let renews = self.renews();
         if let DebtorState::Live(live) = &mut self.state {
@@ -488,7 +511,7 @@ impl DebtorSession {
         }
     }
 
-    /// Returns whether a renewal can be said.
+    /// Returns `true` if a renewal can be sent.
     const fn renews(&self) -> bool {
         self.link.is_open() && self.resuming().is_none()
     }

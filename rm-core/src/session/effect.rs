@@ -1,8 +1,8 @@
-//! The effects of a session: what it wants its driver to know, as data, in the order in which it happened.
+//! Session effects, which are the ordered events that a session reports to its driver.
 //!
-//! The driver owns the list, hands it to an input, and works it off before the next input and before it
-//! transmits. The last matters: a session that is over says so to the other side, which then takes back
-//! what was lent; by that time the holds must be marked lost.
+//! The driver passes its own list of effects with each input. It must apply the effects before the
+//! next input and before it transmits. The latter matters because a terminated session notifies the
+//! creditor, which then reclaims the loans. The holds must be marked as lost before that happens.
 
 use thiserror::Error;
 
@@ -12,78 +12,80 @@ use super::lease::BadLease;
 use super::packet::{Item, RefuseCode, WIRE_VERSION, Welcome};
 use super::sequence::{AckBeyondSent, CannotResume, Gap, WindowFull};
 
-/// One thing that happened to a session.
+/// An event that a session reports to its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "a driver must handle every effect")]
 pub enum SessionEffect {
-    /// Creditor: the debtor has claimed all that it had of the creditor's resources by that view. Its claims were
-    /// delivered before.
+    /// Creditor only: the debtor has claimed all its loans from this creditor in the given view.
+    /// The claims have already been delivered.
     ClaimsSaid {
-        /// The view.
+        /// The epoch of the view.
         epoch: u32,
     },
-    /// A credit message of the other side, in sequence: hand it to its owner.
+    /// The next credit message from the peer. Pass it to the resource's owner.
     Deliver(Item),
-    /// The connection is over, and the session waits for another: connect again. What is borrowed stays trusted
-    /// until the deadline, and the creditor lends nothing until the debtor is heard again. What is said meanwhile
-    /// is kept.
+    /// The connection has closed, and the session is waiting for a new one, so the debtor should
+    /// reconnect. Borrowed credit stays valid until the lease deadline, and the creditor lends
+    /// nothing until the debtor responds again. Messages pushed in the meantime are queued.
     Disconnected(EndReason),
-    /// The connection is over for this session, and it cannot go on over another. What is borrowed stays
-    /// trusted until the deadline; the creditor waits for the lease.
+    /// The connection has closed, and the session cannot be resumed. Borrowed credit stays valid
+    /// until the lease deadline, and the creditor waits for the lease to expire.
     Ended(EndReason),
-    /// Debtor: the creditor accepted.
+    /// Debtor only: the creditor accepted the session.
     Established(Welcome),
-    /// Debtor: what is borrowed may be used until then.
+    /// Debtor only: the lease was extended.
     Extended {
-        /// The new deadline: this moment is outside.
+        /// The new deadline, which is exclusive.
         deadline: Time,
     },
-    /// The silence is over.
+    /// The unresponsive peer is responding again.
     Heard,
-    /// Debtor: trust was extended in time.
+    /// Debtor only: the lease was extended in time, which ends jeopardy.
     JeopardyCleared,
-    /// Debtor: the deadline is near, and no answer to a renewal has come.
+    /// Debtor only: the lease deadline is near, and no renewal has been answered.
     JeopardyStarted {
-        /// The time at which all is lost unless an answer comes.
+        /// The time at which all borrowed credit is lost unless an answer arrives.
         deadline: Time,
     },
-    /// A debtor has heard nothing of the creditor for half a lease; or nothing has shown the creditor for so long
-    /// that the debtor hears it. It is said once per silence, and a [`Heard`](Self::Heard) ends it. A
-    /// creditor lends nothing meanwhile: a debtor that may not hear would keep what it cannot use.
+    /// The peer is unresponsive. For half a lease, a debtor has received nothing from the creditor,
+    /// or a creditor has received no proof that the debtor receives its packets. This effect is
+    /// reported once, and [`Heard`](Self::Heard) ends the condition. Until then a creditor lends
+    /// nothing, because the credit would be stuck with a debtor that cannot use it.
     Silent,
-    /// Debtor: the session goes on over another connection. Nothing is lost, and nothing comes twice.
+    /// Debtor only: the session has resumed on a new connection, without lost or duplicated
+    /// messages.
     Resumed,
-    /// The session is over for good. A debtor has lost all that it borrowed over it; a creditor has all
-    /// that it lent.
+    /// The session is permanently terminated. A debtor has lost all credit that it borrowed over
+    /// the session, and a creditor has reclaimed all credit that it lent.
     Void(VoidReason),
 }
 
-/// A list of effects that the driver owns.
+/// A driver-owned list of session effects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionEffects {
     list: Vec<SessionEffect>,
 }
 
 impl SessionEffects {
-    /// An empty list.
+    /// Creates an empty list.
     #[must_use]
     pub const fn new() -> Self {
         Self { list: Vec::new() }
     }
 
-    /// Returns whether nothing happened.
+    /// Returns `true` if the list contains no effects.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// The list of what happened, in order.
+    /// Returns the effects in order.
     #[must_use]
     pub fn as_slice(&self) -> &[SessionEffect] {
         &self.list
     }
 
-    /// Takes all that happened, in order.
+    /// Removes and returns all effects in order.
     pub fn drain(&mut self) -> impl Iterator<Item = SessionEffect> + '_ {
         self.list.drain(..)
     }
@@ -98,87 +100,88 @@ impl SessionEffects {
     }
 }
 
-/// The reason why a connection is over.
+/// The reason why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(clippy::exhaustive_enums, reason = "a driver must handle every reason")]
 pub enum EndReason {
-    /// The other side said goodbye.
+    /// The peer ended the session with a `Bye` packet.
     #[error("the other side ended the session: {reason}")]
     Bye {
-        /// In its words.
+        /// The reason that the peer gave.
         reason: String,
     },
-    /// This side said goodbye, and waits for the lease.
+    /// This side sent `Bye` and is waiting for the lease to expire.
     #[error("this side is stopping")]
     Closed,
     /// The connection broke.
     #[error("the connection broke")]
     Disconnected,
-    /// Debtor: the creditor knows nothing of the session. What is borrowed is trusted until the deadline: a creditor
-    /// that took it back had waited for longer.
-    #[error("the creditor cannot go on with the session: {reason}")]
+    /// Debtor only: the creditor does not know the session. Borrowed credit stays valid until the
+    /// lease deadline, because a creditor never reclaims credit before then.
+    #[error("the creditor cannot resume the session: {reason}")]
     Gone {
-        /// In its words.
+        /// The reason that the creditor gave.
         reason: String,
     },
-    /// The other side broke the rules.
+    /// The peer violated the session protocol.
     #[error("the other side {0}")]
     Misbehaved(#[from] Misbehaviour),
-    /// More was to be said than can be kept for a peer that takes nothing.
-    #[error("too much waits to be said: {0}")]
+    /// The send queue overflowed because the peer is not acknowledging messages.
+    #[error("the send queue is full: {0}")]
     Overrun(#[from] WindowFull),
-    /// The other side refused to go on, or to begin.
+    /// The peer refused to open or resume the session.
     #[error("{0}")]
     Refused(Refusal),
-    /// Creditor: the debtor has come over another connection.
-    #[error("a later connection took its place")]
+    /// Creditor only: the debtor has reconnected over another connection.
+    #[error("a newer connection replaced this one")]
     Replaced,
-    /// Debtor: over a new connection, the creditor did not answer in time.
+    /// Debtor only: the creditor did not answer in time on a new connection.
     #[error("the creditor did not answer in time")]
     Unanswered,
-    /// The other side sent what its receiver refused.
-    #[error("the other side broke the rules: {why}")]
+    /// The peer sent a message that the receiving component rejected.
+    #[error("the other side violated the protocol: {why}")]
     Wronged {
         /// The violation.
         why: String,
     },
 }
 
-/// The reason why a session is over for good.
+/// The reason why a session was terminated.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(clippy::exhaustive_enums, reason = "a driver must handle every reason")]
 pub enum VoidReason {
-    /// Creditor: the debtor said goodbye.
-    #[error("the debtor said goodbye: {reason}")]
+    /// Creditor only: the debtor ended the session with a `Bye` packet.
+    #[error("the debtor disconnected: {reason}")]
     Bye {
-        /// In its words.
+        /// The reason that the debtor gave.
         reason: String,
     },
-    /// Debtor: this side ended it.
+    /// Debtor only: this side ended the session.
     #[error("this side ended the session")]
     Closed,
-    /// Debtor: the connection was over before anything could be borrowed.
+    /// Debtor only: the connection ended before any credit could be borrowed.
     #[error("no session: {0}")]
     Ended(EndReason),
-    /// Debtor: the lease ran out.
+    /// Debtor only: the lease expired.
     #[error("the lease ran out before the creditor answered a renewal")]
     Expired,
-    /// Debtor: the creditor says that it is over.
-    #[error("the creditor says that the session is over: {reason}")]
+    /// Debtor only: the creditor reported that the session has ended.
+    #[error("the creditor reported that the session has ended: {reason}")]
     Gone {
-        /// In its words.
+        /// The reason that the creditor gave.
         reason: String,
     },
-    /// Debtor: the creditor cannot go on where this side left off. Something is missing that nobody has any more.
+    /// Debtor only: the session cannot be resumed because the sequence has an unrecoverable gap.
     #[error("the creditor {0}")]
     Gap(CannotResume),
-    /// Creditor: the same run of the debtor opened a later session, so it has dropped this one.
+    /// Creditor only: the same incarnation of the debtor opened a later session, so it has dropped
+    /// this one.
     #[error("the debtor opened a later session")]
     Superseded,
-    /// Creditor: the lease ran out.
-    #[error("the debtor's lease ran out, and what was lent to it was taken back")]
+    /// Creditor only: the lease expired.
+    #[error("the debtor's lease ran out, and its credit was reclaimed")]
     TakenBack,
-    /// Debtor: no welcome, or no answer to a first renewal, in time.
+    /// Debtor only: the welcome or the first answer to a renewal did not arrive in time.
     #[error("the creditor did not answer in time")]
     Unanswered,
 }
@@ -186,48 +189,53 @@ pub enum VoidReason {
 /// The refusal of a session, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
 #[error("refused: {text}")]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Refusal {
-    /// The kind of reason, for programs.
+    /// The machine-readable reason.
     pub code: RefuseCode,
-    /// For people: what is wrong and what to do.
+    /// A human-readable description of the problem and its remedy.
     pub text: String,
 }
 
-/// A violation of the protocol by the other side, such as no correct one commits. The packet that did it changed nothing else.
+/// A violation of the session protocol, which a correct peer never commits. The offending packet
+/// has no other effect.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Misbehaviour {
-    /// It acknowledged what was never sent.
+    /// The peer acknowledged an item that was never sent.
     #[error(transparent)]
     AckBeyondSent(#[from] AckBeyondSent),
-    /// It lends on terms that cannot be.
-    #[error("welcomed with terms that cannot be used: {0}")]
+    /// The peer offered invalid lease terms.
+    #[error("offered invalid lease terms: {0}")]
     BadLease(#[from] BadLease),
-    /// It left something out of the sequence.
+    /// The peer skipped items in the sequence.
     #[error(transparent)]
     Gap(#[from] Gap),
-    /// It lent before it had answered a renewal.
+    /// The peer granted credit before it had answered a renewal.
     #[error("granted credit before it answered a renewal")]
     GrantBeforeAck,
-    /// A packet that has no place here.
-    #[error("sent a {packet} packet where none may come")]
+    /// The peer sent a packet that is not valid in the current state.
+    #[error("sent an unexpected {packet} packet")]
     Unexpected {
         /// The kind of packet.
         packet: &'static str,
     },
-    /// It speaks another version, and did not refuse.
+    /// The peer uses another protocol version but did not refuse the session.
     #[error(
-        "speaks version {theirs} of the wire where {WIRE_VERSION} was offered: upgrade one side"
+        "uses wire protocol version {theirs}, but version {WIRE_VERSION} was offered: \
+         upgrade one side"
     )]
     Version {
-        /// Its version.
+        /// The peer's protocol version.
         theirs: u32,
     },
-    /// It welcomed to another session than the one that was asked for.
-    #[error("welcomed to another session than the one asked for")]
+    /// The peer's welcome is for a different session than the requested one.
+    #[error("sent a welcome for a different session than the requested one")]
     WrongSession,
-    /// A creditor's message from a debtor, or the other way round.
+    /// A debtor sent a creditor's message, or a creditor sent a debtor's message.
     #[error("sent a message that only the other side of a loan may send")]
     WrongDirection,
 }

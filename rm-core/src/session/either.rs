@@ -1,4 +1,4 @@
-//! A session of either side, for the one driver of both.
+//! A wrapper for either side of a session, so that one driver can serve both.
 
 use super::packet::{Body, Hello, Item};
 use super::{
@@ -7,15 +7,15 @@ use super::{
 };
 use crate::time::Time;
 
-/// The limit of one packet.
+/// The limit on the items in one packet.
 const BATCH: Window = Window {
     items: 64,
     bytes: 256 << 10,
 };
 
-/// One of the two sides of a session.
+/// Either side of a session.
 #[derive(Debug)]
-#[expect(clippy::exhaustive_enums, reason = "a loan has two sides")]
+#[expect(clippy::exhaustive_enums, reason = "a session has exactly two sides")]
 pub enum Session {
     /// The side that lends.
     Creditor(CreditorSession),
@@ -27,7 +27,8 @@ impl Session {
     /// Queues a credit message.
     ///
     /// # Errors
-    /// [`WindowFull`]: the session is of no more use.
+    ///
+    /// Returns [`WindowFull`] if the send queue overflows. The session is then unusable.
     pub fn push(&mut self, item: Item) -> Result<(), WindowFull> {
         match self {
             Self::Creditor(session) => session.push(item),
@@ -35,14 +36,15 @@ impl Session {
         }
     }
 
-    /// All claims by that view are queued: a debtor says so behind them.
+    /// Announces, after the queued messages, that all claims for the view of `epoch` are complete.
+    /// Does nothing for a creditor.
     pub fn say_claims(&mut self, epoch: u32) {
         if let Self::Debtor(session) = self {
             session.say_claims(epoch);
         }
     }
 
-    /// The number of items that the other side has not acknowledged.
+    /// Returns the number of sent items that the peer has not acknowledged.
     #[must_use]
     pub const fn under_way(&self) -> usize {
         match self {
@@ -51,7 +53,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the other side may not have heard all that was queued.
+    /// Returns `true` if the peer may not have received all queued items.
     #[must_use]
     pub fn has_unheard(&self) -> bool {
         let has_unsent = match self {
@@ -61,7 +63,7 @@ impl Session {
         has_unsent || self.under_way() > 0
     }
 
-    /// Returns whether many more items can be pushed at once.
+    /// Returns `true` if the send queue has capacity for many more items.
     #[must_use]
     pub fn has_room(&self) -> bool {
         match self {
@@ -70,14 +72,14 @@ impl Session {
         }
     }
 
-    /// Returns whether this is a creditor that has a renewal to answer.
+    /// Returns `true` if this is a creditor with an unanswered renewal.
     #[must_use]
     pub const fn owes_answer(&self) -> bool {
         matches!(self, Self::Creditor(session) if session.owes_answer())
     }
 
-    /// The next packet to send. Only a debtor asks for the time, and `membership` counts only where it
-    /// [owes an answer](Self::owes_answer).
+    /// Returns the next packet to send. Only a debtor calls `now`. `membership` matters only if the
+    /// session [has a renewal to answer](Self::owes_answer).
     pub fn transmit(&mut self, now: impl FnOnce() -> Time, membership: Membership) -> Option<Body> {
         match self {
             Self::Creditor(session) => session.transmit(membership, BATCH),
@@ -85,7 +87,7 @@ impl Session {
         }
     }
 
-    /// A packet has come.
+    /// Handles a received packet.
     pub fn on_packet(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
         match self {
             Self::Creditor(session) => session.on_packet(now, body, fx),
@@ -93,7 +95,7 @@ impl Session {
         }
     }
 
-    /// Time has passed.
+    /// Runs the session's timers.
     pub fn on_tick(&mut self, now: Time, fx: &mut SessionEffects) {
         match self {
             Self::Creditor(session) => session.on_tick(now, fx),
@@ -101,7 +103,7 @@ impl Session {
         }
     }
 
-    /// The connection is gone.
+    /// Handles a broken connection.
     pub fn on_disconnect(&mut self, now: Time, fx: &mut SessionEffects) {
         match self {
             Self::Creditor(session) => session.on_disconnect(fx),
@@ -109,10 +111,11 @@ impl Session {
         }
     }
 
-    /// Goes on over another connection, which the debtor made.
+    /// Resumes the session on a new connection that the debtor opened.
     ///
     /// # Errors
-    /// [`CannotResume`]: nothing has changed.
+    ///
+    /// Returns [`CannotResume`] and changes nothing if the session cannot be resumed.
     pub fn resume(
         &mut self,
         now: Time,
@@ -126,12 +129,12 @@ impl Session {
                 let is_open = session.is_open();
                 is_open.then_some(()).ok_or(CannotResume::Over)
             }
-            // Debtors connect to creditors.
+            // Only a creditor receives a hello, because debtors open the connections.
             (Self::Creditor(_), None) | (Self::Debtor(_), Some(_)) => Err(CannotResume::Over),
         }
     }
 
-    /// Gives the session up: the lease settles the rest.
+    /// Abandons the session. Outstanding loans end when the lease expires.
     pub fn abandon(&mut self, now: Time, why: EndReason, fx: &mut SessionEffects) {
         match self {
             Self::Creditor(session) => session.abandon(why, fx),
@@ -139,7 +142,7 @@ impl Session {
         }
     }
 
-    /// Ends the session with a goodbye.
+    /// Ends the session and notifies the peer with a `Bye` packet.
     pub fn bye(&mut self, now: Time, reason: &str, fx: &mut SessionEffects) {
         match self {
             Self::Creditor(session) => session.bye(reason, fx),
@@ -147,14 +150,14 @@ impl Session {
         }
     }
 
-    /// A user found a debtor's deadline past.
+    /// Terminates a debtor's session because a holder has observed that the lease expired.
     pub fn lapse(&mut self, fx: &mut SessionEffects) {
         if let Self::Debtor(session) = self {
             session.lapse(fx);
         }
     }
 
-    /// The next time at which [`on_tick`](Self::on_tick) has something to do.
+    /// Returns the next time at which to call [`on_tick`](Self::on_tick).
     #[must_use]
     pub fn next_tick(&self) -> Option<Time> {
         match self {
@@ -163,7 +166,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the connection is still needed, if only for last words.
+    /// Returns `true` if the connection is still needed, if only for the final packets.
     #[must_use]
     pub const fn is_connected(&self) -> bool {
         match self {
@@ -172,7 +175,7 @@ impl Session {
         }
     }
 
-    /// Returns whether packets go both ways.
+    /// Returns `true` if packets flow in both directions.
     #[must_use]
     pub const fn is_open(&self) -> bool {
         match self {
@@ -181,7 +184,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the session may go on, over this connection or another.
+    /// Returns `true` if the session can continue, on this connection or on a new one.
     #[must_use]
     pub const fn can_resume(&self) -> bool {
         match self {
@@ -190,7 +193,8 @@ impl Session {
         }
     }
 
-    /// Of a debtor: whether its creditor is still to hear that everything is claimed, or there is no connection for that.
+    /// Returns `true` if this is a resumable debtor that is disconnected or has yet to announce
+    /// that its claims are complete.
     #[must_use]
     pub fn has_claims_to_say(&self) -> bool {
         match self {
@@ -201,7 +205,8 @@ impl Session {
         }
     }
 
-    /// Of a creditor: when what was lent is taken back, if the debtor does not renew.
+    /// Returns the time at which a creditor reclaims its loans unless the debtor renews. Returns
+    /// `None` for a debtor.
     #[must_use]
     pub fn take_back_at(&self) -> Option<Time> {
         match self {
@@ -210,7 +215,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the session is over, and its lease with it.
+    /// Returns `true` if the session and its lease have been terminated.
     #[must_use]
     pub const fn is_void(&self) -> bool {
         match self {

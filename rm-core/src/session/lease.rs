@@ -1,29 +1,35 @@
-//! The lease: for how long a debtor may trust what it borrowed, and how long its creditor must wait.
+//! Leases, which determine how long a debtor may use borrowed credit and how long its creditor must
+//! wait before reclaiming it.
 //!
-//! # Why it is safe
+//! # Safety argument
 //!
-//! The debtor notes its clock, `s`, *before* it sends a renewal. The creditor notes its own, `r`, *after* it
-//! received it, and only then answers. So `s` comes before `r` in true time, whatever the network did. The
-//! debtor trusts until `s + trust(L)`, the creditor takes back at `r + wait(L)`. Clocks have any offset, but
-//! run at a rate within 1 ± rho; each side corrects for its own clock alone:
+//! The debtor reads its clock, `s`, *before* it sends a renewal. The creditor reads its own clock,
+//! `r`, *after* it receives the renewal, and only then answers. In real time, `s` therefore
+//! precedes `r` regardless of network delays. For a lease of duration `L`, the debtor's lease is
+//! valid until `s + trust(L)`, and the creditor reclaims the credit at `r + wait(L)`. Clocks may
+//! have any offset, but their rates must be within 1 ± rho. Each side corrects only for its own
+//! clock:
 //!
-//! * `trust(T) = T (1 - rho) - g`: a clock that shows it is over before `T` of true time is;
-//! * `wait(T) = T (1 + rho) + g`: a clock that shows it is over no sooner than `T` of true time is.
+//! * `trust(T) = T (1 - rho) - g`. This duration elapses on the local clock before `T` has elapsed
+//!   in real time.
+//! * `wait(T) = T (1 + rho) + g`. This duration elapses on the local clock only after `T` has
+//!   elapsed in real time.
 //!
-//! Hence trust ends no later than `s + L`, and taking back begins no earlier than `r + L`. A lost answer
-//! shortens trust, never the wait. `g`, the guard, stands for the grain of timers. All rounding is to that
-//! same side.
+//! The debtor's lease thus ends no later than `s + L`, and reclaiming starts no earlier than
+//! `r + L`. A lost answer shortens the debtor's lease but never the creditor's wait. The guard
+//! interval `g` allows for timer granularity. All rounding is in the safe direction.
 //!
-//! An answer may give less than `L`: what a creditor has borrowed itself it can lend for no longer than it is trusted.
-//! Of such an answer, all that follows from `L` follows from its length, on both sides.
+//! An answer may grant less than `L`, because a creditor can lend borrowed credit only while its
+//! own lease is valid. Both sides then use the granted duration in place of `L`.
 //!
 //! # Invariants
 //!
-//! * Only an answer to a renewal that was sent, and has not been answered, extends trust.
-//! * Trust that ended has ended for good: no later answer brings it back.
-//! * The number of unanswered renewals that are remembered is bounded ([`UNANSWERED_MAX`]).
+//! * Only the first answer to a renewal that was actually sent extends the lease.
+//! * Expiry is permanent. A later answer never revives a lease.
+//! * A debtor tracks at most [`UNANSWERED_MAX`] unanswered renewals.
 //!
-//! The clock behind [`Time`] must count suspend, or a machine that slept wakes up trusting.
+//! The clock behind [`Time`] must advance during system suspend. Otherwise a machine could wake up
+//! and treat an expired lease as valid.
 
 use core::time::Duration;
 
@@ -32,48 +38,52 @@ use thiserror::Error;
 
 use crate::time::{Time, saturating_nanos};
 
-/// The shortest lease. Below it the guard and the delays of a busy machine eat the lease up.
+/// The shortest allowed lease. A shorter one would be consumed by the guard interval and by
+/// scheduling delays on a busy machine.
 pub const LEASE_MIN: Duration = Duration::from_secs(1);
-/// The longest lease. A dead debtor's credit is missing for as long.
+/// The longest allowed lease. A dead debtor's credit is unavailable for the duration of its lease.
 pub const LEASE_MAX: Duration = Duration::from_secs(60 * 60);
-/// The lease where none is configured.
+/// The default lease duration.
 pub const LEASE_DEFAULT: Duration = Duration::from_secs(15);
-/// `rho`: by how many thousandths the rate of a clock may be off.
+/// The maximum tolerated clock drift `rho`, in parts per thousand.
 pub const DRIFT_PER_MILLE: u64 = 20;
-/// `g`: what is added on the safe side for the grain of timers.
+/// The guard interval `g`, which is a safety margin for timer granularity.
 pub const GUARD: Duration = Duration::from_millis(20);
-/// The number of unanswered renewals that a debtor remembers; of more, it forgets the oldest.
+/// Maximum number of unanswered renewals that a debtor tracks. Beyond this limit, the oldest is
+/// dropped.
 pub const UNANSWERED_MAX: usize = 8;
 
-/// The length `L` of a lease, and all that follows from it. The whole cluster has one.
+/// The lease duration `L` and the timeouts derived from it. All nodes of a cluster use the same
+/// terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseTerms {
     length: Duration,
 }
 
-/// A lease length that cannot be used.
+/// An invalid lease duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum BadLease {
-    /// Longer than [`LEASE_MAX`].
+    /// The duration is longer than [`LEASE_MAX`].
     #[error("a lease of {length:?} is too long: choose one from {LEASE_MIN:?} to {LEASE_MAX:?}")]
     TooLong {
-        /// The length that was given.
+        /// The requested duration.
         length: Duration,
     },
-    /// Shorter than [`LEASE_MIN`].
+    /// The duration is shorter than [`LEASE_MIN`].
     #[error("a lease of {length:?} is too short: choose one from {LEASE_MIN:?} to {LEASE_MAX:?}")]
     TooShort {
-        /// The length that was given.
+        /// The requested duration.
         length: Duration,
     },
 }
 
 impl LeaseTerms {
-    /// The terms of a lease of `length`, in true time.
+    /// Creates the terms for a lease of `length` in real time.
     ///
     /// # Errors
-    /// Where it is not from [`LEASE_MIN`] to [`LEASE_MAX`].
+    ///
+    /// Returns [`BadLease`] if `length` is below [`LEASE_MIN`] or above [`LEASE_MAX`].
     pub const fn new(length: Duration) -> Result<Self, BadLease> {
         if saturating_nanos(length) < saturating_nanos(LEASE_MIN) {
             Err(BadLease::TooShort { length })
@@ -84,69 +94,73 @@ impl LeaseTerms {
         }
     }
 
-    /// `L`, in true time.
+    /// Returns the lease duration `L`, in real time.
     #[must_use]
     pub const fn length(self) -> Duration {
         self.length
     }
 
-    /// `M`, for how long a member is one after it was last confirmed, in true time: 4/15 of `L`, so that a debtor can
-    /// find its new root while it still trusts.
+    /// Returns the membership lease `M`, which is how long a membership stays valid after its last
+    /// confirmation, in real time. It is 4/15 of `L`, so that a debtor can find its new root while
+    /// its own lease is still valid.
     #[must_use]
     pub fn member_length(self) -> Duration {
         self.length * 4 / 15
     }
 
-    /// Converts a `span` of true time, for which somebody may trust, into time of its own clock. Rounded down.
+    /// Converts a validity period in real time into a duration on the local clock. Rounds down.
     #[must_use]
     pub const fn trust(span: Duration) -> Duration {
         let nanos = span.as_nanos() * (1_000 - DRIFT_PER_MILLE as u128) / 1_000;
         nanos_u128(nanos).saturating_sub(GUARD)
     }
 
-    /// Converts a `span` of true time, which somebody must wait out, into time of its own clock. Rounded up.
+    /// Converts a mandatory wait in real time into a duration on the local clock. Rounds up.
     #[must_use]
     pub const fn wait(span: Duration) -> Duration {
         let nanos = (span.as_nanos() * (1_000 + DRIFT_PER_MILLE as u128)).div_ceil(1_000);
         nanos_u128(nanos).saturating_add(GUARD)
     }
 
-    /// Converts what is `left` of a wait by the own clock into true time. Rounded up: it is told to whoever waits in this node's
-    /// place.
+    /// Converts the remainder of a wait on the local clock into real time, for a node that takes
+    /// over the wait. Rounds up.
     #[must_use]
     pub const fn remaining(left: Duration) -> Duration {
         let nanos = (left.as_nanos() * 1_000).div_ceil(1_000 + DRIFT_PER_MILLE as u128);
         nanos_u128(nanos)
     }
 
-    /// Converts a `span` of the own clock, for which this node may use what it has, into the true time for which it may let
-    /// others do so. Rounded down, and no longer than `L`.
+    /// Converts this node's remaining lease on the local clock into the real-time lease that it may
+    /// grant to its debtors. Rounds down and is at most `L`.
     #[must_use]
     pub fn within(self, span: Duration) -> Duration {
         let nanos = span.as_nanos() * (1_000 - u128::from(DRIFT_PER_MILLE)) / 1_000;
         nanos_u128(nanos).min(self.length)
     }
 
-    /// A debtor that was given `length` renews so often: a quarter of it. Not more often than timers can tell apart.
+    /// Returns the renewal interval for a granted lease of `length`. This is a quarter of `length`,
+    /// but at least the guard interval.
     #[must_use]
     pub fn renew_every(length: Duration) -> Duration {
         (length / 4).max(GUARD)
     }
 
-    /// A debtor that was given `length` is in jeopardy this long before its deadline: a quarter of it.
+    /// Returns how long before its deadline a granted lease of `length` enters jeopardy. This is a
+    /// quarter of `length`.
     #[must_use]
     pub fn jeopardy(length: Duration) -> Duration {
         length / 4
     }
 
-    /// A peer of which nothing was heard for so long is silent: L/2. Nothing is lent to it, and it is not
-    /// told that it is heard.
+    /// Returns the time without packets after which a peer is considered unresponsive, which is
+    /// `L/2`. No credit is lent to an unresponsive peer.
     #[must_use]
     pub fn silence(self) -> Duration {
         self.length / 2
     }
 
-    /// A clock that moved by more between two looks has jumped: L/8.
+    /// Returns the gap between two clock readings above which the clock is considered to have
+    /// jumped, which is `L/8`.
     #[must_use]
     pub fn jump(self) -> Duration {
         self.length / 8
@@ -154,7 +168,7 @@ impl LeaseTerms {
 }
 
 impl Default for LeaseTerms {
-    /// The terms of [`LEASE_DEFAULT`].
+    /// Returns the terms for [`LEASE_DEFAULT`].
     fn default() -> Self {
         Self {
             length: LEASE_DEFAULT,
@@ -164,11 +178,12 @@ impl Default for LeaseTerms {
 
 /// The effect of an answer to a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "there is no third")]
+#[expect(clippy::exhaustive_enums, reason = "there are no other outcomes")]
 pub enum Renewed {
-    /// Trust now lasts longer.
+    /// The lease was extended.
     Extended,
-    /// It changed nothing: to no renewal that is open, no longer than what there was, or too late.
+    /// The answer had no effect. It matched no outstanding renewal, did not move the deadline
+    /// forward, or arrived too late.
     Unchanged,
 }
 
@@ -176,31 +191,31 @@ pub enum Renewed {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DebtorLease {
     terms: LeaseTerms,
-    /// The first answer must come before this.
+    /// The deadline for the first answer.
     answer_by: Time,
-    /// When the next renewal is due.
+    /// The time at which the next renewal is due.
     renew_at: Time,
-    /// How often it renews.
+    /// The renewal interval.
     every: Duration,
-    /// The clock at the sending of each renewal that is not answered, rising.
+    /// The send times of the unanswered renewals, in ascending order.
     unanswered: SmallVec<[Time; UNANSWERED_MAX]>,
-    /// What is trusted; `None` before the first answer.
+    /// The current validity period. `None` before the first answer.
     trust: Option<LeaseSpan>,
-    /// Trust ended, or never came in time. For good.
+    /// Whether the lease has expired or was not granted in time. Never reset.
     over: bool,
 }
 
-/// The times at which trust turns doubtful, and at which it ends.
+/// The times at which a lease enters jeopardy and expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct LeaseSpan {
-    /// Jeopardy begins here.
+    /// The start of jeopardy.
     jeopardy: Time,
-    /// Trust ends here: this moment is outside.
+    /// The end of the lease, exclusive.
     deadline: Time,
 }
 
 impl DebtorLease {
-    /// The lease of a session that stands since `now`. A renewal is due at once.
+    /// Creates the lease of a session that was established at `now`. A renewal is due immediately.
     #[must_use]
     pub fn new(now: Time, terms: LeaseTerms) -> Self {
         Self {
@@ -214,15 +229,16 @@ impl DebtorLease {
         }
     }
 
-    /// Makes the debtor wait for the first answer no longer than `patience`, even if `L` is longer:
-    /// nothing is borrowed yet, and another creditor may be there.
+    /// Limits the wait for the first answer to `patience`, even if `L` is longer. Nothing has been
+    /// borrowed yet, and another creditor may be available.
     #[must_use]
     pub fn with_patience(mut self, now: Time, patience: Duration) -> Self {
         self.answer_by = self.answer_by.min(now.after(patience));
         self
     }
 
-    /// A renewal is sent. `now` was read before its sending; it goes along and comes back in the answer.
+    /// Records that a renewal was sent. `now` must be read before sending. The renewal carries this
+    /// value, and the answer echoes it.
     pub fn on_renew_sent(&mut self, now: Time) {
         if self.unanswered.len() == UNANSWERED_MAX {
             self.unanswered.remove(0);
@@ -231,10 +247,11 @@ impl DebtorLease {
         self.renew_at = now.after(self.every);
     }
 
-    /// The creditor answered the renewal sent at `sent`: trust for `length` from there.
+    /// Handles the answer to the renewal sent at `sent`, which makes the lease valid for `length`
+    /// from that time.
     ///
-    /// More than `L` counts as `L`. An answer that meets no open renewal, and any answer after the lease is
-    /// over, changes nothing.
+    /// `length` is capped at `L`. An answer has no effect if it matches no outstanding renewal or
+    /// arrives after the lease has expired.
     pub fn on_renew_ack(&mut self, now: Time, sent: Time, length: Duration) -> Renewed {
         if self.is_over(now) {
             return Renewed::Unchanged;
@@ -242,7 +259,7 @@ impl DebtorLease {
         let Some(found) = self.unanswered.iter().position(|&open| open == sent) else {
             return Renewed::Unchanged;
         };
-        // Older ones could only end sooner.
+        // Answers to older renewals could only give earlier deadlines.
         self.unanswered.drain(..=found);
         let length = length.min(self.terms.length);
         if self.unanswered.is_empty() {
@@ -257,7 +274,8 @@ impl DebtorLease {
         let longer = self
             .trust
             .is_none_or(|trust| fresh.deadline > trust.deadline);
-        // An answer that comes after its own end is no trust at all, not even for an instant.
+        // An answer that arrives after its own deadline must not make the lease valid, even for an
+        // instant.
         if !longer || now >= fresh.deadline {
             return Renewed::Unchanged;
         }
@@ -265,28 +283,30 @@ impl DebtorLease {
         Renewed::Extended
     }
 
-    /// Looks at the clock: whether the lease is over. Once it is, it stays so, whatever is asked later.
+    /// Returns `true` if the lease has ended by `now`. Once it has, all later calls also return
+    /// `true`.
     ///
-    /// It is over at the deadline, or where the first answer did not come in time.
+    /// The lease ends at its deadline, or when the first answer does not arrive in time.
     #[must_use]
     pub fn is_over(&mut self, now: Time) -> bool {
         self.over |= now >= self.over_at();
         self.over
     }
 
-    /// Returns whether what was borrowed may be used now.
+    /// Returns `true` if borrowed credit may be used at `now`.
     #[must_use]
     pub fn is_trusted(&self, now: Time) -> bool {
         !self.over && self.trust.is_some_and(|trust| now < trust.deadline)
     }
 
-    /// Returns whether an answer ever came in time: something may have been borrowed.
+    /// Returns `true` if the lease was ever valid, in which case credit may have been borrowed.
     #[must_use]
     pub const fn was_trusted(&self) -> bool {
         self.trust.is_some()
     }
 
-    /// The time at which trust ends; `None` where there is none: before the first answer and after the end.
+    /// Returns the time at which the lease expires, or `None` before the first answer and after
+    /// expiry.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         self.trust
@@ -294,7 +314,7 @@ impl DebtorLease {
             .map(|trust| trust.deadline)
     }
 
-    /// The time at which jeopardy begins, unless an answer comes before.
+    /// Returns the time at which jeopardy starts unless an answer arrives first.
     #[must_use]
     pub fn jeopardy_at(&self) -> Option<Time> {
         self.trust
@@ -302,13 +322,13 @@ impl DebtorLease {
             .map(|trust| trust.jeopardy)
     }
 
-    /// The time at which the lease is over, unless an answer comes before.
+    /// Returns the time at which the lease ends unless an answer arrives first.
     #[must_use]
     pub fn over_at(&self) -> Time {
         self.trust.map_or(self.answer_by, |trust| trust.deadline)
     }
 
-    /// The time at which the next renewal is due.
+    /// Returns the time at which the next renewal is due.
     #[must_use]
     pub const fn renew_at(&self) -> Time {
         self.renew_at
@@ -319,18 +339,20 @@ impl DebtorLease {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CreditorLease {
     terms: LeaseTerms,
-    /// The newest receipt of a renewal; before the first, when the session was accepted.
+    /// The receipt time of the newest renewal. Initially the time at which the session was
+    /// accepted.
     received: Time,
-    /// Until when the answers so far let the debtor trust.
+    /// The time until which the answers sent so far may keep the debtor's lease valid.
     promised: Option<Time>,
-    /// Until when the debtor may trust what it claimed, whatever it is answered.
+    /// The time until which the debtor's claimed loans may be valid, regardless of any answers.
     claimed: Time,
-    /// From when on what was lent may be taken back.
+    /// The earliest time at which the loans may be reclaimed.
     take_back_at: Time,
 }
 
 impl CreditorLease {
-    /// The lease of a session accepted at `now`: it is waited for as if renewed, though nothing is trusted.
+    /// Creates the lease of a session accepted at `now`. The creditor waits as if the lease had
+    /// been renewed, although the debtor has no valid lease yet.
     #[must_use]
     pub const fn new(now: Time, terms: LeaseTerms) -> Self {
         Self {
@@ -342,15 +364,17 @@ impl CreditorLease {
         }
     }
 
-    /// A renewal came. `now` is read after its receipt and before its answer, which is waited for as if it gave `L`.
+    /// Records a renewal. `now` must be read after the receipt and before the answer. Until the
+    /// answer is sent, the creditor waits as if it granted the full `L`.
     pub fn on_renew(&mut self, now: Time) {
         self.received = self.received.max(now);
         let most = self.received.after(LeaseTerms::wait(self.terms.length));
         self.take_back_at = self.take_back_at.max(most);
     }
 
-    /// The newest renewal is answered: the debtor may trust for `length` of true time. Less than `L` is waited for
-    /// no longer than that; what former answers gave stands.
+    /// Records that the newest renewal was answered with a lease of `length` in real time. If
+    /// `length` is less than `L`, the wait shrinks accordingly, but it still covers all earlier
+    /// answers.
     pub fn on_answer(&mut self, length: Duration) {
         let until = self.received.after(LeaseTerms::wait(length));
         let promised = self.promised.map_or(until, |former| former.max(until));
@@ -358,43 +382,46 @@ impl CreditorLease {
         self.take_back_at = promised.max(self.claimed);
     }
 
-    /// A claim came, of what was lent under a lease of that length, perhaps a longer one than this. It was renewed before:
-    /// so the debtor trusts it for no longer than that from here.
+    /// Records a claim of a loan that was made under a lease of duration `lease`, which may be
+    /// longer than this one. That lease was last renewed before `now`, so it expires within `lease`
+    /// from `now`.
     pub fn on_claim(&mut self, now: Time, lease: Duration) {
         self.on_renew(now);
         self.claimed = self.claimed.max(now.after(LeaseTerms::wait(lease)));
         self.take_back_at = self.take_back_at.max(self.claimed);
     }
 
-    /// From when on what was lent may be taken back.
+    /// The earliest time at which the loans may be reclaimed.
     #[must_use]
     pub const fn take_back_at(&self) -> Time {
         self.take_back_at
     }
 }
 
-/// A watch on the clock, which tells a process that slept: after a jump, what lies in the sockets goes before timers.
+/// A detector of clock jumps, which indicate that the process was paused. After a jump, the driver
+/// should read its sockets before it runs timers.
 ///
-/// A creditor that was stopped for a while wakes up with renewals unread and every lease run out. Taking
-/// back would be safe, since nobody was answered meanwhile; it would also be needless.
+/// A creditor that was paused wakes up with unread renewals and with every lease expired.
+/// Reclaiming the loans would be safe, because no renewal was answered in the meantime, but it
+/// would be unnecessary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct JumpWatch {
     span: Duration,
     last: Time,
 }
 
-/// The finding of [`JumpWatch::look`].
+/// The result of [`JumpWatch::look`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "there is no third")]
+#[expect(clippy::exhaustive_enums, reason = "there are no other outcomes")]
 pub enum ClockLook {
-    /// Read the sockets until they are empty, then run timers.
+    /// The clock jumped. Drain the sockets, then run timers.
     Jumped,
-    /// As usual.
+    /// The clock advanced normally.
     Steady,
 }
 
 impl JumpWatch {
-    /// A watch that starts at `now`.
+    /// Creates a detector that starts at `now`.
     #[must_use]
     pub fn new(now: Time, terms: LeaseTerms) -> Self {
         Self {
@@ -403,8 +430,9 @@ impl JumpWatch {
         }
     }
 
-    /// Looks at the clock. To be called before timers are run, and at least every L/8, or idle time looks
-    /// like a jump (which costs nothing but a read of the sockets).
+    /// Checks whether the clock has jumped. Call this before running timers and at least every
+    /// `L/8`. Otherwise idle time is mistaken for a jump, which only costs an extra read of the
+    /// sockets.
     #[must_use]
     pub fn look(&mut self, now: Time) -> ClockLook {
         let moved = now.since(self.last);
@@ -417,7 +445,7 @@ impl JumpWatch {
     }
 }
 
-/// Durations of `u64::MAX` nanoseconds (584 years) and more are one.
+/// Converts nanoseconds to a duration, saturating at `u64::MAX` nanoseconds (584 years).
 const fn nanos_u128(nanos: u128) -> Duration {
     if nanos > u64::MAX as u128 {
         Duration::from_nanos(u64::MAX)

@@ -1,14 +1,18 @@
-//! The common part of both sides of a session: the sequences, acknowledgements, silence, last words.
+//! State shared by both sides of a session: sequences, acknowledgments, liveness and the final
+//! packet.
 //!
-//! An acknowledgement rides on the next items. Where there are none, one goes alone after [`ACK_EVERY`] items
-//! or [`ACK_DELAY`], whichever comes first, so that the other side's window is emptied. Ticks only mark what
-//! is due; transmitting does it. So a socket that takes nothing causes no work.
+//! An acknowledgment is piggybacked on the next outgoing items. If there are none, a standalone
+//! acknowledgment is sent after [`ACK_EVERY`] items or after [`ACK_DELAY`], whichever comes first,
+//! to free the peer's window. Ticks only mark work as due, and transmitting performs it. A blocked
+//! socket therefore causes no work.
 //!
-//! A link outlives its connection. Between two of them what is said waits; over the next one it goes on where the
-//! other side left off. Who hears nothing, and who has no connection, is silent: the next proof of hearing ends it.
+//! A link outlives its connection. Messages are queued while it is disconnected, and the next
+//! connection continues with the first item that the peer has not received. The peer counts as
+//! unresponsive after a timeout or a disconnection, until the next proof that packets get through.
 //!
-//! A link that ends forgets what is queued, since nobody goes by it any more. Only a goodbye in good order goes behind it
-//! ([`SessionLink::part`]): the values that were written here are in there.
+//! A link that ends discards its queue, because those messages no longer matter. The exception is
+//! an orderly disconnect ([`SessionLink::part`]), which sends the queue first because it contains
+//! the values written on this node.
 
 use core::time::Duration;
 
@@ -19,14 +23,15 @@ use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
 use super::packet::{Body, Item};
 use super::sequence::{CannotResume, Incoming, Outgoing, UNDER_WAY, Window, WindowFull};
 
-/// So many received items are acknowledged at once.
+/// The number of received items that triggers an immediate acknowledgment.
 pub const ACK_EVERY: usize = 64;
-/// So many received bytes are, as [`Item::weight`] counts them: a quarter of what may be under way.
+/// The number of received bytes, as counted by [`Item::weight`], that triggers an immediate
+/// acknowledgment. This is a quarter of the in-flight limit.
 const ACK_BYTES: usize = UNDER_WAY.bytes / 4;
-/// A received item is acknowledged after so long.
+/// Maximum delay before a received item is acknowledged.
 pub const ACK_DELAY: Duration = Duration::from_millis(50);
 
-/// The side of a session: who lends, and who borrows.
+/// The side of a session to which a link belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum SessionSide {
     Creditor,
@@ -36,9 +41,9 @@ pub(super) enum SessionSide {
 /// The content of a `Data` packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Data {
-    /// All of the receiver's items up to this number have come.
+    /// The sender has received all of the receiver's items up to this number.
     pub(super) ack: u64,
-    /// The number of the first item.
+    /// The sequence number of the first item.
     pub(super) first: u64,
     pub(super) items: Vec<Item>,
 }
@@ -46,35 +51,36 @@ pub(super) struct Data {
 /// The phase of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum LinkPhase {
-    /// Packets go both ways.
+    /// Packets flow in both directions.
     Open,
-    /// The connection broke, and there may be another.
+    /// The connection broke, and a new one may follow.
     Broken,
-    /// Nothing more is queued, over any connection. What still goes: the last packet, and before it what a parting left
-    /// in the queue.
+    /// No more items are accepted, on any connection. Contains the final packet if it has yet to be
+    /// sent. After an orderly disconnect, the remaining queue precedes that packet.
     Over(Option<Box<Body>>),
 }
 
-/// The link of one session: what it says and hears, over one connection after the other.
+/// The sending and receiving state of one session, across successive connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SessionLink {
     side: SessionSide,
     phase: LinkPhase,
     outgoing: Outgoing,
     incoming: Incoming,
-    /// All up to this number are acknowledged.
+    /// The highest sequence number that this side has acknowledged.
     acked: u64,
-    /// Items received since the last acknowledgement.
+    /// The number of items received since the last acknowledgment.
     unacknowledged: usize,
-    /// Their bytes.
+    /// The size of those items in bytes.
     unacknowledged_bytes: usize,
-    /// When the first of them came; `None` where there are none, or the acknowledgement is due.
+    /// The arrival time of the first of those items. `None` if there are none or an acknowledgment
+    /// is already due.
     ack_since: Option<Time>,
-    /// An acknowledgement goes out, alone if need be.
+    /// Whether an acknowledgment must be sent, even without items.
     ack_due: bool,
-    /// When anything was last heard.
+    /// The last time at which the peer was known to be responsive.
     heard_at: Time,
-    /// Silence has been told.
+    /// Whether the peer has been reported as unresponsive.
     silent: bool,
 }
 
@@ -99,17 +105,17 @@ impl SessionLink {
         matches!(self.phase, LinkPhase::Open)
     }
 
-    /// Returns whether nothing can be said any more, over any connection.
+    /// Returns `true` if the link has ended and accepts no more items on any connection.
     pub(super) const fn is_over(&self) -> bool {
         matches!(self.phase, LinkPhase::Over(_))
     }
 
-    /// Returns whether the connection is still needed.
+    /// Returns `true` if the connection is still needed.
     pub(super) const fn is_needed(&self) -> bool {
         matches!(self.phase, LinkPhase::Open | LinkPhase::Over(Some(_)))
     }
 
-    /// The number of the other side's next item that has not come.
+    /// Returns the sequence number of the next item expected from the peer.
     pub(super) const fn next_expected(&self) -> u64 {
         self.incoming.received().saturating_add(1)
     }
@@ -118,13 +124,13 @@ impl SessionLink {
         &self.outgoing
     }
 
-    /// Queues an item. Over a link that is over nothing can be said, and nothing needs to be.
+    /// Queues an item. A link that has ended discards the item, which is no longer needed.
     pub(super) fn push(&mut self, item: Item) -> Result<(), WindowFull> {
         let downward = item.message.is_downward();
         assert_eq!(
             downward,
             self.side == SessionSide::Creditor,
-            "a message of the other side of the loan"
+            "only the other side of the loan may send this message"
         );
         if self.is_over() {
             Ok(())
@@ -140,7 +146,8 @@ impl SessionLink {
         }
     }
 
-    /// A `Data` packet. Returns whether it acknowledged anything new: proof that the other side hears.
+    /// Handles a `Data` packet. Returns `true` if it acknowledged new items, which proves that the
+    /// peer receives packets.
     pub(super) fn on_data(
         &mut self,
         now: Time,
@@ -159,7 +166,7 @@ impl SessionLink {
         {
             return Err(Misbehaviour::WrongDirection);
         }
-        // On a copy, so that a bad acknowledgement leaves all as it was.
+        // Work on a copy, so that an invalid acknowledgment leaves the state unchanged.
         let mut incoming = self.incoming.clone();
         let known = incoming.count_in(first, items.len())?;
         let acked = self.outgoing.on_ack(ack)?;
@@ -178,9 +185,10 @@ impl SessionLink {
         Ok(acked > 0)
     }
 
-    /// Nothing goes any more, over any connection, but for a last packet over the one that there is.
+    /// Ends the link and discards its queue. Only `last_words` is still sent, and only over the
+    /// current connection.
     ///
-    /// Nothing happens where it was over already.
+    /// Does nothing if the link has already ended.
     pub(super) fn end(&mut self, last_words: Option<Body>) {
         if !self.is_over() {
             let can_be_said = self.is_open();
@@ -190,10 +198,10 @@ impl SessionLink {
         }
     }
 
-    /// Nothing more can be queued. What is goes out over the connection that there is, however much is under way, and
-    /// then the last packet.
+    /// Ends the link in an orderly way. The queued items are sent over the current connection
+    /// regardless of the in-flight limit, followed by the final packet.
     ///
-    /// Where there is no connection, or it was over already, this is [`end`](Self::end) without last words.
+    /// If the link is not open, this is the same as [`end`](Self::end) without a final packet.
     pub(super) fn part(&mut self, last_words: Body) {
         if self.is_open() {
             self.phase = LinkPhase::Over(Some(Box::new(last_words)));
@@ -204,7 +212,8 @@ impl SessionLink {
         }
     }
 
-    /// The connection is gone: not even last words can be said. What was queued waits for another one.
+    /// Handles a broken connection. A pending final packet is dropped. If the link has not ended,
+    /// queued items wait for the next connection.
     pub(super) fn on_disconnect(&mut self) {
         match self.phase {
             LinkPhase::Open => {
@@ -219,18 +228,19 @@ impl SessionLink {
         }
     }
 
-    /// There is another connection. The opening packet says what is expected next, so it acknowledges all that came.
+    /// Handles a new connection. The handshake packet states the next expected item, which
+    /// acknowledges all received items.
     pub(super) fn on_connection(&mut self, now: Time) {
         if !self.is_over() {
             self.phase = LinkPhase::Open;
             self.acknowledge();
             self.heard_at = now;
-            // Until it is proved over this one.
+            // The peer counts as unresponsive until it proves otherwise on this connection.
             self.silent = true;
         }
     }
 
-    /// Goes back to what the other side expects next, which is sent next.
+    /// Rewinds the outgoing sequence to the item that the peer expects next.
     pub(super) fn resume(&mut self, next_expected: u64) -> Result<(), CannotResume> {
         if self.is_over() {
             return Err(CannotResume::Over);
@@ -261,7 +271,8 @@ impl SessionLink {
         earliest([ack, silent])
     }
 
-    /// Returns what a link that is over still says: what a parting left in the queue, then the last packet, once.
+    /// Returns the next packet of a link that has ended. The items left by an orderly disconnect
+    /// come first, and then the final packet is returned once.
     pub(super) fn next_last(&mut self, batch: Window) -> Option<Body> {
         let LinkPhase::Over(Some(_)) = self.phase else {
             return None;
@@ -276,7 +287,7 @@ impl SessionLink {
         }
     }
 
-    /// The next `Data` packet: items, or an acknowledgement that is due.
+    /// Returns the next `Data` packet, if there are items to send or an acknowledgment is due.
     pub(super) fn next_data(&mut self, batch: Window) -> Option<Body> {
         if self.is_open() {
             self.data(batch)
@@ -302,7 +313,7 @@ impl SessionLink {
         })
     }
 
-    /// All that came is acknowledged with what is said next.
+    /// Marks all received items as acknowledged by the next outgoing packet.
     const fn acknowledge(&mut self) {
         self.acked = self.incoming.received();
         self.unacknowledged = 0;
@@ -346,7 +357,7 @@ macro_rules! link_accessors {
             self.link.outgoing().under_way()
         }
 
-        /// Returns `true` if a queued item has never been sent.
+        /// Returns `true` if a queued item has not been sent over the current connection.
         #[must_use]
         pub fn has_unsent(&self) -> bool {
             self.link.outgoing().has_unsent()
@@ -356,14 +367,14 @@ macro_rules! link_accessors {
 
 pub(super) use link_accessors;
 
-/// Returns whether credit comes with it.
+/// Returns `true` if any of the items is a grant.
 pub(super) fn has_grant(items: &[Item]) -> bool {
     items
         .iter()
         .any(|item| matches!(item.message, Message::Grant(_)))
 }
 
-/// The reason to end a connection where a packet has no place.
+/// Returns the reason for ending a connection after an unexpected packet.
 pub(super) const fn unexpected(packet: &'static str) -> EndReason {
     EndReason::Misbehaved(Misbehaviour::Unexpected { packet })
 }

@@ -1,28 +1,32 @@
-//! Sessions and leases: how two nodes stay in step, and when they must stop trusting each other.
+//! Sessions and leases, which provide reliable delivery between two nodes and bound how long
+//! borrowed credit stays valid.
 //!
 //! # Two sides
 //!
-//! A session goes from a *debtor*, which borrows credit, to a *creditor*, which lends it. It carries credit
-//! messages both ways, in order and once ([`sequence`]), and one lease that covers all credit lent over it
-//! ([`lease`]). [`DebtorSession`] and [`CreditorSession`] are its two sides; [`CreditorSessions`] decides
-//! which of them may begin. All are pure: every input carries the time, and what happened comes back as data.
+//! A session connects a *debtor*, which borrows credit, to a *creditor*, which lends it. It carries
+//! credit messages in both directions, in order and exactly once ([`sequence`]). One lease covers
+//! all credit lent over the session ([`lease`]). [`DebtorSession`] and [`CreditorSession`]
+//! implement the two sides, and [`CreditorSessions`] decides which sessions to admit. All three are
+//! pure state machines that take the time as an input and return their effects as data.
 //!
-//! The debtor says hello and is welcomed. It renews the lease at once and every quarter of it; each answer
-//! extends its trust. Trust that is not extended ends: the debtor counts all that it borrowed as lost, and
-//! the creditor, a little later, takes it back.
+//! The debtor sends a hello and receives a welcome. It then renews the lease immediately and after
+//! every quarter of the lease duration. Each answer extends the lease. If the lease expires, the
+//! debtor treats all borrowed credit as lost, and the creditor reclaims the credit slightly later.
 //!
-//! # Why two holders never trust the same credit
+//! # Why two holders never use the same credit
 //!
-//! The debtor counts from before it sent a renewal, the creditor from after it received it: *send before
-//! receipt*. And the debtor counts a little less than the lease, the creditor a little more, by as much as a
-//! clock may be off: *trust ends before wait*. So when the creditor takes back, the debtor has stopped,
-//! whatever was lost on the way. There are two short cuts, and each is word of the debtor itself: a
-//! goodbye, and a later session of the same run, which is opened only after the earlier was dropped.
+//! The debtor measures the lease from before it sent a renewal, and the creditor measures it from
+//! after it received that renewal. In addition, the debtor shortens the lease and the creditor
+//! lengthens it, each by the maximum clock drift. The debtor has therefore stopped using the credit
+//! by the time the creditor reclaims it, whichever packets were lost. The creditor reclaims credit
+//! early in only two cases, both initiated by the debtor. One is a `Bye` packet. The other is a
+//! later session of the same incarnation, which the debtor opens only after it has dropped the
+//! earlier one.
 //!
-//! What was lost stays lost: no later answer revives it, and a process that slept looks at its clock before
-//! it does anything else. A connection that breaks says nothing about credit.
+//! Loss is permanent. A later answer never revives a lease, and a process that was paused checks
+//! its clock before it does anything else. A broken connection has no effect on credit.
 //!
-//! # How to drive one
+//! # Driving a session
 //!
 //! ```
 //! use rm_core::access::Identity;
@@ -36,7 +40,7 @@
 //! use std::time::Duration;
 //!
 //! let (now, batch) = (Time::ZERO, Window::default());
-//! let ticket = Ticket([7; 16]); // drawn at random at the start of the process
+//! let ticket = Ticket([7; 16]); // chosen at random when the process starts
 //! let mut debtor = DebtorSession::connect(now, DebtorConfig {
 //!     name: b"web-1".to_vec(),
 //!     boot: ticket.boot(),
@@ -49,7 +53,7 @@
 //! });
 //! let Some(Body::Hello(hello)) = debtor.transmit(now, batch) else { unreachable!() };
 //!
-//! // The creditor reads the first packet of a connection, and decides.
+//! // The creditor reads the first packet of a connection and decides whether to admit it.
 //! assert_eq!(check_ticket(&hello), Ok(()));
 //! let mut sessions = CreditorSessions::new(1, 1_000);
 //! assert_eq!(sessions.admit(&hello, &Identity::anonymous(), PeerId(1)), Admission::New);
@@ -63,8 +67,8 @@
 //! };
 //! let mut creditor = CreditorSession::accept(now, &config, &hello);
 //!
-//! // From here on both drivers do the same: what comes goes in, the effects are worked off, and what
-//! // there is to say goes out.
+//! // From here on, both drivers pass in received packets, apply the effects, and send the
+//! // packets that `transmit` returns.
 //! let mut fx = SessionEffects::new();
 //! for _ in 0..2 {
 //!     while let Some(body) = creditor.transmit(Membership::Good, batch) {
@@ -79,29 +83,33 @@
 //! assert!(matches!(effects[..], [SessionEffect::Established(_), SessionEffect::Extended { .. }]));
 //! ```
 //!
-//! A driver keeps to these rules:
+//! A driver must follow these rules:
 //!
-//! * after every input it works off the effects, then writes what `transmit` returns while the socket takes
-//!   it; where nothing is left to say and the session is not connected, it closes the connection;
-//! * a message that cannot be pushed is gone, so the session is of no more use: it abandons it;
-//! * it calls `on_tick` at `next_tick`; ticks mark what is due and `transmit` does it, so a socket that
-//!   takes nothing causes no work;
-//! * a creditor whose clock jumped reads its sockets before it ticks ([`JumpWatch`]);
-//! * it fills epoch and stamp into each packet and takes over those that come, after [`check_stamp`]; the
-//!   machines see the [`Body`](packet::Body) alone;
-//! * the use of a guard asks [`DebtorSession::is_trusted`] or compares the clock with
-//!   [`DebtorSession::deadline`], whatever effects are still on their way.
+//! * After every input, apply the effects. Then write the packets that `transmit` returns while the
+//!   socket is writable. If there are no more packets and the session is not connected, close the
+//!   connection.
+//! * If a message cannot be pushed, abandon the session. The message is lost, so the session is
+//!   unusable.
+//! * Call `on_tick` at `next_tick`. Ticks only mark work as due and `transmit` performs it, so a
+//!   blocked socket causes no work.
+//! * If a creditor's clock has jumped, read the sockets before calling `on_tick` ([`JumpWatch`]).
+//! * Fill in the epoch and the timestamp of each outgoing packet, and adopt those of incoming
+//!   packets after [`check_stamp`]. The state machines see only the [`Body`](packet::Body).
+//! * On each use of a guard, call [`DebtorSession::is_trusted`] or compare the clock with
+//!   [`DebtorSession::deadline`]. Do not rely on effects, which may still be pending.
 //!
-//! # Over another connection
+//! # Reconnecting
 //!
-//! A session outlives its connections. When one breaks, both drivers say `on_disconnect`. The debtor's makes another
-//! one and says [`DebtorSession::reconnect`]; its hello comes to [`CreditorSessions`], which answers
-//! [`Admission::Resumes`], and the creditor's driver says [`CreditorSession::resume`]. From then on no packet that came
-//! over an earlier connection goes into a session, and none that is transmitted goes out over one.
+//! A session outlives its connections. When a connection breaks, both drivers call `on_disconnect`.
+//! The debtor's driver opens a new connection and calls [`DebtorSession::reconnect`]. The
+//! creditor's driver passes the resulting hello to [`CreditorSessions`], receives
+//! [`Admission::Resumes`], and calls [`CreditorSession::resume`]. From then on, neither driver may
+//! pass the session a packet from an earlier connection or send a packet over one.
 //!
-//! # When a creditor dies
+//! # Creditor failure
 //!
-//! Then its debtors claim what they had from the next root: see [`cluster`](crate::cluster).
+//! When a creditor dies, its debtors claim their loans from the next root. See
+//! [`cluster`](crate::cluster).
 
 pub mod lease;
 pub mod packet;

@@ -1,8 +1,9 @@
-//! Packets between two nodes: plain data, put into bytes by the network crate.
+//! The packets exchanged between two nodes, as plain data. The network crate encodes them.
 //!
-//! A session goes from a *debtor* (a client, or a node that borrows) to a *creditor*. Credit messages ride in
-//! sequence ([`Body::Data`]): numbered, acknowledged, delivered in order and once. All else rides outside
-//! the sequence: the newest wins, loss is cured by repeating.
+//! A session connects a *debtor* (a client or a node that borrows) to a *creditor*. Credit messages
+//! are sequenced ([`Body::Data`]), which means that they are numbered, acknowledged, and delivered
+//! in order and exactly once. All other packets are unsequenced. For those, the newest packet takes
+//! precedence and lost packets are repeated.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -17,19 +18,23 @@ use crate::inspect::{Answer, Query};
 use crate::message::Message;
 use crate::view::View;
 
-/// The version of the wire that this code speaks. Others are refused at [`Hello`].
+/// The wire protocol version that this code implements. A [`Hello`] with any other version is
+/// refused.
 pub const WIRE_VERSION: u32 = 1;
 
-/// One packet. Every one carries its sender's epoch and highest stamp.
+/// A packet, which always carries its sender's epoch and highest timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Packet {
-    /// The view the sender has adopted; 0 where it has none yet.
+    /// The epoch of the sender's view, or 0 if it has none yet.
     pub epoch: u32,
-    /// The highest stamp the sender has seen.
+    /// The highest timestamp that the sender has seen.
     pub stamp: Stamp,
-    /// The sender's wall clock, in nanoseconds since 1970, as it says it with a renewal; 0: it does not. Nothing is decided
-    /// by it: it is for people who look for a wrong clock.
+    /// The sender's wall-clock time in nanoseconds since the Unix epoch, or 0 if omitted. It is
+    /// sent with renewals and is used only to diagnose wrong clocks.
     pub wall_nanos: u64,
     /// The contents of the packet.
     pub body: Body,
@@ -42,57 +47,60 @@ pub struct Packet {
     reason = "a session must handle every packet"
 )]
 pub enum Body {
-    /// Either side: the session is over. A debtor says it when its last hold is over or lost: its loans may
-    /// be taken back at once. A creditor says it when it stops; loans still end by their lease.
+    /// Either side: ends the session. A debtor sends it once its last hold is released or lost, so
+    /// its loans may be reclaimed immediately. A creditor sends it when it stops, and the loans
+    /// then last until the lease expires.
     Bye {
-        /// For people.
+        /// Human-readable reason for the disconnect.
         reason: String,
     },
-    /// To the node that the sender has a session with: do this. Answered by `Commanded`. It changes something for others.
+    /// Sends an operator command to the peer, which answers with `Commanded`. Commands affect other
+    /// users.
     Command {
-        /// Tells answers apart.
+        /// The ID that the answer repeats.
         id: u64,
         /// The command to carry out.
         command: Command,
     },
     /// The answer to `Command`.
     Commanded {
-        /// The id of the command.
+        /// The ID of the command.
         id: u64,
         /// The outcome of the command.
         outcome: Outcome,
     },
-    /// Debtor: whatever it had of the resources that are the creditor's by that view, it has claimed by now, over this
-    /// session.
+    /// From the debtor: it has now claimed, over this session, all its loans of the resources that
+    /// belong to the creditor in the given view.
     ClaimsSaid {
-        /// The view.
+        /// The epoch of the view.
         epoch: u32,
     },
-    /// Either side: credit messages in sequence, and what has been received of the other's. No items: an
-    /// acknowledgement alone.
+    /// Either side: carries sequenced credit messages and acknowledges the peer's messages. Without
+    /// items, it is a standalone acknowledgment.
     Data {
-        /// All of the other's items up to this number have been received.
+        /// The sender has received all of the peer's items up to this number.
         ack: u64,
-        /// The number of the first item here. The first item of a session is 1.
+        /// The sequence number of the first item in this packet. A session's first item has
+        /// number 1.
         first: u64,
         /// The items, numbered upward from `first`.
         items: Vec<Item>,
     },
-    /// Creditor: that session is over for good; open the next one.
+    /// From the creditor: the session has ended permanently, and the debtor must open a new one.
     Gone {
-        /// For people.
+        /// Human-readable reason why the session ended.
         reason: String,
     },
-    /// Debtor: opens a session, or asks to go on with one. The first packet of a connection.
+    /// From the debtor: opens or resumes a session. This is the first packet of a connection.
     Hello(Hello),
-    /// Either side: what do you know? Answered by `Inspected`; read-only.
+    /// Either side: sends a read-only query, which is answered with `Inspected`.
     Inspect {
-        /// Tells answers apart.
+        /// The ID that the answer repeats.
         id: u64,
-        /// The question.
+        /// The query.
         query: Query,
     },
-    /// Either side: is this hold still live? Answered by `Inspected`.
+    /// Either side: asks whether a hold is still valid. Answered with `Inspected`.
     ///
     /// It is encoded as a `Show` query with a token, which earlier versions answer as a `Show`.
     CheckHold {
@@ -103,144 +111,164 @@ pub enum Body {
     },
     /// The answer to `Inspect` or `CheckHold`.
     Inspected {
-        /// The id of the question.
+        /// The ID of the query.
         id: u64,
         /// The answer.
         answer: Answer,
     },
-    /// Either side: a look for a deadlock, which passes by the receiver. Nothing is answered, and it may be lost.
+    /// Either side: a deadlock probe for the receiver to process and forward. It is not answered
+    /// and may be lost.
     Look(Box<Look>),
-    /// Creditor: no session can be had, and why. The last packet of a connection.
+    /// From the creditor: refuses the session. This is the last packet of a connection.
     Refuse {
-        /// The kind of reason, for programs.
+        /// The machine-readable reason.
         code: RefuseCode,
-        /// For people: what is wrong and what to do.
+        /// A human-readable description of the problem and its remedy.
         text: String,
     },
-    /// Debtor: extend my lease. It also says: I heard you within L/2. A debtor that does not is silent.
+    /// From the debtor: requests an extension of the lease, and confirms the newest answer
+    /// received. A debtor that proves no receipt for half a lease is considered unresponsive.
     Renew {
-        /// The debtor's clock just before sending: an opaque number to everybody else.
+        /// The debtor's clock just before sending. Other nodes treat it as an opaque number.
         sent: u64,
-        /// The number of the newest answer that the debtor has heard; 0: none yet. Proof that it hears.
+        /// The number of the newest answer that the debtor has received, or 0 if there is none yet.
+        /// This proves that the debtor receives packets.
         heard: u64,
     },
-    /// Member to member: that view is adopted, and what of it the other is now the root of. The reporter says it as a
-    /// creditor: the other has called it where the view says that it is, and so knows whose word it is.
+    /// Member to member: confirms that a view was adopted, and hands over the resources for which
+    /// the receiver is now the root. The reporter sends it over a session in which it is the
+    /// creditor. The receiver opened that session to the address in the view, so it knows the
+    /// sender's identity.
     Report(Report),
-    /// The answer to a part of a `Report`, said as a creditor too.
+    /// Acknowledges a part of a `Report`. This packet is also sent over a session in which the
+    /// sender is the creditor.
     ReportAck {
-        /// The view.
+        /// The epoch of the view.
         epoch: u32,
-        /// The registration of who answers.
+        /// The registration of the acknowledging member.
         reg: u64,
-        /// The number of the part that has come.
+        /// The number of the received part.
         part: u32,
-        /// Whether who answers has opened its books of that view.
+        /// Whether the acknowledging member has opened its ledgers for that view.
         is_active: bool,
-        /// The number of the change of the reporter's list of borrowers that is expected next; `None`: none came with it, or
-        /// who answers keeps none.
+        /// The sequence number of the next expected change to the reporter's borrower list. `None`
+        /// if the report contained no changes or the acknowledging member keeps no lists.
         borrowers: Option<u64>,
     },
-    /// Creditor: extended.
+    /// From the creditor: extends the lease.
     RenewAck {
-        /// The number of the `Renew` that is answered.
+        /// The `sent` value of the `Renew` that is answered.
         sent: u64,
-        /// The time for which the debtor may trust, in true time from `sent`.
+        /// How long the lease is valid, in real time from `sent`.
         length: Duration,
     },
-    /// Either side: this is the newest view that I have adopted.
+    /// Either side: announces the newest view that the sender has adopted.
     View(Arc<View>),
-    /// Creditor: the session stands.
+    /// From the creditor: accepts the session.
     Welcome(Welcome),
 }
 
-/// A hello, which opens a session, or goes on with one.
+/// A debtor's request to open or resume a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Hello {
-    /// [`WIRE_VERSION`] of the sender.
+    /// The sender's [`WIRE_VERSION`].
     pub version: u32,
     /// The debtor's configured name, 1 to 255 bytes.
     pub name: Vec<u8>,
-    /// Its run.
+    /// The debtor's incarnation.
     pub boot: Boot,
-    /// The proof that it is that run.
+    /// The secret that proves the debtor's incarnation.
     pub ticket: Ticket,
-    /// The number of the session among those of that run with this creditor, from 1.
+    /// The number of this session between this incarnation and this creditor, starting at 1.
     pub session: u64,
-    /// The creditor's registration that the session is with; 0 in a first hello: whoever you are.
+    /// The registration of the session's creditor. In a first hello, 0 accepts any creditor.
     pub reg: u64,
-    /// The number of the creditor's next item that the debtor has not received: 1 in a new session.
+    /// The sequence number of the next item that the debtor expects from the creditor. This is 1 in
+    /// a new session.
     pub next_expected: u64,
-    /// The capitals of the debtor's types. Empty: it does not say.
+    /// The capitals of the debtor's resource types. Empty if the debtor does not report them.
     pub capitals: Vec<Capital>,
 }
 
-/// The capital of a resource type, as one node goes by it.
+/// The capital of a resource type, as one node defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Capital {
-    /// The type.
+    /// The ID of the resource type.
     pub type_id: TypeId,
-    /// All the credit that there is of its resource `any`.
+    /// The capital of the type's resource named `any`.
     pub amount: Opaque,
 }
 
-/// The most bytes of a capital that a node says: a longer one is not compared.
+/// Maximum size of a capital that a node reports, in bytes. Larger capitals are not compared.
 pub const CAPITAL_BYTES_MAX: usize = 64;
 
-/// A node says no more capitals than that.
+/// Maximum number of capitals that a node reports.
 pub const CAPITALS_MAX: usize = 256;
 
-/// The session stands.
+/// A creditor's acceptance of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Welcome {
-    /// [`WIRE_VERSION`] of the sender.
+    /// The sender's [`WIRE_VERSION`].
     pub version: u32,
     /// The creditor's configured name.
     pub name: Vec<u8>,
-    /// Its run.
+    /// The creditor's incarnation.
     pub boot: Boot,
-    /// Its registration.
+    /// The creditor's registration number.
     pub reg: u64,
-    /// The number of the debtor's next item that the creditor has not received.
+    /// The sequence number of the next item that the creditor expects from the debtor.
     pub next_expected: u64,
-    /// The cluster's lease length `L`, in true time.
+    /// The cluster's lease duration `L`, in real time.
     pub lease: Duration,
 }
 
-/// The kind of reason why no session can be had.
+/// The machine-readable reason why a session is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
 pub enum RefuseCode {
-    /// The sender's wire version is not spoken here.
+    /// The sender's wire protocol version is not supported.
     Version,
-    /// The first packet was no `Hello`, or a packet broke the rules.
+    /// The first packet was not a `Hello`, or a packet violated the protocol.
     Protocol,
-    /// Sessions, memory or another limit is reached.
+    /// A limit has been reached, for example on sessions or memory.
     Limit,
-    /// The sender's stamp is too far ahead: its clock is wrong.
+    /// The sender's timestamp is too far ahead, which indicates a wrong clock.
     Stamp,
-    /// Not allowed.
+    /// Access is denied.
     Denied,
     /// The node is stopping.
     Stopping,
 }
 
-/// One credit message in sequence.
+/// A sequenced credit message for one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "the wire format encodes every field"
+)]
 pub struct Item {
     /// The type of the resource.
     pub type_id: TypeId,
-    /// The resource.
+    /// The name of the resource.
     pub key: ResourceKey,
     /// The message.
     pub message: Message<Opaque>,
-    /// The party that let go last of what moves, where that is in a distributed trace: for people, never for decisions.
+    /// The request that last released the transferred credit, if that request is part of a
+    /// distributed trace. Used only for diagnostics.
     pub let_go: Option<Arc<Note>>,
-    /// All the credit that there is of the resource, as its debtor goes by it: said with a want and a claim, where it is not as
-    /// much as of the resource `any`. At most [`CAPITAL_BYTES_MAX`].
+    /// The resource's capital as the debtor defines it, of at most [`CAPITAL_BYTES_MAX`] bytes. It
+    /// is sent with wants and claims if it differs from the capital of the resource named `any`.
     pub capital: Option<Box<Opaque>>,
 }

@@ -1,17 +1,20 @@
-//! Admission of hellos, and what each proves about sessions before it.
+//! Admission of new sessions, and what a hello proves about earlier sessions.
 //!
-//! A debtor numbers its sessions with one creditor from 1. Session `n + 1` of the same run proves that the
-//! run dropped session `n`. Another run of the same name proves nothing: the first may still run, paused or
-//! behind a broken link, so it keeps its lease, and both have sessions side by side.
+//! A debtor numbers its sessions with each creditor from 1. Session `n + 1` proves that the same
+//! process incarnation has dropped session `n`. A different incarnation with the same name proves
+//! nothing, because the first may still be running, paused or partitioned. The first incarnation
+//! therefore keeps its lease, and both sessions exist concurrently.
 //!
-//! A hello with the number and the registration of a session that is not over asks to go on with it. Only its own run
-//! can, and only under the identity that opened the session: the driver has [checked](super::check_ticket) that the
-//! hello comes from the run that it names, and the transport who sends it.
+//! A hello with the number and the registration of an open session asks to resume that session.
+//! Only the same incarnation may do so, and only with the identity that opened the session. The
+//! driver has [checked](super::check_ticket) the hello's incarnation, and the transport has
+//! verified its identity.
 //!
-//! No identity can have more than half of the sessions, so that none keeps all others out.
+//! An identity may use at most half of the session limit, so that it cannot lock out all others.
 //!
-//! Only sessions that are not over are remembered. A late hello of a forgotten one that had received anything is
-//! gone; one that had not opens a session that nobody renews: it runs out by its lease, and nothing is lent over it.
+//! Only open sessions are tracked. A late hello for a forgotten session is answered with `Gone` if
+//! that session had received any items. Otherwise the hello opens a session that is never renewed.
+//! No credit is lent over such a session, and it ends when its lease expires.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -25,45 +28,50 @@ use crate::timestamp::HybridClock;
 use super::effect::Refusal;
 use super::packet::{Hello, RefuseCode, WIRE_VERSION};
 
-/// The decision on a hello.
+/// The admission decision for a hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a driver must handle every answer")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a driver must handle every decision"
+)]
 pub enum Admission {
-    /// Answer [`Gone`](super::packet::Body::Gone): it asks to go on with a session that cannot go on.
+    /// Answer with [`Gone`](super::packet::Body::Gone), because the hello refers to a session that
+    /// cannot be resumed.
     Gone {
-        /// For people.
+        /// Human-readable reason why the session cannot be resumed.
         reason: String,
     },
-    /// Accept it.
+    /// Accept the hello as a new session.
     New,
-    /// Answer [`Refuse`](super::packet::Body::Refuse).
+    /// Answer with [`Refuse`](super::packet::Body::Refuse).
     Refused(Refusal),
-    /// It goes on with that session, if the session can: see
+    /// Try to resume an existing session with
     /// [`CreditorSession::resume`](super::CreditorSession::resume).
     Resumes {
-        /// The session, under the name that it has.
+        /// The peer ID of the existing session.
         peer: PeerId,
     },
-    /// Accept it, and end that session at once: the debtor has dropped it.
+    /// Accept the hello as a new session, and immediately terminate the earlier session that the
+    /// debtor has dropped.
     Succeeds {
-        /// The session that is over.
+        /// The session to terminate.
         ends: PeerId,
     },
 }
 
-/// The sessions of one creditor that are not over.
+/// The open sessions of one creditor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreditorSessions {
     /// The creditor's registration.
     reg: u64,
-    /// At most so many.
+    /// Maximum number of sessions.
     limit: usize,
     open: BTreeMap<Party, NewestSession>,
-    /// How many of them each identity has.
+    /// The number of sessions of each identity.
     shares: BTreeMap<Identity, usize>,
 }
 
-/// The newest session of one run of a debtor.
+/// The newest session of one debtor incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NewestSession {
     number: u64,
@@ -72,7 +80,8 @@ struct NewestSession {
 }
 
 impl CreditorSessions {
-    /// No sessions, for a creditor registered as `reg`; at most `limit`.
+    /// Creates an empty registry of at most `limit` sessions for the creditor with registration
+    /// `reg`.
     #[must_use]
     pub const fn new(reg: u64, limit: usize) -> Self {
         Self {
@@ -83,14 +92,14 @@ impl CreditorSessions {
         }
     }
 
-    /// Decides about a hello of whom the transport knows as `identity`. Where it opens a session, that is `peer` from
-    /// now on.
+    /// Decides whether to admit a hello from a peer that the transport has identified as
+    /// `identity`. If the hello opens a new session, that session gets the ID `peer`.
     pub fn admit(&mut self, hello: &Hello, identity: &Identity, peer: PeerId) -> Admission {
         if let Err(refusal) = check_hello(hello) {
             return Admission::Refused(refusal);
         }
         if hello.reg != 0 && hello.reg != self.reg {
-            return gone("it was with an earlier run of this server");
+            return gone("the session was with an earlier run of this server");
         }
         let present = self.open.get(&party(hello));
         if let Some(present) = present.filter(|present| present.identity != *identity) {
@@ -100,7 +109,7 @@ impl CreditorSessions {
             return Admission::Resumes { peer };
         }
         if hello.next_expected != 1 {
-            return gone("it is over");
+            return gone("the session has ended");
         }
         let known = NewestSession {
             number: hello.session,
@@ -122,7 +131,7 @@ impl CreditorSessions {
         Admission::New
     }
 
-    /// Returns whether `identity` may have one more.
+    /// Checks whether `identity` may open another session.
     fn check_room(&self, identity: &Identity) -> Result<(), Refusal> {
         let limit = |text| Refusal {
             code: RefuseCode::Limit,
@@ -130,7 +139,7 @@ impl CreditorSessions {
         };
         if self.open.len() >= self.limit {
             return Err(limit(format!(
-                "the server has {} sessions, as many as it may: close some, or raise its limit",
+                "the server has {} sessions, which is its maximum: close some, or raise its limit",
                 self.limit
             )));
         }
@@ -138,13 +147,14 @@ impl CreditorSessions {
         let has = self.shares.get(identity).copied().unwrap_or(0);
         if has >= most {
             return Err(limit(format!(
-                "{identity} has {has} sessions, half of what the server has for all: close some, or raise its limit"
+                "{identity} has {has} sessions, which is half of the server's maximum: close \
+                 some, or raise its limit"
             )));
         }
         Ok(())
     }
 
-    /// The session that a hello asks to go on with, if there is one of that identity.
+    /// Returns the session that `hello` asks to resume, if it exists and belongs to `identity`.
     #[must_use]
     pub fn resumes(&self, hello: &Hello, identity: &Identity) -> Option<PeerId> {
         let known = self.open.get(&party(hello))?;
@@ -152,7 +162,8 @@ impl CreditorSessions {
         (is_same && known.identity == *identity).then_some(known.peer)
     }
 
-    /// Returns whether `peer` is the newest session of `party`: another one has been superseded.
+    /// Returns `true` if `peer` is the newest session of `party`. Any other session of `party` has
+    /// been superseded.
     #[must_use]
     pub fn is_newest(&self, party: Party, peer: PeerId) -> bool {
         self.open
@@ -160,7 +171,8 @@ impl CreditorSessions {
             .is_some_and(|known| known.peer == peer)
     }
 
-    /// The session `peer` of `party` is over. A later one of the same run stays.
+    /// Removes the session `peer` of `party` after it has ended. A later session of the same
+    /// incarnation is not affected.
     pub fn remove(&mut self, party: Party, peer: PeerId) {
         if !self.is_newest(party, peer) {
             return;
@@ -176,24 +188,26 @@ impl CreditorSessions {
         }
     }
 
-    /// The number of sessions.
+    /// Returns the number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// Returns whether there are none.
+    /// Returns `true` if there are no sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 }
 
-/// Checks whether a newcomer's highest stamp may be taken over. `now` is what stamps are made of, not the clock of leases;
-/// `ahead_max` is how far ahead it may be, such as [`STAMP_AHEAD_MAX`](crate::timestamp::STAMP_AHEAD_MAX).
+/// Checks whether a new peer's highest timestamp may be adopted. `now` must come from the timestamp
+/// clock, not the lease clock. `ahead_max` is how far ahead the timestamp may be, for example
+/// [`STAMP_AHEAD_MAX`](crate::timestamp::STAMP_AHEAD_MAX).
 ///
 /// # Errors
-/// The [`Refusal`] to answer with.
+///
+/// Returns the [`Refusal`] to send to the peer.
 pub fn check_stamp(
     clock: &HybridClock,
     now: Time,
@@ -204,23 +218,27 @@ pub fn check_stamp(
         return Err(Refusal {
             code: RefuseCode::Stamp,
             text: format!(
-                "its stamp is more than {ahead_max:?} ahead of ours: set the clocks of both hosts right"
+                "the client's timestamp is more than {ahead_max:?} ahead of the server's: \
+                 synchronize the clocks of both hosts"
             ),
         });
     }
     Ok(())
 }
 
-/// Checks whether a hello is of this version of the wire. Asked first: of another one, nothing else need mean the same.
+/// Checks whether a hello uses this wire protocol version. Run this check first, because the other
+/// fields may have different meanings in another version.
 ///
 /// # Errors
-/// The [`Refusal`] to answer with.
+///
+/// Returns the [`Refusal`] to send to the peer.
 pub fn check_version(hello: &Hello) -> Result<(), Refusal> {
     if hello.version != WIRE_VERSION {
         return Err(Refusal {
             code: RefuseCode::Version,
             text: format!(
-                "it speaks version {} of the wire, this server {WIRE_VERSION}: upgrade the older one",
+                "the client uses wire protocol version {}, but this server uses version \
+                 {WIRE_VERSION}: upgrade the older one",
                 hello.version
             ),
         });
@@ -228,14 +246,14 @@ pub fn check_version(hello: &Hello) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns whether a hello makes sense at all.
+/// Checks whether a hello is well formed.
 fn check_hello(hello: &Hello) -> Result<(), Refusal> {
     let protocol = |text: &str| Refusal {
         code: RefuseCode::Protocol,
         text: text.to_owned(),
     };
     check_version(hello)?;
-    BadName::check(&hello.name).map_err(|bad| protocol(&format!("its name is no name: {bad}")))?;
+    BadName::check(&hello.name).map_err(|bad| protocol(&format!("invalid node name: {bad}")))?;
     if hello.session == 0 || hello.next_expected == 0 {
         return Err(protocol("sessions and messages are numbered from 1"));
     }
@@ -249,12 +267,13 @@ fn party(hello: &Hello) -> Party {
     }
 }
 
-/// A run does not change who it is.
+/// Returns the refusal for an incarnation that tries to change its identity.
 fn another(present: &Identity, identity: &Identity) -> Refusal {
     Refusal {
         code: RefuseCode::Denied,
         text: format!(
-            "this run has a session as {present}, and comes now as {identity}: end that session first, or use the same certificate"
+            "this process has a session as {present} but is now connecting as {identity}: \
+             end that session first, or use the same certificate"
         ),
     }
 }
@@ -303,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_session_of_the_same_run_ends_the_earlier() {
+    fn later_session_of_same_incarnation_ends_earlier_one() {
         let mut sessions = sessions();
         assert_eq!(
             sessions.admit(&hello(1, 1), &anyone(), PeerId(10)),
@@ -327,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn another_run_of_the_same_name_proves_nothing() {
+    fn other_incarnation_with_same_name_gets_separate_session() {
         let mut sessions = sessions();
         sessions.admit(&hello(1, 1), &anyone(), PeerId(10));
         assert_eq!(
@@ -338,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_over_makes_room_and_its_successor_stays() {
+    fn removing_superseded_session_keeps_its_successor() {
         let mut sessions = sessions();
         sessions.admit(&hello(1, 1), &anyone(), PeerId(10));
         sessions.admit(&hello(1, 2), &anyone(), PeerId(11));
@@ -351,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn one_session_too_many_is_refused_but_not_one_that_replaces() {
+    fn session_limit_refuses_new_sessions_but_not_replacements() {
         let mut sessions = sessions();
         for (boot, uid) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
             sessions.admit(&hello(boot, 1), &Identity::unix(uid), PeerId(9 + boot));
@@ -385,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_resumes_or_supersedes_the_session_of_an_identity() {
+    fn other_identity_cannot_resume_or_supersede_session() {
         let mut sessions = sessions();
         sessions.admit(&hello(1, 3), &Identity::unix(1), PeerId(10));
         let mut resumed = hello(1, 3);
@@ -426,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_of_an_open_session_goes_on_with_it_and_changes_nothing() {
+    fn hello_for_open_session_resumes_it_without_changes() {
         let mut sessions = sessions();
         sessions.admit(&hello(1, 3), &anyone(), PeerId(10));
         let mut again = hello(1, 3);
@@ -438,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_goes_on_with_an_older_session_that_of_another_run_or_one_that_is_over() {
+    fn older_foreign_or_ended_session_cannot_be_resumed() {
         let mut sessions = sessions();
         sessions.admit(&hello(1, 3), &anyone(), PeerId(10));
         for (boot, session) in [(1, 2), (2, 3), (1, 4)] {
@@ -456,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_with_another_registration_or_with_a_past_is_gone() {
+    fn hello_with_other_registration_or_received_items_is_gone() {
         let (mut other, mut resumed, mut ours) = (hello(1, 1), hello(1, 1), hello(1, 1));
         other.reg = OURS + 1;
         resumed.next_expected = 5;
@@ -472,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_too_far_ahead_is_refused_with_advice() {
+    fn timestamp_too_far_ahead_is_refused_with_advice() {
         let clock = HybridClock::default();
         let most = STAMP_AHEAD_MAX.as_nanos() as u64;
         let check = |stamp| check_stamp(&clock, Time::ZERO, Stamp(stamp), STAMP_AHEAD_MAX);

@@ -1,23 +1,27 @@
-//! Credit messages in sequence: numbered, acknowledged, delivered in order and once.
+//! Reliable delivery of credit messages, which are numbered, acknowledged, and delivered in order
+//! and exactly once.
 //!
-//! [`Outgoing`] numbers items from 1 in the order in which they leave and keeps each until it is acknowledged, so
-//! that it can be sent again over another connection; [`Incoming`] lets each number through once.
+//! [`Outgoing`] numbers items from 1 in the order in which they are sent. It retains each item
+//! until it is acknowledged, so that the item can be retransmitted on a new connection.
+//! [`Incoming`] delivers each sequence number once.
 //!
-//! # When the other side takes nothing
+//! # Backpressure
 //!
-//! At most [`UNDER_WAY`] is under way, sent and not acknowledged, or half of the [`Window`] where that is less. So a
-//! renewal, which is no item, waits behind few of them, however many there are. What comes then waits without a number, and
-//! merges: a recall that a later recall or grant replaces is dropped, and so is a want that a later
-//! want or the end of its request replaces. These are registers: only the last word of each counts. Credit that
-//! moves is never dropped. So what waits comes to one item for each thing there is to say, however long it waits.
-//! It is merged whenever it has doubled since the last time, so that each item costs little.
+//! The amount in flight (sent but not acknowledged) is limited to [`UNDER_WAY`] or half of the
+//! [`Window`], whichever is smaller. A renewal, which is not an item, therefore waits behind only a
+//! few items regardless of the backlog. Further items are queued without a number and are merged.
+//! Merging drops a recall that a later recall or grant replaces, and a want that a later want or
+//! the end of its request replaces. Both are registers, so only their latest value matters.
+//! Transfers of credit are never dropped. The backlog thus stays at one item per pending update,
+//! however long it waits. It is merged whenever it has doubled since the last merge, which keeps
+//! the amortized cost per item low.
 //!
 //! # Invariants
 //!
-//! * Kept items that have a number are numbered without a hole, and come before those that have none. A number,
-//!   once given, stays with its item.
-//! * Kept items and their bytes stay within the [`Window`], by one item more at most. Those under way stay within their
-//!   limit in the same way.
+//! * Numbered items are consecutive and precede all unnumbered items. An item's number never
+//!   changes.
+//! * The retained items exceed the [`Window`], in count or in bytes, by at most one item. The items
+//!   in flight exceed their limit by at most one item.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -30,34 +34,34 @@ use crate::value::Value;
 
 use super::packet::Item;
 
-/// So much is under way at most. The other side works off items in some microseconds each, and acknowledges them long before
-/// there are so many.
+/// Maximum amount in flight. The peer processes an item in a few microseconds and normally
+/// acknowledges items long before this limit is reached.
 pub const UNDER_WAY: Window = Window {
     items: 4_096,
     bytes: 1 << 20,
 };
 
-/// What waits is merged no sooner than when there is so much of it, or a quarter of the window.
+/// The backlog size at which merging starts, unless a quarter of the window is smaller.
 const MERGE_FROM: Window = Window {
     items: 1_024,
     bytes: 256 << 10,
 };
 
-/// An empty queue keeps room for so many items, however many it once had.
+/// The capacity, in items, to which an empty queue is shrunk.
 const SPARE: usize = 16;
 
-/// The size of a send window: how many items, and how many bytes of them, may wait for their acknowledgement.
+/// The size of a send window, which limits the unacknowledged items by count and by bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a plain configuration")]
+#[expect(clippy::exhaustive_structs, reason = "a plain configuration struct")]
 pub struct Window {
-    /// Items.
+    /// The number of items.
     pub items: usize,
-    /// Bytes, as [`Item::weight`] counts them.
+    /// The number of bytes, as counted by [`Item::weight`].
     pub bytes: usize,
 }
 
 impl Default for Window {
-    /// 4096 items, 1 MiB.
+    /// Returns a window of 4096 items and 1 MiB.
     fn default() -> Self {
         Self {
             items: 4_096,
@@ -66,21 +70,22 @@ impl Default for Window {
     }
 }
 
-/// The peer does not take what is sent to it.
+/// The send window is full because the peer is not acknowledging messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[error(
-    "{items} messages ({bytes} bytes) wait for the peer to acknowledge them: wait for it, or close the connection"
+    "{items} messages ({bytes} bytes) are waiting for the peer to acknowledge them: wait for \
+     it, or close the connection"
 )]
 #[non_exhaustive]
 pub struct WindowFull {
-    /// Items that wait.
+    /// The number of queued items.
     pub items: usize,
-    /// Their bytes.
+    /// The size of the queued items in bytes.
     pub bytes: usize,
 }
 
 impl Window {
-    /// Half of it, and one item in any case.
+    /// Returns half of this window, but at least one item and one byte.
     const fn half(self) -> Self {
         let (items, bytes) = (self.items / 2, self.bytes / 2);
         Self {
@@ -89,7 +94,7 @@ impl Window {
         }
     }
 
-    /// The smaller of both, in items and in bytes.
+    /// Returns the component-wise minimum of two windows.
     const fn min(self, other: Self) -> Self {
         Self {
             items: if self.items < other.items {
@@ -105,7 +110,7 @@ impl Window {
         }
     }
 
-    /// The amount from which what waits is merged first, within this window.
+    /// Returns the backlog size at which merging starts for this window.
     const fn merge_from(self) -> Self {
         let quarter = Self {
             items: self.items / 4,
@@ -114,7 +119,7 @@ impl Window {
         quarter.min(MERGE_FROM)
     }
 
-    /// Twice as much, and at least `least`.
+    /// Returns twice this window, but at least `least`.
     fn double(self, least: Self) -> Self {
         Self {
             items: self.items.saturating_mul(2).max(least.items),
@@ -122,7 +127,7 @@ impl Window {
         }
     }
 
-    /// Returns whether this much leaves no room within `limit`.
+    /// Returns `true` if this amount reaches `limit` in items or in bytes.
     const fn fills(self, limit: Self) -> bool {
         self.items >= limit.items || self.bytes >= limit.bytes
     }
@@ -132,26 +137,28 @@ impl Window {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
     window: Window,
-    /// What may be under way.
+    /// The limit on the amount in flight.
     under_way_max: Window,
-    /// Not acknowledged; the sent ones first, then those that have a number.
+    /// The unacknowledged items. Items sent on this connection come first, then other numbered
+    /// items, then unnumbered items.
     kept: VecDeque<Item>,
-    /// How many of `kept` were sent over the present connection.
+    /// The number of items in `kept` that were sent over the current connection.
     sent: usize,
-    /// The weight of those.
+    /// The total weight of those items.
     sent_bytes: usize,
-    /// How many of `kept` were ever sent, and so have a number.
+    /// The number of items in `kept` that were sent over any connection and so have a sequence
+    /// number.
     numbered: usize,
-    /// The weight of `kept`.
+    /// The total weight of `kept`.
     bytes: usize,
-    /// The other side has all up to this number.
+    /// The peer has acknowledged all items up to this number.
     acked: u64,
-    /// What waits is merged when there is so much of it.
+    /// The backlog size that triggers the next merge.
     merge_at: Window,
 }
 
 impl Outgoing {
-    /// An empty sequence.
+    /// Creates an empty sequence.
     #[must_use]
     pub const fn new(window: Window) -> Self {
         Self {
@@ -167,13 +174,14 @@ impl Outgoing {
         }
     }
 
-    /// Returns whether the window is full: [`push`](Self::push) refuses, unless merging makes room.
+    /// Returns `true` if the window is full, in which case [`push`](Self::push) fails unless
+    /// merging frees some capacity.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.kept().fills(self.window)
     }
 
-    /// Returns whether many more can follow at once: no more than a quarter of the window is kept.
+    /// Returns `true` if less than a quarter of the window is in use, so that many more items fit.
     #[must_use]
     pub fn has_room(&self) -> bool {
         !self.kept().fills(self.window.half().half())
@@ -186,36 +194,38 @@ impl Outgoing {
         }
     }
 
-    /// Returns whether there is something that was not sent over the present connection.
+    /// Returns `true` if an item has not been sent over the current connection.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
         self.sent < self.kept.len()
     }
 
-    /// The number of items that were sent over the present connection and not acknowledged.
+    /// Returns the number of unacknowledged items sent over the current connection.
     #[must_use]
     pub const fn under_way(&self) -> usize {
         self.sent
     }
 
-    /// The number of the last item that was sent over the present connection, or acknowledged over an earlier one;
-    /// 0 before the first.
+    /// Returns the sequence number of the last item that was sent over the current connection or
+    /// acknowledged over an earlier one. Returns 0 before the first item.
     #[must_use]
     pub const fn last_sent(&self) -> u64 {
         self.acked + self.sent as u64
     }
 
-    /// The number that the last item has or will have, or a larger one: what merges before it is said lowers it.
+    /// Returns an upper bound on the sequence number of the last queued item. Merging may lower the
+    /// actual number before the item is sent.
     #[must_use]
     pub fn last_kept(&self) -> u64 {
         self.acked + self.kept.len() as u64
     }
 
-    /// Appends an item. Where much waits already, it is merged first.
+    /// Appends an item. A large backlog is merged first.
     ///
     /// # Errors
-    /// [`WindowFull`] where that makes no room, and the item is gone. Then more is to be said than the other side
-    /// can be told, and nothing after it would make sense: the session is of no more use.
+    ///
+    /// Returns [`WindowFull`] and drops the item if the window is still full after merging. Later
+    /// items would be inconsistent without it, so the session is then unusable.
     pub fn push(&mut self, item: Item) -> Result<(), WindowFull> {
         if self.is_merge_due() {
             self.merge();
@@ -231,9 +241,12 @@ impl Outgoing {
         Ok(())
     }
 
-    /// The next items for the present connection, and the number of the first: at most `limit.items`, and at most
-    /// `limit.bytes` unless the first alone is larger. They count as sent. `None` where there are none, or where
-    /// enough is under way.
+    /// Returns the next items to send over the current connection, with the sequence number of the
+    /// first, and marks them as sent.
+    ///
+    /// A batch has at most `limit.items` items and at most `limit.bytes` bytes, unless its first
+    /// item alone is larger. Returns `None` if there are no unsent items or the in-flight limit is
+    /// reached.
     pub fn next_batch(&mut self, limit: Window) -> Option<(u64, Vec<Item>)> {
         let mut bytes = 0_usize;
         let mut count = 0;
@@ -264,10 +277,12 @@ impl Outgoing {
         Some((first, items))
     }
 
-    /// The other side has all up to `ack`. Returns how many of them were new.
+    /// Records that the peer has received all items up to `ack`. Returns the number of newly
+    /// acknowledged items.
     ///
     /// # Errors
-    /// [`AckBeyondSent`] where so many were never sent.
+    ///
+    /// Returns [`AckBeyondSent`] if item `ack` has not been sent.
     pub fn on_ack(&mut self, ack: u64) -> Result<usize, AckBeyondSent> {
         let sent = self.last_sent();
         if ack > sent {
@@ -282,10 +297,13 @@ impl Outgoing {
         Ok(fresh)
     }
 
-    /// Another connection: what the other side expects next is sent next, and all that follows again.
+    /// Rewinds the sequence for a new connection, so that sending continues with item
+    /// `next_expected`.
     ///
     /// # Errors
-    /// [`CannotResume`] where it never was sent, or is no longer kept because it was acknowledged; nothing changes.
+    ///
+    /// Returns [`CannotResume`] and changes nothing if the peer claims to have an item that was
+    /// never sent, or expects one that it has already acknowledged.
     pub(super) fn resume(&mut self, next_expected: u64) -> Result<(), CannotResume> {
         let ack = next_expected.saturating_sub(1);
         let sent = self.acked + self.numbered as u64;
@@ -308,7 +326,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Drops so many of the oldest items where they are. Returns their weight.
+    /// Drops the `count` oldest items in place and returns their total weight.
     fn forget_first(&mut self, count: usize) -> usize {
         let weight = self.kept.range(..count).map(Item::weight).sum();
         self.kept.drain(..count);
@@ -316,7 +334,8 @@ impl Outgoing {
         weight
     }
 
-    /// Nothing more is pushed, and nothing else is said: what is under way need leave no room.
+    /// Lifts the in-flight limit when the session closes, because no renewals need to get through
+    /// any longer.
     pub(super) const fn close(&mut self) {
         self.under_way_max = Window {
             items: usize::MAX,
@@ -324,7 +343,7 @@ impl Outgoing {
         };
     }
 
-    /// Forgets all: nothing can be said any more.
+    /// Discards all items when the link ends.
     pub(super) fn clear(&mut self) {
         self.kept.clear();
         self.trim();
@@ -334,18 +353,18 @@ impl Outgoing {
         self.numbered = 0;
     }
 
-    /// Gives back the memory of a long queue once it is empty.
+    /// Frees the memory of a long queue once it is empty.
     fn trim(&mut self) {
         if self.kept.is_empty() {
             self.kept.shrink_to(SPARE);
         }
     }
 
-    /// The amount that has no number yet.
+    /// Returns the size of the backlog, which consists of the items without a sequence number.
     fn waiting(&self) -> Window {
         Window {
             items: self.kept.len() - self.numbered,
-            // What was sent before and is to be sent again counts too: that only merges earlier.
+            // This includes items that await retransmission, which only causes an earlier merge.
             bytes: self.bytes - self.sent_bytes,
         }
     }
@@ -354,10 +373,11 @@ impl Outgoing {
         self.waiting().fills(self.merge_at)
     }
 
-    /// Drops what was said in vain: registers, of which a later word waits too.
+    /// Drops queued register updates that a later queued update supersedes.
     ///
-    /// From the last to the first. A recall goes where a later recall or grant of its resource follows: both carry
-    /// the whole register. A want goes where a later want of its order, or the end of it, follows.
+    /// Scans from newest to oldest. A recall is dropped if a later recall or grant for the same
+    /// resource follows, because both carry the entire register. A want is dropped if a later want
+    /// or an `Unwant` with the same order follows.
     fn merge(&mut self) {
         let mut is_kept = vec![true; self.kept.len()];
         let mut said_later: BTreeSet<(TypeId, &ResourceKey, Option<Order>)> = BTreeSet::new();
@@ -392,75 +412,79 @@ impl Outgoing {
         self.merge_at = self.next_merge();
     }
 
-    /// So much more must wait until merging is worth while.
+    /// Returns the backlog size at which the next merge is worthwhile.
     fn next_merge(&self) -> Window {
         self.waiting().double(self.window.merge_from())
     }
 }
 
-/// The reason why a session cannot go on over another connection.
+/// The reason why a session cannot be resumed on a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum CannotResume {
-    /// The other side expects what comes after something that was never sent.
+    /// The peer claims to have received an item that was never sent.
     #[error(transparent)]
     Beyond(#[from] AckBeyondSent),
-    /// The other side expects again what it has acknowledged: a gap that cannot be filled.
-    #[error("expects message {next_expected} again, though it acknowledged all up to {acked}")]
+    /// The peer expects an item that it has already acknowledged and that is no longer retained.
+    #[error(
+        "expects message {next_expected} again, although it acknowledged all messages up to {acked}"
+    )]
     Forgotten {
-        /// The number that it expects.
+        /// The sequence number that the peer expects.
         next_expected: u64,
-        /// The number that it acknowledged.
+        /// The highest sequence number that the peer acknowledged.
         acked: u64,
     },
-    /// The session is over, or ended for good.
-    #[error("asks to go on with a session that is over")]
+    /// The session has ended permanently.
+    #[error("tried to resume a session that has ended")]
     Over,
 }
 
-/// An acknowledgement of what was never sent.
+/// An acknowledgment of an item that was never sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[error("acknowledged message {ack}, but only {sent} were sent to it")]
 #[non_exhaustive]
 pub struct AckBeyondSent {
-    /// The number that was acknowledged.
+    /// The acknowledged sequence number.
     pub ack: u64,
-    /// The last that was sent.
+    /// The sequence number of the last item sent.
     pub sent: u64,
 }
 
 /// The incoming half of a sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Incoming {
-    /// All up to this number have come.
+    /// All items up to this number have been received.
     received: u64,
 }
 
-/// The error of items whose numbers do not follow.
+/// A gap in the sequence numbers of received items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
-#[error("sent message {first} where {expected} is the next one: some are missing")]
+#[error("sent message {first} when message {expected} was expected: some are missing")]
 #[non_exhaustive]
 pub struct Gap {
-    /// The number that came.
+    /// The received sequence number.
     pub first: u64,
-    /// The number that would have followed.
+    /// The expected sequence number.
     pub expected: u64,
 }
 
 impl Incoming {
-    /// Nothing has come.
+    /// The initial state, in which nothing has been received.
     pub(super) const NONE: Self = Self { received: 0 };
 
-    /// All up to this number have come.
+    /// Returns the sequence number up to which all items have been received.
     #[must_use]
     pub const fn received(&self) -> u64 {
         self.received
     }
 
-    /// Items numbered upward from `first` came. Returns those that are new, in order.
+    /// Accepts items that are numbered consecutively from `first`. Returns the new ones in order.
     ///
     /// # Errors
-    /// [`Gap`] where some before them are missing, or a number is 0; then none counts as received.
+    ///
+    /// Returns [`Gap`] if earlier items are missing or `first` is 0. No item then counts as
+    /// received.
     pub fn on_items(
         &mut self,
         first: u64,
@@ -470,14 +494,15 @@ impl Incoming {
         Ok(items.into_iter().skip(known))
     }
 
-    /// Takes so many items as received, as [`on_items`](Self::on_items) does. Returns how many of them had come before.
+    /// Records `count` items as received, like [`on_items`](Self::on_items). Returns how many of
+    /// them are duplicates.
     pub(super) fn count_in(&mut self, first: u64, count: usize) -> Result<usize, Gap> {
         let expected = self.received.saturating_add(1);
         if count > 0 && (first == 0 || first > expected) {
             return Err(Gap { first, expected });
         }
         let count = count as u64;
-        // Nothing is skipped where there is nothing, whatever `first` says.
+        // An empty batch has no duplicates, whatever the value of `first`.
         let known = expected.saturating_sub(first).min(count);
         self.received = self.received.saturating_add(count - known);
         Ok(known as usize)
@@ -485,10 +510,12 @@ impl Incoming {
 }
 
 impl Item {
-    /// About how many bytes it takes in memory and on the wire: what windows are counted in.
+    /// Returns the item's approximate size in bytes, in memory and on the wire. Windows are
+    /// measured in this unit.
     #[must_use]
     pub fn weight(&self) -> usize {
-        // The place for a capital counts where there is one: a window is full of wants, and few have it.
+        // Count the `capital` field only if it is set, because a window holds many wants and few of
+        // them use it.
         let capital = self.capital.as_ref();
         size_of::<Self>() - size_of_val(&self.capital)
             + capital.map_or(0, |_| size_of_val(&self.capital) + size_of::<Opaque>())
@@ -498,7 +525,7 @@ impl Item {
     }
 }
 
-/// The size of a message beyond its fixed part.
+/// Returns the size of a message's variable-length parts.
 fn message_weight(message: &Message<Opaque>) -> usize {
     let steps = |steps: &[Step<Opaque>]| steps.iter().map(step_weight).sum::<usize>();
     let blockers = |list: &[Blocker]| list.iter().map(blocker_weight).sum::<usize>();

@@ -1,4 +1,4 @@
-//! Messages for the tests of this folder.
+//! Message fixtures for the session tests.
 
 use crate::credit::Opaque;
 use crate::id::{Class, LoanId, Order, Party, ResourceKey, Stamp, TypeId, Version};
@@ -7,7 +7,7 @@ use crate::time::Time;
 
 use super::packet::Item;
 
-/// Upward: the `n`th want.
+/// Returns a debtor's `n`th want.
 pub(super) fn want(n: u64) -> Item {
     item(Message::Want(Want {
         order: order(n),
@@ -19,12 +19,12 @@ pub(super) fn want(n: u64) -> Item {
     }))
 }
 
-/// Upward: the `n`th want is over.
+/// Returns a debtor's withdrawal of its `n`th want.
 pub(super) fn unwant(n: u64) -> Item {
     item(Message::Unwant { order: order(n) })
 }
 
-/// Downward: the grant of the `n`th want.
+/// Returns a creditor's grant of the `n`th want.
 pub(super) fn grant(n: u64) -> Item {
     item(Message::Grant(Grant {
         loan: LoanId::default(),
@@ -39,7 +39,7 @@ pub(super) fn grant(n: u64) -> Item {
     }))
 }
 
-/// Downward: a recall, which brings no credit.
+/// Returns a creditor's recall, which carries no credit.
 pub(super) fn recall() -> Item {
     item(Message::Recall {
         loan: LoanId::default(),
@@ -47,7 +47,7 @@ pub(super) fn recall() -> Item {
     })
 }
 
-/// Milliseconds after the epoch.
+/// Returns the time `millis` milliseconds after the epoch.
 pub(super) const fn ms(millis: u64) -> Time {
     Time::from_nanos(millis * 1_000_000)
 }
@@ -66,7 +66,7 @@ fn item(message: Message<Opaque>) -> Item {
         type_id: TypeId(1),
         let_go: None,
         capital: None,
-        key: ResourceKey::new(b"r").expect("one byte is a name"),
+        key: ResourceKey::new(b"r").expect("one byte is a valid name"),
         message,
     }
 }

@@ -1,13 +1,14 @@
-//! Tickets: the proof that a hello comes from the run that it names.
+//! Tickets, which prove that a hello comes from the process incarnation that it names.
 //!
-//! Everybody sees the number of a run: it is part of every order. So the number alone must not open a session of that run,
-//! which would end the run's present one, or claim after a change of roots what the run has borrowed. A run draws a
-//! *ticket* at its start, and its number is a hash of that ticket. Only creditors are told the ticket; any of
-//! them can check it, also one that never heard of that run before.
+//! An incarnation's number is public, because every request order contains it. The number alone
+//! must therefore not suffice to open a session. Otherwise another peer could end the incarnation's
+//! current session, or claim its loans after a change of root. Each process chooses a random
+//! *ticket* at startup, and its incarnation number is a hash of that ticket. Only creditors receive
+//! the ticket. Any creditor can verify it without prior knowledge of the incarnation.
 //!
-//! The hash is SHA-256, cut to the 64 bits of a [`Boot`]. To find another ticket for a given number takes some 2^63
-//! attempts, within the life of that run. Who can read the connection reads the ticket: only TLS helps
-//! against that.
+//! The hash is SHA-256, truncated to the 64 bits of a [`Boot`]. Finding another ticket for a given
+//! number takes about 2^63 attempts, which must be completed during the lifetime of that
+//! incarnation. An eavesdropper on the connection can read the ticket, and only TLS prevents that.
 
 use core::fmt;
 
@@ -17,18 +18,18 @@ use super::effect::Refusal;
 use super::packet::{Hello, RefuseCode};
 use crate::id::Boot;
 
-/// The number of bytes of a ticket.
+/// The length of a ticket in bytes.
 pub const TICKET_BYTES: usize = 16;
 
-/// Told apart from whatever else is hashed.
+/// The domain separation prefix of the hash.
 const DOMAIN: &[u8] = b"rm/boot/1";
 
-/// The secret of one run: random bytes, drawn at its start. It is never shown.
+/// The secret of a process incarnation, chosen at random at startup. It is never printed.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Ticket(pub [u8; TICKET_BYTES]);
 
 impl Ticket {
-    /// The number of the run that this is the ticket of.
+    /// Returns the incarnation number that belongs to this ticket.
     #[must_use]
     pub fn boot(&self) -> Boot {
         let hash = Sha256::new().chain_update(DOMAIN).chain_update(self.0);
@@ -44,18 +45,21 @@ impl fmt::Debug for Ticket {
     }
 }
 
-/// Checks whether a hello comes from the run that it names.
+/// Checks whether a hello comes from the incarnation that it names.
 ///
 /// # Errors
-/// The [`Refusal`] to answer with.
+///
+/// Returns the [`Refusal`] to send to the peer.
 pub fn check_ticket(hello: &Hello) -> Result<(), Refusal> {
-    // Nothing secret is compared: what comes out of the hash is public, and so is what it must be.
+    // A constant-time comparison is unnecessary, because both the hash and its expected value are
+    // public.
     if hello.ticket.boot() == hello.boot {
         return Ok(());
     }
     Err(Refusal {
         code: RefuseCode::Denied,
-        text: "its ticket is not that of the run it names: the number of a run is the hash of its ticket"
+        text: "the ticket does not match the incarnation number in the hello: that number must be \
+         the hash of the ticket"
             .into(),
     })
 }
@@ -79,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_ticket_of_a_run_speaks_for_it() {
+    fn only_matching_ticket_is_accepted() {
         let (own, other) = (Ticket([7; 16]), Ticket([8; 16]));
         assert_eq!(check_ticket(&hello(own, own.boot())), Ok(()));
         let refusal = check_ticket(&hello(other, own.boot())).unwrap_err();
@@ -87,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_a_run_is_the_same_everywhere() {
-        // Other implementations must come to the same.
+    fn incarnation_number_matches_test_vector() {
+        // Other implementations must compute the same value.
         assert_eq!(Ticket([0; 16]).boot(), Boot(0x680b_9414_6591_8a1f));
     }
 

@@ -1,4 +1,4 @@
-//! Tests of access rules, one rule about rules each.
+//! Tests of access rules. Each test checks one property.
 
 use super::*;
 use crate::access::Access;
@@ -33,7 +33,7 @@ fn may(rules: &Rules, identity: &str, action: Action, name: &str) -> bool {
 }
 
 #[test]
-fn without_rules_everything_is_allowed_and_with_one_nothing_that_none_allows() {
+fn default_is_allow_without_rules_and_deny_with_rules() {
     for action in Action::ALL {
         assert!(may(&Rules::open(), "x", action, "n"));
         assert!(Rules::new(vec![], vec![]).unwrap().is_open());
@@ -45,7 +45,7 @@ fn without_rules_everything_is_allowed_and_with_one_nothing_that_none_allows() {
 }
 
 #[test]
-fn a_deny_rule_wins_wherever_it_stands() {
+fn deny_rule_overrides_allow_rule() {
     let allow = vec![rule("*", &[Action::Write])];
     let deny = vec![about("ci-*", &[Action::Write], "prod/")];
     let rules = rules(allow, deny);
@@ -56,7 +56,7 @@ fn a_deny_rule_wins_wherever_it_stands() {
 }
 
 #[test]
-fn who_may_write_may_read_and_who_may_not_read_may_not_write() {
+fn allowing_write_allows_read_and_denying_read_denies_write() {
     let writer = rules(vec![rule("a", &[Action::Write])], vec![]);
     assert!(may(&writer, "a", Action::Read, "n"));
     let blind = rules(
@@ -67,7 +67,7 @@ fn who_may_write_may_read_and_who_may_not_read_may_not_write() {
 }
 
 #[test]
-fn a_star_stands_for_any_start_or_end_and_nothing_else_is_a_pattern() {
+fn wildcard_is_valid_only_at_start_or_end() {
     let rules = rules(
         vec![
             rule("spiffe://prod/*", &[Action::Read]),
@@ -85,7 +85,7 @@ fn a_star_stands_for_any_start_or_end_and_nothing_else_is_a_pattern() {
 }
 
 #[test]
-fn a_rule_with_names_or_types_says_nothing_of_the_node() {
+fn rule_with_names_or_types_does_not_apply_to_node() {
     let of_names = about("a", &[Action::Inspect], "vol/");
     let of_types = rule("b", &[Action::Inspect]).types([SEMAPHORE]).unwrap();
     let rules = rules(
@@ -107,7 +107,7 @@ fn a_rule_with_names_or_types_says_nothing_of_the_node() {
 }
 
 #[test]
-fn the_answer_names_the_rule_and_whom_it_took_somebody_for() {
+fn denial_names_rule_and_identity() {
     let rules = rules(
         vec![rule("ci-*", &[Action::Read, Action::Write])],
         vec![
@@ -134,7 +134,7 @@ fn the_answer_names_the_rule_and_whom_it_took_somebody_for() {
 }
 
 #[test]
-fn an_allowance_says_how_much_at_most() {
+fn allowance_reports_strongest_access() {
     let rules = rules(
         vec![rule("*", &[Action::Read]), rule("a", &[Action::Write])],
         vec![rule("c", &[Action::Read])],
@@ -148,7 +148,7 @@ fn an_allowance_says_how_much_at_most() {
 }
 
 #[test]
-fn rules_that_cannot_be_meant_so_are_refused_with_advice() {
+fn invalid_rule_sets_are_rejected() {
     let read = || rule("a", &[Action::Read]);
     let all = rule("*", &Action::ALL);
     let refused = |allow, deny| Rules::new(allow, deny).unwrap_err();
@@ -160,7 +160,7 @@ fn rules_that_cannot_be_meant_so_are_refused_with_advice() {
         refused(vec![about("a*", &[Action::Write], "x/")], vec![all]),
         unreachable
     );
-    // Reading is left of it.
+    // The allow rule still allows reads.
     let deny = vec![rule("*", &[Action::Write])];
     assert!(Rules::new(vec![rule("a", &[Action::Write])], deny).is_ok());
     let many = (0..=RULES_MAX).map(|n| rule(&format!("a{n}"), &[Action::Read]));
@@ -169,7 +169,7 @@ fn rules_that_cannot_be_meant_so_are_refused_with_advice() {
 }
 
 #[test]
-fn a_rule_without_anybody_or_anything_is_refused() {
+fn rule_with_empty_or_oversized_list_is_rejected() {
     let nobody = Rule::new([""; 0], [Action::Read]);
     assert_eq!(nobody, Err(BadRule::Empty { key: "who" }));
     assert_eq!(Rule::new(["a"], []), Err(BadRule::Empty { key: "what" }));

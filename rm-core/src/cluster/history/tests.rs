@@ -1,4 +1,4 @@
-//! Tests of a member's history: what it knows of resources without a book, from view to view.
+//! Tests of how a member's history tracks resources without a ledger across views.
 
 use super::*;
 use crate::view::Member;
@@ -26,7 +26,8 @@ fn view(epoch: u32, members: &[(&str, u64)]) -> Arc<View> {
     Arc::new(view.founded_in(1))
 }
 
-/// A resource whose root in a view of these is the last of them, and in one without it the one before, and so on.
+/// Returns a key whose root is the last member in a view of `names`, and likewise in a view of any
+/// prefix of `names`.
 fn key(names: &[&str]) -> ResourceKey {
     let leads = |key: &ResourceKey| {
         (1..=names.len()).all(|count| {
@@ -43,7 +44,7 @@ fn at(seconds: u64) -> Time {
     Time::from_nanos(seconds * 1_000_000_000)
 }
 
-/// A member that founded the cluster, and is active.
+/// Returns the history of an active member that founded the cluster.
 fn founder(pseudo_debtors: &mut PseudoDebtors) -> History {
     let mut history = History::new(id("a", 1));
     history.adopt(view(1, &[("a", 1)]));
@@ -52,7 +53,7 @@ fn founder(pseudo_debtors: &mut PseudoDebtors) -> History {
 }
 
 #[test]
-fn the_founder_knows_that_nothing_is_lent() {
+fn founder_knows_that_nothing_is_lent() {
     let history = founder(&mut PseudoDebtors::new());
     assert_eq!(
         history.stance(at(0), TYPE, &key(&["a"])),
@@ -62,7 +63,7 @@ fn the_founder_knows_that_nothing_is_lent() {
 }
 
 #[test]
-fn a_root_of_a_later_view_of_which_nobody_tells_waits_a_lease() {
+fn root_of_later_view_waits_one_lease_without_reports() {
     let (mut history, mut pseudo_debtors) = (History::new(id("a", 1)), PseudoDebtors::new());
     history.adopt(view(7, &[("a", 1)]));
     let key = key(&["a"]);
@@ -71,12 +72,12 @@ fn a_root_of_a_later_view_of_which_nobody_tells_waits_a_lease() {
     let until = at(10).after(LeaseTerms::wait(L));
     let stance = |now| history.stance(now, TYPE, &key);
     assert!(matches!(stance(at(11)), Stance::Active(MissingBook::Unknown(_, end)) if end == until));
-    // Nothing is lent any more; but a value may be lost.
+    // All loans have expired, but a value may have been lost.
     assert_eq!(stance(until), Stance::Active(MissingBook::Doubtful));
 }
 
 #[test]
-fn what_moves_to_a_newcomer_without_a_book_is_free_there_at_once() {
+fn resource_without_ledger_is_immediately_free_at_new_member() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let mut a = founder(&mut pseudo_debtors);
     let mut b = History::new(id("b", 2));
@@ -93,7 +94,7 @@ fn what_moves_to_a_newcomer_without_a_book_is_free_there_at_once() {
         Stance::Active(MissingBook::Free)
     );
     assert_eq!(b.grace(at(5)), Duration::ZERO);
-    // And from there to the next.
+    // The same holds when the resource moves again.
     let mut c = History::new(id("c", 3));
     let third = view(3, &[("a", 1), ("b", 2), ("c", 3)]);
     a.adopt(Arc::clone(&third));
@@ -112,7 +113,7 @@ fn what_moves_to_a_newcomer_without_a_book_is_free_there_at_once() {
 }
 
 #[test]
-fn what_a_dead_root_had_is_unknown_and_what_others_had_is_not() {
+fn only_resources_of_dead_root_are_unknown() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let mut a = founder(&mut pseudo_debtors);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
@@ -135,13 +136,14 @@ fn what_a_dead_root_had_is_unknown_and_what_others_had_is_not() {
 }
 
 #[test]
-fn the_word_of_a_former_root_counts_for_nothing_once_its_successor_died() {
+fn previous_roots_report_is_ignored_after_its_successor_dies() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let mut a = founder(&mut pseudo_debtors);
     let moved = key(&["a", "b"]);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
     a.activate(at(1), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
-    // `b` may have lent it; a node of that name with another registration is another.
+    // `b` may have lent the resource. A node with the same name but another registration is a
+    // different member.
     a.adopt(view(3, &[("a", 1), ("c", 3)]));
     let c = vec![(id("c", 3), at(2), Vec::new())];
     a.activate(at(2), c, Duration::ZERO, &mut pseudo_debtors);
@@ -158,15 +160,16 @@ fn the_word_of_a_former_root_counts_for_nothing_once_its_successor_died() {
 }
 
 #[test]
-fn a_resource_that_went_away_and_came_back_unopened_is_still_known() {
+fn resource_that_returns_from_departed_member_is_unknown() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let mut a = founder(&mut pseudo_debtors);
     let moved = key(&["a", "b"]);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
-    // `b` never opened its books: before it heard of `a`, the resource was taken from it.
+    // `b` never became active, because the resource was reassigned before `a`'s report reached it.
     a.adopt(view(3, &[("a", 1)]));
     a.activate(at(9), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
-    // It was given to `b`, which is no member any more: it may have opened them after all.
+    // `a` cannot know that. The resource was assigned to `b`, which has left and may have become
+    // active.
     assert!(matches!(
         a.stance(at(9), TYPE, &moved),
         Stance::Active(MissingBook::Unknown(..))
@@ -174,7 +177,7 @@ fn a_resource_that_went_away_and_came_back_unopened_is_still_known() {
 }
 
 #[test]
-fn a_member_that_was_active_stays_so_over_views_that_it_skips() {
+fn active_member_stays_active_across_skipped_views() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let mut a = founder(&mut pseudo_debtors);
     let kept = (0..).map(|n: u32| ResourceKey::new(n.to_string().as_bytes()).unwrap());
@@ -189,7 +192,7 @@ fn a_member_that_was_active_stays_so_over_views_that_it_skips() {
     );
 }
 
-/// The report of a member that has not opened its books yet in any of these views.
+/// Returns the report of a member that was not active in any of `views`.
 fn unopened(views: &[&Arc<View>]) -> Vec<ReportedPast> {
     let told = views.iter().map(|&view| ReportedPast {
         view: Arc::clone(view),
@@ -200,7 +203,7 @@ fn unopened(views: &[&Arc<View>]) -> Vec<ReportedPast> {
 }
 
 #[test]
-fn members_that_join_before_the_founder_has_opened_its_books_wait_for_nothing() {
+fn members_that_join_before_founder_is_active_do_not_wait() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let views = [
         view(1, &[("a", 1)]),
@@ -223,7 +226,7 @@ fn members_that_join_before_the_founder_has_opened_its_books_wait_for_nothing() 
 }
 
 #[test]
-fn a_member_of_a_young_cluster_that_is_gone_may_have_lent_something() {
+fn departed_member_of_young_cluster_may_have_lent_credit() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let views = [view(1, &[("a", 1)]), view(2, &[("a", 1), ("b", 2)])];
     let mut c = History::new(id("c", 3));
@@ -235,9 +238,9 @@ fn a_member_of_a_young_cluster_that_is_gone_may_have_lent_something() {
     assert!(matches!(stance, Stance::Active(MissingBook::Unknown(..))));
 }
 
-/// The coordinator's records are read as they are.
+/// Views that are read from the cluster coordinator are not validated for this.
 #[test]
-fn a_view_that_says_it_is_older_than_its_cluster_is_no_young_one() {
+fn view_older_than_its_cluster_does_not_count_as_young() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let view = View::new(5, L, vec![member("a", 1)]).unwrap();
     let mut history = History::new(id("a", 1));
@@ -247,7 +250,7 @@ fn a_view_that_says_it_is_older_than_its_cluster_is_no_young_one() {
 }
 
 #[test]
-fn a_view_without_a_root_does_not_account_for_the_resources_of_a_member_that_is_gone() {
+fn rootless_view_does_not_cover_resources_of_departed_member() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let leaving = |name, reg| Member {
         state: MemberState::Leaving,

@@ -1,4 +1,4 @@
-//! The activation of a lender: the books that it opens under a new view, in portions.
+//! Activation of a lender, which opens the ledgers of a new view in batches.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,27 +15,28 @@ use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::RootId;
 
-/// Progress of the activation of a view: what is still to be opened.
+/// The remaining work to activate a view.
 #[derive(Debug)]
 pub(super) struct PendingActivation {
-    /// Resources with a book.
+    /// The resources with a ledger that are still to be opened.
     keys: VecDeque<Key>,
-    /// Once these are open: where there may be some without.
+    /// The shards that may contain resources without a ledger. Set once all of `keys` are open.
     shards: Option<Vec<(TypeId, usize)>>,
-    /// The debtor of what cannot be read.
+    /// The pseudo debtor for ledgers that cannot be decoded.
     unknown: PeerId,
-    /// Everything could.
+    /// Whether all ledgers so far could be decoded.
     is_readable: bool,
-    /// The pseudo debtors of loans that end together; and of one book, the first, the second, and so on of the same lessee.
+    /// The pseudo debtors, keyed by loan holder, expiry time and index. The index distinguishes
+    /// several such loans within one ledger.
     peers: BTreeMap<(Lessee, Time, usize), PeerId>,
-    /// The longest under which any of it was lent.
+    /// The longest lease under which any of the credit was lent.
     lease: Duration,
-    /// Time of the next turn.
+    /// The time at which the next batch is due.
     pub(super) due: Time,
 }
 
 impl PendingActivation {
-    /// One pseudo debtor for each loan of a copy.
+    /// Returns one pseudo debtor for each loan in `copy`.
     fn peers_of(
         &mut self,
         now: Time,
@@ -45,7 +46,7 @@ impl PendingActivation {
         let mut seen = BTreeMap::<(Lessee, Time), usize>::new();
         let loans = copy.book.loans.iter().zip(&copy.until);
         let peer = |(loan, &until): (&BookLoan<Opaque>, &Time)| {
-            // What is over by now is taken back once all books are open.
+            // Loans that have already expired are reclaimed once all ledgers are open.
             let until = together(until.max(now), self.lease);
             let nth = seen.entry((loan.lessee, until)).or_insert(0);
             *nth += 1;
@@ -57,7 +58,8 @@ impl PendingActivation {
 }
 
 impl Lender {
-    /// Opens the books, if everybody has told and the membership is good: some now, the others at the next ticks.
+    /// Opens the ledgers if all members have reported and the membership is valid. Opens one batch
+    /// now and leaves the rest to later ticks.
     pub(super) fn activate(&mut self, now: Time) {
         let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
@@ -78,28 +80,30 @@ impl Lender {
         }
     }
 
-    /// Begins to tell others who has borrowed, if that is all who may have something of it.
+    /// Starts announcing the borrower list to other members, if the list includes every node that
+    /// may have credit from this member.
     pub(super) fn begin_list(&mut self) {
         let is_all = self.is_active()
             && self
                 .pseudo_debtors
                 .peers()
                 .all(|it| self.history.is_idle(it));
-        // A member is told over a session of its own: until one has got such a session, no debtor may wait for a list.
+        // The list is sent to a member over that member's session. Until one member has such a
+        // session, no debtor may be made to wait for the list.
         let mut keepers = self.reporting.keepers();
         if is_all && keepers.any(|id| self.reporting.has_all(id)) {
             self.lists.begin(self.reporting.keepers());
         }
     }
 
-    /// Ends the waits for what was lost of which all who might have it have claimed theirs.
+    /// Ends each wait for lost loans in which all possible borrowers have made their claims.
     fn settle(&mut self, now: Time, domain: &Domain) {
         while let Some((&epoch, _)) = self.waits.iter().find(|(_, left)| left.is_empty()) {
             self.waits.remove(&epoch);
             if let Some(unknown) = self.history.end_lost(now, epoch) {
                 self.settled += 1;
                 self.pseudo_debtors.remove(unknown);
-                // What comes to be from here on is free; then what is owed to nobody comes back.
+                // First make newly created resources start free, then reclaim the unclaimed credit.
                 domain.set_tenure(&self.history);
                 domain.on_debtors_down(vec![unknown]);
             }
@@ -107,7 +111,8 @@ impl Lender {
         }
     }
 
-    /// The runs that may have something of what nobody tells of, where they are known.
+    /// Returns the process incarnations that may have loans that no report covers, if they are
+    /// known.
     fn lost_borrowers(
         &mut self,
         pasts: &[(RootId, Time, Vec<ReportedPast>)],
@@ -148,7 +153,7 @@ impl Lender {
         });
     }
 
-    /// Opens about so many resources: first those that there is a book of.
+    /// Opens about `most` resources, starting with those that have a ledger.
     pub(super) fn go_on(&mut self, now: Time, domain: &Domain, most: usize) {
         let (Some(mut pending), Some(view)) = (self.pending.take(), self.view().cloned()) else {
             return;
@@ -174,7 +179,7 @@ impl Lender {
         }
         if pending.keys.is_empty() {
             let shards = pending.shards.get_or_insert_with(|| {
-                // Only now: what comes to be from here on has no copy.
+                // All copies are open, so a resource created from here on cannot have a copy.
                 domain.set_tenure(&self.history);
                 domain.shards()
             });
@@ -195,7 +200,7 @@ impl Lender {
         self.pending = Some(pending);
     }
 
-    /// Ends the lender, which is no member any more, and shuts its domain down.
+    /// Ends the lender, which is no longer a member, and shuts down its domain.
     pub(super) fn end(&mut self) {
         self.is_over = true;
         self.copies.clear();

@@ -1,4 +1,4 @@
-//! The handover of all ledgers from a lender that stops to the next process in its place.
+//! Handover of all ledgers from a lender that stops to the process that replaces it.
 //!
 //! A standalone server, or the last member of a cluster, has no other member to report to. It
 //! [saves](Lender::save) its ledgers instead. Its successor adds two views to its own history: one
@@ -24,11 +24,11 @@ use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Member, MemberState, View};
 
-/// The most loans of one resource type that are saved. A type with more is not saved at all, because
-/// the restart must stay short enough for holders to claim their locks.
+/// Maximum number of saved loans per resource type. A type with more loans is not saved at all,
+/// because the restart must stay short enough for holders to claim their locks.
 const SAVED_LOANS_MAX: u64 = 16_384;
 
-/// Everything that the only root knew when it stopped.
+/// The state that a sole root saves when it stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a driver stores each field")]
 pub struct SavedLedgers {
@@ -48,11 +48,13 @@ pub struct SavedLedgers {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "a driver stores each variant")]
 pub enum MissingValues {
-    /// They are free. Those of these types may have lost a value, and the others have none.
+    /// The resources are free. Resources of the listed types may have lost a value, and the others
+    /// have no value.
     Doubted(BTreeSet<TypeId>),
-    /// They are free, and any of them may have lost a value.
+    /// The resources are free, and any of them may have lost a value.
     AllDoubted,
-    /// Nothing is known: the lender was still waiting for leases after a crash, or had too many loans.
+    /// The state is unknown, because the lender was still waiting for leases to expire after a
+    /// crash or had too many loans.
     MayBeLent,
 }
 
@@ -61,7 +63,7 @@ pub enum MissingValues {
 pub(super) struct InheritedLoans {
     /// The time at which the last of the loans expires.
     until: Time,
-    /// Their pseudo debtors, once all ledgers are open.
+    /// The pseudo debtors of the loans. Set once all ledgers are open.
     debtors: Option<Vec<PeerId>>,
 }
 
@@ -127,7 +129,7 @@ impl Lender {
         self.saved = Some(saved);
     }
 
-    /// Notes a view that precedes this lender's first view.
+    /// Records a view that precedes this lender's first view.
     pub fn observe(&mut self, view: &View) {
         let saved = self.saved.as_mut().and_then(|saved| saved.epoch.as_mut());
         if let Some(epoch) = saved
@@ -173,7 +175,7 @@ impl Lender {
         });
     }
 
-    /// Returns the two views that stand for the predecessor in this lender's history.
+    /// Returns the two views that represent the predecessor in this lender's history.
     fn views_before(&self, first: &View) -> Option<(View, View)> {
         let me = Member {
             state: MemberState::Full,
@@ -192,7 +194,7 @@ impl Lender {
         }
     }
 
-    /// Takes back the inherited loans that remain after every former borrower has made its claims.
+    /// Reclaims the inherited loans that remain after every previous borrower has made its claims.
     pub(super) fn end_inherited_loans(&mut self, domain: &Domain) {
         let Some(debtors) = self.inherited.take().and_then(|loans| loans.debtors) else {
             return;

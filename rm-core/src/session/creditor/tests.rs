@@ -9,7 +9,7 @@ const L: Duration = Duration::from_secs(10);
 /// `wait(L)` in milliseconds.
 const WAIT: u64 = 10_220;
 
-/// A session accepted at 0, its welcome said, and what it did.
+/// A session that was accepted at time 0 and has sent its welcome, with its effects.
 struct Bench {
     session: CreditorSession,
     fx: SessionEffects,
@@ -55,7 +55,7 @@ impl Bench {
         bench
     }
 
-    /// A renewal received at 100 ms was answered.
+    /// Returns a session that has answered a renewal received at 100 ms.
     fn renewed() -> Self {
         let mut bench = Self::new();
         assert_eq!(bench.packet(100, Body::Renew { sent: 77, heard: 0 }), []);
@@ -78,14 +78,14 @@ impl Bench {
         self.fx.drain().collect()
     }
 
-    /// All that it has to say.
+    /// Returns all packets that the session has to send.
     fn sent(&mut self) -> Vec<Body> {
         let batch = Window::default();
         core::iter::from_fn(|| self.session.transmit(Membership::Good, batch)).collect()
     }
 }
 
-/// A hello that goes on with the session of the bench.
+/// Returns a hello that resumes the fixture's session.
 fn again(next_expected: u64) -> Hello {
     Hello {
         version: WIRE_VERSION,
@@ -99,7 +99,7 @@ fn again(next_expected: u64) -> Hello {
     }
 }
 
-/// The answer to it.
+/// Returns the expected answer to that hello.
 fn welcome(next_expected: u64) -> Body {
     Body::Welcome(Welcome {
         version: WIRE_VERSION,
@@ -127,7 +127,7 @@ fn gone(why: &VoidReason) -> Body {
 }
 
 #[test]
-fn what_was_lent_is_taken_back_a_wait_after_the_newest_renewal() {
+fn loans_are_reclaimed_one_lease_wait_after_last_renewal() {
     let mut bench = Bench::renewed();
     bench.packet(
         4_000,
@@ -146,7 +146,7 @@ fn what_was_lent_is_taken_back_a_wait_after_the_newest_renewal() {
 }
 
 #[test]
-fn a_debtor_that_never_renews_is_waited_for_and_lent_nothing() {
+fn debtor_that_never_renews_gets_no_credit_and_times_out() {
     let mut bench = Bench::new();
     assert!(!bench.session.may_lend(ms(1)));
     assert_eq!(bench.session.take_back_at(), Some(ms(WAIT)));
@@ -169,7 +169,7 @@ fn the_newest_renewal_is_answered_before_any_item() {
 }
 
 #[test]
-fn a_suspended_creditor_answers_no_renewal_until_it_is_good_again() {
+fn suspended_creditor_answers_no_renewal_until_membership_is_valid() {
     let mut bench = Bench::new();
     bench.packet(100, Body::Renew { sent: 77, heard: 0 });
     let suspended = bench
@@ -180,17 +180,21 @@ fn a_suspended_creditor_answers_no_renewal_until_it_is_good_again() {
 }
 
 #[test]
-fn a_creditor_that_has_borrowed_gives_no_more_than_it_is_given_and_waits_no_longer() {
+fn relay_grants_and_waits_for_no_more_than_its_own_lease() {
     let mut bench = Bench::new();
     bench.packet(100, Body::Renew { sent: 77, heard: 0 });
     let mut answer = |span| {
         let membership = Membership::Within(Duration::from_secs(span));
         bench.session.transmit(membership, Window::default())
     };
-    assert_eq!(answer(0), None, "it has nothing to give");
+    assert_eq!(
+        answer(0),
+        None,
+        "the creditor has no lease time left to grant"
+    );
     let length = Duration::from_millis(4_900);
     assert_eq!(answer(5), Some(Body::RenewAck { sent: 77, length }));
-    // 100 ms, 1.02 times the length, and the guard.
+    // The sum of 100 ms, 1.02 times the lease duration, and the guard interval.
     assert_eq!(bench.session.take_back_at(), Some(ms(100 + 4_998 + 20)));
     bench.packet(
         200,
@@ -206,7 +210,7 @@ fn a_creditor_that_has_borrowed_gives_no_more_than_it_is_given_and_waits_no_long
 }
 
 #[test]
-fn a_renewal_read_before_the_timers_saves_a_lease_that_ran_out() {
+fn renewal_read_before_timers_saves_expired_lease() {
     let mut bench = Bench::renewed();
     bench.packet(
         30_000,
@@ -220,7 +224,7 @@ fn a_renewal_read_before_the_timers_saves_a_lease_that_ran_out() {
 }
 
 #[test]
-fn a_renewal_after_taking_back_is_not_answered() {
+fn renewal_after_reclaim_is_not_answered() {
     let mut bench = Bench::renewed();
     bench.tick(100 + WAIT);
     assert_eq!(
@@ -238,7 +242,7 @@ fn a_renewal_after_taking_back_is_not_answered() {
 }
 
 #[test]
-fn a_broken_connection_ends_nothing_before_the_lease_does() {
+fn session_survives_broken_connection_until_lease_expires() {
     let mut bench = Bench::renewed();
     bench.session.on_disconnect(&mut bench.fx);
     assert_eq!(
@@ -247,7 +251,7 @@ fn a_broken_connection_ends_nothing_before_the_lease_does() {
     );
     assert_eq!(bench.session.next_tick(), Some(ms(100 + WAIT)));
     assert!(!bench.session.may_lend(ms(200)));
-    // What is said waits for another connection.
+    // Queued messages wait for the next connection.
     bench.session.push(grant(1)).unwrap();
     assert!(bench.session.has_unsent() && !bench.session.is_connected());
     assert_eq!(bench.sent(), []);
@@ -256,7 +260,7 @@ fn a_broken_connection_ends_nothing_before_the_lease_does() {
 }
 
 #[test]
-fn goodbye_and_a_later_session_end_it_at_once() {
+fn bye_or_later_session_terminates_session_immediately() {
     let mut bench = Bench::renewed();
     let reason = || "done".to_owned();
     let bye = bench.packet(200, Body::Bye { reason: reason() });
@@ -272,7 +276,7 @@ fn goodbye_and_a_later_session_end_it_at_once() {
 }
 
 #[test]
-fn a_creditor_that_stops_says_so_and_still_waits_for_the_lease() {
+fn stopping_creditor_sends_bye_and_still_waits_for_lease() {
     let mut bench = Bench::renewed();
     bench.packet(
         150,
@@ -292,7 +296,7 @@ fn a_creditor_that_stops_says_so_and_still_waits_for_the_lease() {
 }
 
 #[test]
-fn over_another_connection_both_go_on_where_the_other_left_off() {
+fn both_sides_resume_from_first_unreceived_item() {
     let mut bench = Bench::renewed();
     for n in 1..=3 {
         bench.session.push(grant(n)).unwrap();
@@ -302,18 +306,18 @@ fn over_another_connection_both_go_on_where_the_other_left_off() {
     bench.session.on_disconnect(&mut bench.fx);
     bench.session.push(grant(4)).unwrap();
     bench.fx = SessionEffects::new();
-    // The second was received, though its acknowledgement was lost.
+    // The second grant was received, although its acknowledgment was lost.
     let resumed = bench.session.resume(ms(200), &again(3), &mut bench.fx);
     assert_eq!((resumed, bench.fx.as_slice()), (Ok(()), &[][..]));
     let rest = data(2, 3, &[grant(3), grant(4)]);
     assert_eq!(bench.sent(), [welcome(3), rest]);
-    // What the debtor sends again is delivered once.
+    // Items that the debtor retransmits are delivered only once.
     let effects = bench.packet(210, data(4, 2, &[want(2), want(3)]));
     assert_eq!(effects, [Deliver(want(3)), Heard]);
 }
 
 #[test]
-fn over_another_connection_it_lends_only_after_a_new_proof_that_it_is_heard() {
+fn lending_on_new_connection_requires_new_proof_of_receipt() {
     let mut bench = Bench::renewed();
     bench.session.on_disconnect(&mut bench.fx);
     bench
@@ -323,7 +327,7 @@ fn over_another_connection_it_lends_only_after_a_new_proof_that_it_is_heard() {
     bench.sent();
     assert!(!bench.session.may_lend(ms(201)));
     bench.fx = SessionEffects::new();
-    // It has heard no further answer, but the welcome.
+    // The debtor has received no newer answer, but it has received the welcome.
     let renewal = Body::Renew {
         sent: 78,
         heard: 77,
@@ -335,7 +339,7 @@ fn over_another_connection_it_lends_only_after_a_new_proof_that_it_is_heard() {
 }
 
 #[test]
-fn another_connection_alone_is_no_renewal() {
+fn reconnecting_does_not_renew_lease() {
     let mut bench = Bench::renewed();
     for at in (200..100 + WAIT).step_by(100) {
         bench
@@ -349,9 +353,9 @@ fn another_connection_alone_is_no_renewal() {
 }
 
 #[test]
-fn a_later_connection_takes_the_place_of_one_that_still_stands() {
+fn new_connection_replaces_open_connection() {
     let mut bench = Bench::renewed();
-    // Its answer would go over the earlier one.
+    // The answer to this renewal would use the earlier connection.
     bench.packet(
         150,
         Body::Renew {
@@ -369,7 +373,7 @@ fn a_later_connection_takes_the_place_of_one_that_still_stands() {
 }
 
 #[test]
-fn a_hello_that_expects_what_there_is_not_changes_nothing() {
+fn hello_with_invalid_next_expected_changes_nothing() {
     let mut bench = Bench::renewed();
     for n in 1..=3 {
         bench.session.push(grant(n)).unwrap();
@@ -387,7 +391,7 @@ fn a_hello_that_expects_what_there_is_not_changes_nothing() {
 }
 
 #[test]
-fn what_ended_or_was_taken_back_does_not_go_on() {
+fn ended_or_terminated_session_cannot_resume() {
     let ends: [fn(&mut Bench); 4] = [
         |bench| bench.session.bye("restart", &mut bench.fx),
         |bench| bench.session.on_tick(ms(100 + WAIT), &mut bench.fx),
@@ -409,13 +413,13 @@ fn what_ended_or_was_taken_back_does_not_go_on() {
 }
 
 #[test]
-fn it_lends_within_half_a_lease_of_a_renewal_or_a_new_acknowledgement() {
+fn creditor_lends_for_half_a_lease_after_renewal_or_new_ack() {
     let mut bench = Bench::renewed();
     assert!(bench.session.may_lend(ms(5_099)));
     assert!(!bench.session.may_lend(ms(5_100)));
     bench.session.push(grant(1)).unwrap();
     bench.sent();
-    // A packet that acknowledges nothing new proves nothing.
+    // A packet without a new acknowledgment is not a proof of receipt.
     let effects = bench.packet(6_000, data(0, 1, &[want(1)]));
     assert_eq!(effects, [Deliver(want(1))]);
     assert!(!bench.session.may_lend(ms(6_000)));
@@ -424,7 +428,7 @@ fn it_lends_within_half_a_lease_of_a_renewal_or_a_new_acknowledgement() {
 }
 
 #[test]
-fn silence_is_told_once_and_ended_by_the_next_packet() {
+fn unresponsive_debtor_is_reported_once_until_next_packet() {
     let mut bench = Bench::renewed();
     assert_eq!(bench.session.next_tick(), Some(ms(5_100)));
     assert_eq!(bench.tick(5_100), [Silent]);
@@ -443,7 +447,7 @@ fn silence_is_told_once_and_ended_by_the_next_packet() {
 }
 
 #[test]
-fn a_debtor_that_breaks_the_rules_is_told_and_still_waited_for() {
+fn misbehaving_debtor_is_refused_and_its_lease_is_still_awaited() {
     let unexpected = |packet| Misbehaviour::Unexpected { packet };
     let hello = match crate::session::DebtorSession::connect(
         ms(0),
@@ -487,7 +491,7 @@ fn a_debtor_that_breaks_the_rules_is_told_and_still_waited_for() {
 }
 
 #[test]
-fn a_renewal_that_says_nothing_new_was_heard_proves_nothing() {
+fn renewal_that_confirms_no_new_answer_is_not_proof_of_receipt() {
     let mut bench = Bench::renewed();
     assert!(bench.session.may_lend(ms(5_099)));
     bench.packet(4_000, Body::Renew { sent: 78, heard: 0 });
@@ -503,20 +507,21 @@ fn a_renewal_that_says_nothing_new_was_heard_proves_nothing() {
 }
 
 #[test]
-fn what_was_lent_under_a_longer_lease_and_claimed_is_not_taken_back_before_that_is_over() {
+fn loan_claimed_under_longer_lease_is_not_reclaimed_early() {
     let mut lease = CreditorLease::new(Time::ZERO, LeaseTerms::new(L).unwrap());
     let claimed = Time::from_nanos(1_000_000_000);
     lease.on_claim(claimed, 2 * L);
     let until = claimed.after(LeaseTerms::wait(2 * L));
     assert_eq!(lease.take_back_at(), until);
-    // An answer gives no more than this life's lease, and takes nothing from what is claimed.
+    // An answer grants at most the current lease and does not shorten the lease of the claimed
+    // loan.
     lease.on_renew(claimed);
     lease.on_answer(L);
     assert_eq!(lease.take_back_at(), until);
 }
 
 #[test]
-fn it_acknowledges_nothing_while_its_answers_have_no_room() {
+fn creditor_withholds_acks_while_its_send_window_is_full() {
     let acks = |bodies: Vec<Body>| -> Vec<u64> {
         let ack = |body| match body {
             Body::Data { ack, .. } => Some(ack),

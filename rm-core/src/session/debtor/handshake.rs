@@ -1,4 +1,5 @@
-//! The handshake that opens a session: the debtor sends `Hello` and checks the creditor's `Welcome`.
+//! The handshake that opens a session: the debtor sends `Hello` and checks the creditor's
+//! `Welcome`.
 
 use super::{DebtorConfig, DebtorSession, DebtorState, Live};
 use crate::session::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
@@ -8,7 +9,7 @@ use crate::session::packet::{Hello, WIRE_VERSION, Welcome};
 use crate::time::Time;
 
 impl DebtorSession {
-    /// A session to be opened over a fresh connection. Its hello is the first packet to transmit.
+    /// Creates a session for a new connection. The first packet to transmit is the hello.
     #[must_use]
     pub fn connect(now: Time, config: DebtorConfig) -> Self {
         let hello = Hello {
@@ -69,7 +70,7 @@ impl DebtorSession {
     }
 }
 
-/// Returns whether `welcome` answers `hello`, and the terms it offers.
+/// Checks that `welcome` matches `hello`, and returns the offered lease terms.
 fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<LeaseTerms, Misbehaviour> {
     if welcome.version != WIRE_VERSION {
         let theirs = welcome.version;

@@ -1,8 +1,9 @@
-//! Resumption of a session by its debtor over another connection: it says hello again, and is welcomed back.
+//! Resumption of a session on a new connection, in which the debtor repeats the `Hello` and
+//! `Welcome` handshake.
 //!
-//! Between the hello and the welcome nothing else is said, and nothing else may come. A welcome that fits neither the
-//! creditor nor the terms that the session began with ends what can be said, but not trust. One that leaves a gap,
-//! which nobody can fill, makes the session void.
+//! No other packet may be sent or received between the hello and the welcome. A welcome from a
+//! different creditor or with different terms ends communication, but the lease stays valid. A
+//! welcome that leaves an unrecoverable gap in the sequence terminates the session.
 
 use crate::time::Time;
 
@@ -13,19 +14,19 @@ use super::super::link::unexpected;
 use super::super::packet::{Body, RefuseCode, WIRE_VERSION, Welcome};
 use super::{DebtorSession, DebtorState};
 
-/// A further connection on which hello was, or will be, said.
+/// The handshake state of a connection that resumes a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Resuming {
     pub(super) said: bool,
-    /// When to try another one.
+    /// The time at which to give up and try another connection.
     pub(super) until: Time,
 }
 
 impl DebtorSession {
-    /// There is another connection, over which the session goes on: its hello is the first packet to transmit. One
-    /// that there was is no longer used.
+    /// Resumes the session on a new connection. The first packet to transmit is the hello. Any
+    /// previous connection is no longer used.
     ///
-    /// Nothing happens where the session cannot go on ([`can_resume`](Self::can_resume)).
+    /// Does nothing if the session cannot be resumed (see [`can_resume`](Self::can_resume)).
     pub fn reconnect(&mut self, now: Time, fx: &mut SessionEffects) {
         if self.expire(now, fx) {
             return;
@@ -43,7 +44,7 @@ impl DebtorSession {
         }
     }
 
-    /// The answer to a hello over a further connection.
+    /// Handles the answer to a hello that resumes the session.
     pub(super) fn on_answer(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
         match body {
             Body::Bye { reason } => self.end(EndReason::Bye { reason }, fx),
@@ -51,7 +52,7 @@ impl DebtorSession {
             Body::Gone { reason } => self.end(EndReason::Gone { reason }, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
             Body::ClaimsSaid { .. } => self.end(unexpected("ClaimsSaid"), fx),
-            // The driver's.
+            // The driver handles these packets.
             Body::Command { .. }
             | Body::Commanded { .. }
             | Body::Inspect { .. }
@@ -64,7 +65,7 @@ impl DebtorSession {
             Body::Refuse { code, text } => {
                 let why = EndReason::Refused(Refusal { code, text });
                 match code {
-                    // It may change its mind.
+                    // These refusals may be temporary.
                     RefuseCode::Limit | RefuseCode::Stamp | RefuseCode::Stopping => {
                         self.disconnect(why, fx);
                     }
@@ -103,7 +104,8 @@ impl DebtorSession {
                 fx.push(SessionEffect::Resumed);
                 self.link.on_heard(now, fx);
             }
-            // Nobody has what is missing. The creditor need not wait for a lease that is of no use.
+            // The missing items cannot be recovered. Send `Bye` so that the creditor need not wait
+            // for the lease.
             Err(why) => self.void_with_bye(VoidReason::Gap(why), fx),
         }
     }

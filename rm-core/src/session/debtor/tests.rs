@@ -21,7 +21,7 @@ const BATCH: Window = Window {
     bytes: usize::MAX,
 };
 
-/// A session and what it did.
+/// A session and its effects.
 struct Bench {
     session: DebtorSession,
     fx: SessionEffects,
@@ -45,7 +45,7 @@ impl Bench {
         }
     }
 
-    /// Welcomed at 100 ms; the first renewal is not sent yet.
+    /// Returns a session that received its welcome at 100 ms and has not sent a renewal yet.
     fn welcomed() -> Self {
         let mut bench = Self::new();
         bench.sent(0);
@@ -54,7 +54,7 @@ impl Bench {
         bench
     }
 
-    /// Trusted: the renewal sent at 100 ms was answered.
+    /// Returns a session with a valid lease, from the renewal sent at 100 ms.
     fn live() -> Self {
         let mut bench = Self::welcomed();
         assert_eq!(bench.sent(100), [renew(100)]);
@@ -88,7 +88,7 @@ impl Bench {
         self.fx.drain().collect()
     }
 
-    /// All that it has to say.
+    /// Returns all packets that the session has to send.
     fn sent(&mut self, at: u64) -> Vec<Body> {
         core::iter::from_fn(|| self.session.transmit(ms(at), BATCH)).collect()
     }
@@ -105,7 +105,7 @@ fn welcome() -> Welcome {
     }
 }
 
-/// The hello over another connection.
+/// Returns the hello that resumes the session.
 fn again(next_expected: u64) -> Body {
     Body::Hello(Hello {
         version: WIRE_VERSION,
@@ -126,7 +126,7 @@ fn welcome_back(next_expected: u64) -> Body {
     })
 }
 
-/// A renewal at `at`, of a debtor that has heard the answer to the one at `heard`.
+/// Returns a renewal sent at `at` that confirms the answer to the renewal sent at `heard`.
 fn renew_after(at: u64, heard: Option<u64>) -> Body {
     Body::Renew {
         sent: ms(at).as_nanos(),
@@ -134,7 +134,8 @@ fn renew_after(at: u64, heard: Option<u64>) -> Body {
     }
 }
 
-/// The first answer is to the renewal at 100.
+/// Returns a renewal sent at `at`. Renewals after 100 ms confirm the answer to the renewal sent at
+/// 100 ms.
 fn renew(at: u64) -> Body {
     renew_after(at, (at > 100).then_some(100))
 }
@@ -164,7 +165,7 @@ fn bye(why: &VoidReason) -> Body {
 }
 
 #[test]
-fn it_says_hello_once_and_renews_as_soon_as_it_is_welcomed() {
+fn debtor_sends_one_hello_and_renews_right_after_welcome() {
     let mut bench = Bench::new();
     let hello = Hello {
         version: WIRE_VERSION,
@@ -184,7 +185,7 @@ fn it_says_hello_once_and_renews_as_soon_as_it_is_welcomed() {
 }
 
 #[test]
-fn the_first_answer_makes_what_is_borrowed_usable() {
+fn first_renewal_answer_makes_lease_valid() {
     let mut bench = Bench::welcomed();
     bench.sent(120);
     assert!(!bench.session.is_trusted(ms(130)));
@@ -194,7 +195,7 @@ fn the_first_answer_makes_what_is_borrowed_usable() {
 }
 
 #[test]
-fn items_wait_for_the_welcome_and_go_after_the_renewal_in_few_packets() {
+fn items_wait_for_welcome_and_follow_renewal_in_batches() {
     let mut bench = Bench::new();
     for n in 1..=4 {
         bench.session.push(want(n)).unwrap();
@@ -207,11 +208,11 @@ fn items_wait_for_the_welcome_and_go_after_the_renewal_in_few_packets() {
 }
 
 #[test]
-fn it_renews_every_quarter_of_the_lease_with_the_clock_of_the_sending() {
+fn debtor_renews_every_quarter_lease_with_send_timestamp() {
     let mut bench = Bench::live();
     assert_eq!(bench.session.next_tick(), Some(ms(2_600)));
     bench.tick(2_600);
-    // The socket took nothing until now.
+    // The socket was not writable until now.
     assert_eq!(bench.sent(2_650), [renew(2_650)]);
     assert_eq!(bench.sent(2_650), []);
     assert_eq!(bench.packet(2_700, ack(2_650)), [extended(2_650)]);
@@ -225,7 +226,7 @@ fn a_renewal_that_cannot_be_sent_causes_no_ticks() {
 }
 
 #[test]
-fn jeopardy_is_told_once_and_cleared_by_an_answer() {
+fn jeopardy_is_reported_once_and_cleared_by_answer() {
     let mut bench = Bench::live();
     bench.tick(2_600);
     bench.sent(2_600);
@@ -239,7 +240,7 @@ fn jeopardy_is_told_once_and_cleared_by_an_answer() {
 }
 
 #[test]
-fn at_the_deadline_all_is_lost_and_the_creditor_is_left_to_wait() {
+fn lease_expiry_terminates_session_without_bye() {
     let mut bench = Bench::live();
     bench.tick(5_110);
     bench.sent(5_110);
@@ -253,11 +254,11 @@ fn at_the_deadline_all_is_lost_and_the_creditor_is_left_to_wait() {
 }
 
 #[test]
-fn an_answer_after_the_deadline_revives_nothing() {
+fn answer_after_deadline_does_not_revive_session() {
     let mut bench = Bench::live();
     bench.tick(2_600);
     bench.sent(2_600);
-    // It slept, and the packet is the first it sees.
+    // The process was paused, and this packet is its first input.
     let effects = bench.packet(20_000, ack(2_600));
     assert_eq!(effects, [Void(VoidReason::Expired)]);
     assert_eq!(bench.packet(20_001, ack(2_600)), []);
@@ -265,7 +266,7 @@ fn an_answer_after_the_deadline_revives_nothing() {
 }
 
 #[test]
-fn past_the_deadline_nothing_is_transmitted_until_the_loss_was_told() {
+fn nothing_is_transmitted_after_deadline() {
     let mut bench = Bench::live();
     bench.session.push(want(1)).unwrap();
     assert_eq!(bench.sent(100 + TRUST), []);
@@ -275,7 +276,7 @@ fn past_the_deadline_nothing_is_transmitted_until_the_loss_was_told() {
 }
 
 #[test]
-fn without_a_welcome_or_a_first_answer_in_time_it_gives_up() {
+fn debtor_gives_up_if_welcome_or_first_answer_times_out() {
     let mut bench = Bench::new();
     bench.sent(0);
     assert_eq!(bench.session.next_tick(), Some(ms(3_000)));
@@ -290,7 +291,7 @@ fn without_a_welcome_or_a_first_answer_in_time_it_gives_up() {
 }
 
 #[test]
-fn a_broken_connection_leaves_trust_until_the_deadline() {
+fn lease_stays_valid_until_deadline_after_connection_breaks() {
     let mut bench = Bench::live();
     assert_eq!(
         bench.disconnect(200),
@@ -298,7 +299,7 @@ fn a_broken_connection_leaves_trust_until_the_deadline() {
     );
     assert!(bench.session.is_trusted(ms(100 + TRUST - 1)));
     assert!(!bench.session.is_connected() && bench.session.can_resume());
-    // Nothing more comes in or goes out over that connection.
+    // The broken connection carries no more packets in either direction.
     bench.session.push(want(1)).unwrap();
     assert_eq!(bench.packet(300, ack(100)), []);
     assert_eq!(bench.sent(300), []);
@@ -316,7 +317,7 @@ fn a_connection_that_breaks_before_anything_can_be_borrowed_ends_the_session() {
 }
 
 #[test]
-fn who_holds_nothing_after_a_broken_connection_ends_it_at_once() {
+fn bye_while_disconnected_terminates_session_immediately() {
     let mut bench = Bench::live();
     bench.disconnect(200);
     bench.session.bye(ms(201), "done", &mut bench.fx);
@@ -326,7 +327,7 @@ fn who_holds_nothing_after_a_broken_connection_ends_it_at_once() {
 }
 
 #[test]
-fn goodbye_is_the_last_packet_and_goes_behind_what_was_queued() {
+fn bye_is_last_packet_and_follows_queued_items() {
     let mut bench = Bench::live();
     bench.session.push(want(1)).unwrap();
     bench.session.bye(ms(300), "done", &mut bench.fx);
@@ -341,7 +342,7 @@ fn goodbye_is_the_last_packet_and_goes_behind_what_was_queued() {
 }
 
 #[test]
-fn goodbye_waits_for_no_acknowledgement_of_what_goes_before_it() {
+fn bye_does_not_wait_for_acks_of_earlier_items() {
     let mut bench = Bench::live();
     let mut queued = 0;
     while !bench.session.is_full() {
@@ -364,7 +365,7 @@ fn goodbye_waits_for_no_acknowledgement_of_what_goes_before_it() {
 }
 
 #[test]
-fn a_connection_that_breaks_during_the_goodbye_ends_it() {
+fn broken_connection_aborts_pending_bye() {
     let mut bench = Bench::live();
     bench.session.push(want(1)).unwrap();
     bench.session.bye(ms(300), "done", &mut bench.fx);
@@ -374,7 +375,7 @@ fn a_connection_that_breaks_during_the_goodbye_ends_it() {
 }
 
 #[test]
-fn a_creditor_that_stops_leaves_trust_and_one_that_took_back_ends_it() {
+fn bye_from_creditor_keeps_lease_and_gone_ends_it() {
     let reason = || "restart".to_owned();
     let mut bench = Bench::live();
     let stopped = bench.packet(200, Body::Bye { reason: reason() });
@@ -388,7 +389,7 @@ fn a_creditor_that_stops_leaves_trust_and_one_that_took_back_ends_it() {
 }
 
 #[test]
-fn a_refusal_is_passed_on_in_the_creditors_words() {
+fn refusal_includes_creditors_text() {
     let mut bench = Bench::new();
     bench.sent(0);
     let (code, text) = (RefuseCode::Limit, "full".to_owned());
@@ -412,7 +413,7 @@ fn items_are_delivered_once_and_acknowledged_with_the_next_ones() {
 }
 
 #[test]
-fn an_acknowledgement_goes_alone_after_a_short_while() {
+fn standalone_ack_is_sent_after_delay() {
     let mut bench = Bench::live();
     bench.packet(200, data(0, 1, &[grant(1)]));
     bench.packet(220, data(0, 2, &[recall()]));
@@ -425,7 +426,7 @@ fn an_acknowledgement_goes_alone_after_a_short_while() {
 }
 
 #[test]
-fn an_acknowledgement_goes_alone_after_many_items() {
+fn standalone_ack_is_sent_after_many_items() {
     let mut bench = Bench::live();
     let many = vec![recall(); ACK_EVERY];
     bench.packet(200, data(0, 1, &many));
@@ -433,7 +434,7 @@ fn an_acknowledgement_goes_alone_after_many_items() {
 }
 
 #[test]
-fn it_goes_on_renewing_while_it_hears_nothing_and_says_what_it_heard_last() {
+fn debtor_keeps_renewing_without_answers_and_confirms_last_answer() {
     let mut bench = Bench::live();
     bench.tick(2_600);
     assert_eq!(bench.sent(2_600), [renew_after(2_600, Some(100))]);
@@ -458,9 +459,9 @@ fn a_full_window_refuses_further_items() {
     assert!(bench.session.push(want(0)).is_ok());
 }
 
-/// Checks what a live session says of each packet that breaks the rules.
+/// Checks the reason that a live session reports for each protocol violation.
 #[test]
-fn a_packet_that_breaks_the_rules_ends_the_connection_but_not_trust() {
+fn protocol_violation_ends_connection_but_not_lease() {
     let unexpected = |packet| Misbehaviour::Unexpected { packet };
     let hello = match Bench::new().sent(0).remove(0) {
         Body::Hello(hello) => hello,
@@ -511,7 +512,7 @@ fn a_grant_before_the_first_answer_is_refused() {
 }
 
 #[test]
-fn a_welcome_that_fits_nothing_is_refused() {
+fn mismatched_welcome_is_refused() {
     let version = Welcome {
         version: WIRE_VERSION + 1,
         ..welcome()
@@ -540,6 +541,6 @@ fn a_welcome_that_fits_nothing_is_refused() {
 
 #[test]
 #[should_panic(expected = "other side of the loan")]
-fn it_never_says_what_only_a_creditor_says() {
+fn pushing_creditor_message_panics() {
     let _ = Bench::live().session.push(grant(1));
 }

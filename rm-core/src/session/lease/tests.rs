@@ -11,7 +11,7 @@ fn ms(millis: u64) -> Time {
 }
 
 fn terms() -> LeaseTerms {
-    LeaseTerms::new(L).expect("10 s is a lease")
+    LeaseTerms::new(L).expect("10 s is a valid lease")
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn a_lease_is_from_one_second_to_one_hour() {
 }
 
 #[test]
-fn trust_is_rounded_down_and_wait_up() {
+fn validity_is_rounded_down_and_wait_up() {
     assert_eq!(LeaseTerms::trust(L), TRUST);
     assert_eq!(LeaseTerms::wait(L), WAIT);
     let odd = L + Duration::from_nanos(1);
@@ -39,14 +39,14 @@ fn trust_is_rounded_down_and_wait_up() {
 }
 
 #[test]
-fn a_span_below_the_guard_gives_no_trust_and_the_longest_does_not_wrap() {
+fn duration_below_guard_gives_no_validity_and_longest_does_not_overflow() {
     assert_eq!(LeaseTerms::trust(GUARD), Duration::ZERO);
     let forever = Duration::from_nanos(u64::MAX);
     assert_eq!(LeaseTerms::wait(Duration::MAX), forever + GUARD);
 }
 
 #[test]
-fn trust_is_counted_from_the_send_and_ends_at_the_deadline() {
+fn validity_starts_at_send_time_and_ends_at_deadline() {
     let mut lease = DebtorLease::new(ms(0), terms());
     assert_eq!(lease.renew_at(), ms(0));
     lease.on_renew_sent(ms(100));
@@ -60,7 +60,7 @@ fn trust_is_counted_from_the_send_and_ends_at_the_deadline() {
 }
 
 #[test]
-fn an_answer_to_no_open_renewal_changes_nothing() {
+fn answer_without_outstanding_renewal_changes_nothing() {
     let mut lease = DebtorLease::new(ms(0), terms());
     lease.on_renew_sent(ms(100));
     for never_sent in [ms(99), ms(101), Time::MAX] {
@@ -75,7 +75,7 @@ fn an_answer_to_no_open_renewal_changes_nothing() {
 }
 
 #[test]
-fn an_older_answer_never_shortens_trust() {
+fn older_answer_never_shortens_lease() {
     let mut lease = DebtorLease::new(ms(0), terms());
     lease.on_renew_sent(ms(0));
     lease.on_renew_sent(ms(2_500));
@@ -91,7 +91,7 @@ fn an_older_answer_never_shortens_trust() {
 }
 
 #[test]
-fn an_answer_may_give_less_than_the_lease_and_never_more() {
+fn answer_may_grant_less_than_full_lease_but_never_more() {
     let mut lease = DebtorLease::new(ms(0), terms());
     lease.on_renew_sent(ms(0));
     lease.on_renew_ack(ms(1), ms(0), Duration::from_secs(5));
@@ -102,13 +102,13 @@ fn an_answer_may_give_less_than_the_lease_and_never_more() {
 }
 
 #[test]
-fn a_debtor_that_is_given_less_renews_and_is_in_jeopardy_by_what_it_was_given() {
+fn renewal_and_jeopardy_follow_granted_duration() {
     let mut lease = DebtorLease::new(ms(0), terms());
     lease.on_renew_sent(ms(0));
     lease.on_renew_ack(ms(1), ms(0), Duration::from_secs(2));
     assert_eq!(lease.renew_at(), ms(500));
     assert_eq!(lease.jeopardy_at(), Some(ms(1_940 - 500)));
-    // Without an answer it goes on so, and with a longer one it takes its time again.
+    // The short interval continues until an answer grants a longer lease.
     lease.on_renew_sent(ms(500));
     assert_eq!(lease.renew_at(), ms(1_000));
     lease.on_renew_ack(ms(600), ms(500), L);
@@ -116,7 +116,7 @@ fn a_debtor_that_is_given_less_renews_and_is_in_jeopardy_by_what_it_was_given() 
 }
 
 #[test]
-fn a_debtor_that_is_given_next_to_nothing_does_not_renew_without_a_pause() {
+fn tiny_lease_does_not_cause_continuous_renewals() {
     let mut lease = DebtorLease::new(ms(0), terms());
     lease.on_renew_sent(ms(0));
     lease.on_renew_ack(ms(0), ms(0), Duration::ZERO);
@@ -124,18 +124,18 @@ fn a_debtor_that_is_given_next_to_nothing_does_not_renew_without_a_pause() {
 }
 
 #[test]
-fn what_is_passed_on_ends_before_what_it_came_out_of_whatever_the_clocks_do() {
+fn relayed_lease_ends_before_upstream_lease_despite_drift() {
     let own = Duration::from_secs(5);
     let passed_on = terms().within(own);
     assert_eq!(passed_on, Duration::from_millis(4_900));
-    // A clock that is fast by all that is allowed shows five seconds after this much true time.
+    // This is the real time after which a clock with maximum drift shows five seconds.
     assert!(passed_on < own * 1_000 / (1_000 + DRIFT_PER_MILLE as u32));
     assert_eq!(terms().within(Duration::from_secs(60)), L);
     assert_eq!(terms().within(Duration::ZERO), Duration::ZERO);
 }
 
 #[test]
-fn a_lease_that_ended_stays_so_even_if_an_answer_comes() {
+fn expired_lease_is_not_revived_by_answer() {
     let mut lease = DebtorLease::new(ms(0), terms());
     lease.on_renew_sent(ms(0));
     lease.on_renew_ack(ms(1), ms(0), L);
@@ -146,12 +146,12 @@ fn a_lease_that_ended_stays_so_even_if_an_answer_comes() {
         Renewed::Unchanged
     );
     assert_eq!(lease.deadline(), None);
-    // Not even to somebody who asks about an earlier time.
+    // The lease stays expired even when queried with an earlier time.
     assert!(lease.is_over(ms(5)) && !lease.is_trusted(ms(5)));
 }
 
 #[test]
-fn an_answer_is_too_late_even_if_nobody_looked_at_the_clock_since_the_deadline() {
+fn late_answer_is_rejected_even_if_expiry_was_not_yet_observed() {
     let mut lease = DebtorLease::new(ms(0), terms());
     lease.on_renew_sent(ms(0));
     lease.on_renew_ack(ms(1), ms(0), L);
@@ -172,7 +172,7 @@ fn without_a_first_answer_the_lease_is_over_after_its_length() {
 }
 
 #[test]
-fn a_first_answer_after_its_own_end_gives_no_trust() {
+fn first_answer_after_its_own_deadline_grants_nothing() {
     let mut lease = DebtorLease::new(ms(0), terms());
     lease.on_renew_sent(ms(0));
     assert_eq!(lease.on_renew_ack(ms(9_800), ms(0), L), Renewed::Unchanged);
@@ -190,7 +190,7 @@ fn the_oldest_of_too_many_unanswered_renewals_is_forgotten() {
 }
 
 #[test]
-fn a_creditor_counts_from_the_newest_receipt() {
+fn creditor_waits_from_newest_renewal_receipt() {
     let mut lease = CreditorLease::new(ms(0), terms());
     assert_eq!(lease.take_back_at(), ms(0).after(WAIT));
     lease.on_renew(ms(4_000));
@@ -200,14 +200,14 @@ fn a_creditor_counts_from_the_newest_receipt() {
 }
 
 #[test]
-fn a_creditor_waits_no_longer_than_its_answers_allow_and_for_the_longest_of_them() {
+fn creditor_waits_exactly_for_longest_granted_lease() {
     let mut lease = CreditorLease::new(ms(0), terms());
     lease.on_renew(ms(1_000));
     assert_eq!(lease.take_back_at(), ms(1_000).after(WAIT));
     lease.on_answer(Duration::from_secs(5));
     assert_eq!(lease.take_back_at(), ms(1_000 + 5_120));
     lease.on_renew(ms(2_000));
-    // It may be answered with all of the lease.
+    // The renewal may still be answered with the full lease.
     assert_eq!(lease.take_back_at(), ms(2_000).after(WAIT));
     lease.on_answer(Duration::from_secs(1));
     assert_eq!(lease.take_back_at(), ms(1_000 + 5_120));

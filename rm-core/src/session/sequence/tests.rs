@@ -1,4 +1,4 @@
-//! Tests of sequences: numbers, windows, acknowledgements, and registers that are merged.
+//! Tests of sequence numbers, windows, acknowledgments and the merging of register updates.
 
 use super::*;
 use crate::session::testing::{grant, recall, unwant, want};
@@ -8,7 +8,7 @@ const ALL: Window = Window {
     bytes: usize::MAX,
 };
 
-/// A sequence in which much waits, merged now.
+/// Queues `items`, merges them, and returns the remaining items.
 fn merged(items: impl IntoIterator<Item = Item>) -> Vec<Item> {
     let mut outgoing = Outgoing::new(ALL);
     for item in items {
@@ -24,7 +24,7 @@ fn numbers(items: impl IntoIterator<Item = Item>) -> Vec<Item> {
 }
 
 #[test]
-fn items_are_numbered_from_one_and_leave_in_batches() {
+fn items_are_numbered_from_one_and_sent_in_batches() {
     let mut outgoing = Outgoing::new(Window::default());
     for n in 1..=3 {
         outgoing.push(want(n)).unwrap();
@@ -40,7 +40,7 @@ fn items_are_numbered_from_one_and_leave_in_batches() {
 }
 
 #[test]
-fn a_queue_that_was_long_gives_its_memory_back_when_it_is_empty() {
+fn long_queue_frees_memory_when_empty() {
     let mut outgoing = Outgoing::new(ALL);
     for n in 1..=1_000 {
         outgoing.push(want(n)).unwrap();
@@ -69,7 +69,7 @@ fn a_batch_is_bounded_in_bytes_but_never_empty() {
 }
 
 #[test]
-fn a_full_window_refuses_until_an_acknowledgement_makes_room() {
+fn full_window_rejects_items_until_acknowledged() {
     let window = Window {
         items: 2,
         bytes: usize::MAX,
@@ -80,7 +80,7 @@ fn a_full_window_refuses_until_an_acknowledgement_makes_room() {
     assert!(outgoing.is_full());
     let full = outgoing.push(want(3)).unwrap_err();
     assert_eq!(full.items, 2);
-    // Sending alone makes no room.
+    // Sending items does not free any capacity.
     outgoing.next_batch(window);
     assert!(outgoing.is_full());
     assert_eq!(outgoing.on_ack(1), Ok(1));
@@ -111,7 +111,7 @@ fn a_window_is_bounded_in_bytes() {
 }
 
 #[test]
-fn an_old_acknowledgement_is_nothing_and_one_of_the_unsent_an_error() {
+fn old_ack_is_ignored_and_ack_of_unsent_item_is_error() {
     let mut outgoing = Outgoing::new(Window::default());
     outgoing.push(want(1)).unwrap();
     assert_eq!(outgoing.on_ack(1), Err(AckBeyondSent { ack: 1, sent: 0 }));
@@ -122,7 +122,7 @@ fn an_old_acknowledgement_is_nothing_and_one_of_the_unsent_an_error() {
 }
 
 #[test]
-fn each_number_is_let_through_once() {
+fn each_item_is_delivered_once() {
     let mut incoming = Incoming::default();
     let first = numbers(incoming.on_items(1, vec![want(1), want(2)]).unwrap());
     assert_eq!(first, [want(1), want(2)]);
@@ -134,7 +134,7 @@ fn each_number_is_let_through_once() {
 }
 
 #[test]
-fn a_gap_and_the_number_zero_are_errors_and_count_nothing() {
+fn gap_or_number_zero_is_error_and_changes_nothing() {
     let mut incoming = Incoming::default();
     for first in [0, 2, u64::MAX] {
         let gap = incoming.on_items(first, vec![want(1)]).err();
@@ -144,7 +144,7 @@ fn a_gap_and_the_number_zero_are_errors_and_count_nothing() {
 }
 
 #[test]
-fn the_number_of_no_items_means_nothing() {
+fn first_number_of_empty_batch_is_ignored() {
     let mut incoming = Incoming::default();
     for first in [0, 1, 9] {
         assert_eq!(incoming.on_items(first, vec![]).unwrap().count(), 0);
@@ -153,7 +153,7 @@ fn the_number_of_no_items_means_nothing() {
 }
 
 #[test]
-fn no_more_than_half_of_the_window_is_under_way() {
+fn at_most_half_of_window_is_in_flight() {
     let window = Window {
         items: 4,
         bytes: usize::MAX,
@@ -179,7 +179,7 @@ fn no_more_than_half_of_the_window_is_under_way() {
 }
 
 #[test]
-fn however_large_the_window_is_few_items_are_under_way() {
+fn in_flight_limit_applies_to_large_windows() {
     let mut outgoing = Outgoing::new(ALL);
     for n in 0..=UNDER_WAY.items as u64 {
         outgoing.push(want(n)).unwrap();
@@ -192,7 +192,7 @@ fn however_large_the_window_is_few_items_are_under_way() {
 }
 
 #[test]
-fn over_another_connection_all_that_is_expected_is_sent_again_under_its_number() {
+fn resume_retransmits_items_with_original_numbers() {
     let mut outgoing = Outgoing::new(Window::default());
     for n in 1..=4 {
         outgoing.push(want(n)).unwrap();
@@ -212,7 +212,7 @@ fn over_another_connection_all_that_is_expected_is_sent_again_under_its_number()
 }
 
 #[test]
-fn what_was_never_sent_or_is_kept_no_longer_cannot_be_sent_again() {
+fn resume_fails_for_unsent_or_discarded_items() {
     let mut outgoing = Outgoing::new(Window::default());
     for n in 1..=3 {
         outgoing.push(want(n)).unwrap();
@@ -239,7 +239,7 @@ fn what_was_never_sent_or_is_kept_no_longer_cannot_be_sent_again() {
 }
 
 #[test]
-fn of_a_register_only_the_last_word_that_waits_is_said() {
+fn merge_keeps_only_latest_update_of_each_register() {
     assert_eq!(
         merged([want(1), want(2), want(1), unwant(2)]),
         [want(1), unwant(2)]
@@ -252,7 +252,7 @@ fn of_a_register_only_the_last_word_that_waits_is_said() {
 }
 
 #[test]
-fn credit_that_moves_and_what_has_a_number_is_never_dropped() {
+fn merge_never_drops_grants_or_numbered_items() {
     assert_eq!(merged([grant(1), grant(1)]), [grant(1), grant(1)]);
     let mut outgoing = Outgoing::new(ALL);
     outgoing.push(want(1)).unwrap();
@@ -265,14 +265,14 @@ fn credit_that_moves_and_what_has_a_number_is_never_dropped() {
 }
 
 #[test]
-fn registers_of_another_resource_stay() {
+fn merge_keeps_registers_of_other_resources() {
     let mut other = recall();
     other.key = ResourceKey::new(b"other").unwrap();
     assert_eq!(merged([recall(), other.clone()]), [recall(), other]);
 }
 
 #[test]
-fn however_often_registers_change_while_nothing_is_taken_they_fill_no_window() {
+fn repeated_register_updates_never_fill_window() {
     let window = Window {
         items: 4_096,
         bytes: usize::MAX,
@@ -282,10 +282,10 @@ fn however_often_registers_change_while_nothing_is_taken_they_fill_no_window() {
         outgoing.push(want(round % 1_000)).unwrap();
     }
     assert!(outgoing.kept.len() <= 2_048);
-    // The last word of each is there.
+    // The latest update of each register remains.
     outgoing.merge();
     assert_eq!(outgoing.kept.len(), 1_000);
-    // What does not merge fills it in the end.
+    // Items that cannot be merged eventually fill the window.
     let full = (0..5_000).find_map(|n| outgoing.push(grant(n)).err());
     assert_eq!(full.map(|full| full.items), Some(4_096));
 }

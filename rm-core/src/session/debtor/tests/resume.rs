@@ -1,11 +1,11 @@
-//! Tests of sessions that go on over another connection.
+//! Tests of resuming a session on a new connection.
 
 use super::*;
 use crate::session::packet::RefuseCode;
 use crate::session::sequence::CannotResume;
 
 #[test]
-fn over_another_connection_it_says_what_it_expects_and_sends_again_what_is_missing() {
+fn resume_exchanges_next_expected_and_retransmits_missing_items() {
     let mut bench = Bench::live();
     for n in 1..=3 {
         bench.session.push(want(n)).unwrap();
@@ -17,19 +17,19 @@ fn over_another_connection_it_says_what_it_expects_and_sends_again_what_is_missi
     assert_eq!(bench.reconnect(300), []);
     assert_eq!(bench.sent(300), [again(2)]);
     assert_eq!(bench.sent(301), []);
-    // The second came, though its acknowledgement was lost.
+    // The second want arrived, although its acknowledgment was lost.
     let back = bench.packet(310, welcome_back(3));
     assert_eq!(back, [Resumed, Heard]);
     let rest = data(1, 3, &[want(3), want(4)]);
     assert_eq!(bench.sent(320), [renew(320), rest]);
-    // And what the creditor sends again is delivered once.
+    // Items that the creditor retransmits are delivered only once.
     let effects = bench.packet(330, data(4, 1, &[grant(1), recall()]));
     assert_eq!(effects, [Deliver(recall())]);
     assert_eq!(bench.packet(340, ack(320)), [extended(320)]);
 }
 
 #[test]
-fn an_answer_that_was_lost_with_its_connection_costs_no_trust_and_no_renewal() {
+fn answer_lost_with_connection_is_replaced_by_immediate_renewal() {
     let mut bench = Bench::live();
     bench.tick(2_600);
     assert_eq!(bench.sent(2_600), [renew(2_600)]);
@@ -43,7 +43,7 @@ fn an_answer_that_was_lost_with_its_connection_costs_no_trust_and_no_renewal() {
 }
 
 #[test]
-fn a_connection_that_breaks_or_is_not_answered_is_followed_by_another() {
+fn debtor_can_reconnect_after_broken_or_unanswered_connection() {
     let mut bench = Bench::live();
     bench.disconnect(200);
     bench.reconnect(300);
@@ -53,7 +53,7 @@ fn a_connection_that_breaks_or_is_not_answered_is_followed_by_another() {
     );
     bench.reconnect(400);
     bench.sent(400);
-    // A quarter of the lease, which is less than its patience.
+    // The timeout is a quarter of the lease, which is shorter than the configured timeout.
     assert_eq!(bench.session.next_tick(), Some(ms(2_900)));
     assert_eq!(bench.tick(2_900), [Disconnected(EndReason::Unanswered)]);
     assert!(!bench.session.is_connected());
@@ -68,7 +68,7 @@ fn a_connection_that_breaks_or_is_not_answered_is_followed_by_another() {
 }
 
 #[test]
-fn a_creditor_that_knows_nothing_of_it_leaves_trust_until_the_deadline() {
+fn lease_stays_valid_if_creditor_does_not_know_session() {
     let mut bench = Bench::live();
     bench.disconnect(200);
     bench.reconnect(300);
@@ -84,7 +84,7 @@ fn a_creditor_that_knows_nothing_of_it_leaves_trust_until_the_deadline() {
 }
 
 #[test]
-fn a_creditor_that_forgot_what_it_acknowledged_ends_the_session() {
+fn creditor_that_forgot_acknowledged_items_terminates_session() {
     let mut bench = Bench::live();
     bench.session.push(want(1)).unwrap();
     bench.sent(200);
@@ -101,7 +101,7 @@ fn a_creditor_that_forgot_what_it_acknowledged_ends_the_session() {
 }
 
 #[test]
-fn a_creditor_that_expects_what_was_never_sent_ends_the_session() {
+fn creditor_that_expects_unsent_items_terminates_session() {
     for next_expected in [2, u64::MAX] {
         let mut bench = Bench::live();
         bench.disconnect(220);
@@ -116,7 +116,7 @@ fn a_creditor_that_expects_what_was_never_sent_ends_the_session() {
 }
 
 #[test]
-fn it_goes_on_with_no_other_creditor_and_on_no_other_terms() {
+fn resume_rejects_different_creditor_or_terms() {
     let (mut boot, mut reg, mut lease) = (welcome(), welcome(), welcome());
     boot.boot = Boot(7);
     reg.reg += 1;
@@ -134,7 +134,7 @@ fn it_goes_on_with_no_other_creditor_and_on_no_other_terms() {
 }
 
 #[test]
-fn nothing_but_an_answer_to_its_hello_comes_over_another_connection() {
+fn only_answer_to_hello_is_accepted_while_resuming() {
     for body in [data(0, 1, &[grant(1)]), ack(100), renew(1)] {
         let mut bench = Bench::live();
         bench.disconnect(200);
@@ -149,7 +149,7 @@ fn nothing_but_an_answer_to_its_hello_comes_over_another_connection() {
 }
 
 #[test]
-fn another_connection_revives_nothing() {
+fn new_connection_does_not_revive_expired_session() {
     let mut bench = Bench::live();
     bench.disconnect(200);
     assert_eq!(bench.reconnect(100 + TRUST), [Void(VoidReason::Expired)]);
@@ -163,7 +163,7 @@ fn another_connection_revives_nothing() {
 }
 
 #[test]
-fn who_says_goodbye_while_it_reconnects_is_understood_or_says_nothing() {
+fn bye_while_reconnecting_is_sent_only_after_hello() {
     for (said, words) in [(false, 0), (true, 1)] {
         let mut bench = Bench::live();
         bench.disconnect(200);
@@ -177,14 +177,14 @@ fn who_says_goodbye_while_it_reconnects_is_understood_or_says_nothing() {
 }
 
 #[test]
-fn word_of_the_claims_goes_behind_them_over_each_connection() {
+fn claims_announcement_follows_claims_on_each_connection() {
     let said = Body::ClaimsSaid { epoch: 7 };
     let mut bench = Bench::live();
     bench.session.push(want(1)).unwrap();
     bench.session.say_claims(7);
     assert_eq!(bench.sent(200), [data(0, 1, &[want(1)]), said.clone()]);
     assert_eq!(bench.sent(210), []);
-    // It may be lost with its connection.
+    // The announcement may have been lost with the connection.
     bench.disconnect(220);
     bench.reconnect(300);
     bench.sent(300);
