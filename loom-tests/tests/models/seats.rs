@@ -1,4 +1,4 @@
-//! The example of docs/MODELS.md: a resource type of one's own, and a lock of another make, under the suite.
+//! The example of docs/tutorial/loom.md: a resource type of one's own, and a lock of another make, under the suite.
 //!
 //! The guide shows this file; the last test holds it to that.
 
@@ -103,7 +103,7 @@ rm_loom::models! { mod bench for lock Bench }
 
 #[test]
 fn the_guide_shows_the_code_as_it_is() {
-    let guide = include_str!("../../../docs/MODELS.md");
+    let guide = include_str!("../../../docs/tutorial/loom.md");
     let code = include_str!("seats.rs");
     let shown = guide.split("```rust\n").skip(1);
     let shown: Vec<_> = shown.filter_map(|rest| rest.split("```").next()).collect();

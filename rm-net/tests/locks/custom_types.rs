@@ -1,4 +1,4 @@
-//! A test of the guide to a resource type of one's own (docs/DEFINING_A_RESOURCE_TYPE.md): what it shows is compiled and run, in
+//! A test of the guide to a resource type of one's own (docs/tutorial/resource-type.md): what it shows is compiled and run, in
 //! one process and between several.
 
 use std::process::Command;
@@ -94,7 +94,7 @@ fn the_type_works_over_a_daemon_that_registered_it() {
 
 #[test]
 fn the_guide_shows_the_code_as_it_is() {
-    let guide = include_str!("../../../docs/DEFINING_A_RESOURCE_TYPE.md");
+    let guide = include_str!("../../../docs/tutorial/resource-type.md");
     let code = [
         include_str!("../../examples/journal/mod.rs"),
         include_str!("../../examples/pool/mod.rs"),
