@@ -231,14 +231,14 @@ mod tests {
 
     #[test]
     fn documentation_lists_each_metric_with_its_labels() {
-        let document = include_str!("../../../docs/OBSERVABILITY.md");
+        let document = include_str!("../../../docs/guides/observability.md");
         for metric in names::ALL {
             let labels = metric.labels.iter().map(|label| format!("`{label}`"));
             let labels = labels.collect::<Vec<_>>().join(", ");
             let row = format!("| `{}` | {labels} | {} |", metric.name, metric.help);
             assert!(
                 document.contains(&row),
-                "missing in docs/OBSERVABILITY.md: {row}"
+                "missing in docs/guides/observability.md: {row}"
             );
         }
     }
