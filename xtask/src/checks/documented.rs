@@ -10,6 +10,7 @@ use clap::CommandFactory as _;
 use clap::error::ErrorKind;
 use rm_test_support::built;
 
+use super::links::manual_pages;
 use crate::Cli;
 use crate::packages::{self, Package};
 use crate::workspace::Workspace;
@@ -18,10 +19,7 @@ use crate::workspace::Workspace;
 fn every_command_in_the_documents_is_one() {
     let workspace = Workspace::locate().expect("cargo runs this test");
     let packages = packages::all(&workspace).expect("cargo reads the manifests");
-    let docs = fs::read_dir(workspace.root().join("docs")).expect("there are documents");
-    let mut files: Vec<_> = docs
-        .map(|file| file.expect("it has a name").path())
-        .collect();
+    let mut files = manual_pages(workspace.root());
     files.push(workspace.root().join("README.md"));
     files.sort();
 

@@ -5,6 +5,8 @@ pub(crate) mod dependencies;
 #[cfg(test)]
 mod documented;
 pub(crate) mod layers;
+#[cfg(test)]
+mod links;
 pub(crate) mod names;
 #[cfg(test)]
 mod promises;

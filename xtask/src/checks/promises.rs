@@ -1,23 +1,20 @@
-//! Checks that every row of the promise tables in `docs/VERIFICATION.md` names tests that exist.
+//! Checks that every table row in `docs/internals/promises.md` names tests that exist.
 
 use std::fs;
 
 use crate::test_index::tests_in;
 use crate::workspace::Workspace;
 
-const HEADING: &str = "\n## Promises\n";
-const HEADER_ROWS: [&str; 2] = ["| promise | tests |", "|---|---|"];
+const HEADER_ROWS: [&str; 2] = ["| Promise | Tests |", "|---|---|"];
 
-/// Returns one message for each problem in the section "Promises" of `page`.
+/// Returns one message for each problem in the tables of `page`.
 ///
 /// `read` returns the source of a file, given its path relative to the workspace root.
 fn problems(page: &str, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
-    let (_, rest) = page.split_once(HEADING).unwrap_or_default();
-    let section = rest.split("\n## ").next().unwrap_or_default();
     let is_row = |line: &&str| line.starts_with('|') && !HEADER_ROWS.contains(line);
-    let rows: Vec<_> = section.lines().map(str::trim).filter(is_row).collect();
+    let rows: Vec<_> = page.lines().map(str::trim).filter(is_row).collect();
     if rows.is_empty() {
-        return vec!["the section \"Promises\" is missing or has no rows".into()];
+        return vec!["the page has no promises".into()];
     }
     let mut problems = Vec::new();
     for row in rows {
@@ -51,7 +48,7 @@ fn check_reference(reference: &str, read: impl Fn(&str) -> Option<String>) -> Re
 fn every_promise_names_tests_that_exist() {
     let workspace = Workspace::locate().expect("cargo runs this test");
     let read = |file: &str| fs::read_to_string(workspace.root().join(file)).ok();
-    let page = read("docs/VERIFICATION.md").expect("the page exists");
+    let page = read("docs/internals/promises.md").expect("the page exists");
     let problems = problems(&page, read);
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
@@ -59,13 +56,13 @@ fn every_promise_names_tests_that_exist() {
 /// Checks a page whose only promise has the cell `tests`, against a workspace with one file.
 fn problems_of(tests: &str) -> Vec<String> {
     let header = HEADER_ROWS.join("\n");
-    let page = format!("{HEADING}### Page\n{header}\n| Safe. | {tests} |\n\n## Next\n| a | b |\n");
+    let page = format!("## Page\n{header}\n| Safe. | {tests} |\nText.\n");
     let source = "fn helper() {}\n#[test]\nfn holds() {}\n";
     problems(&page, |file| (file == "a.rs").then(|| source.into()))
 }
 
 #[test]
-fn existing_tests_are_accepted_and_other_sections_are_ignored() {
+fn existing_tests_are_accepted_and_prose_is_ignored() {
     assert!(problems_of("`a.rs::holds`<br>`a.rs::holds`").is_empty());
 }
 
