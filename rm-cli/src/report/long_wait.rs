@@ -1,4 +1,4 @@
-//! One of the requests that have waited longest, in JSON.
+//! JSON form of one of the longest-waiting requests.
 
 use rm_core::inspect::LongWait;
 use schemars::JsonSchema;
@@ -6,25 +6,26 @@ use serde::Serialize;
 
 use crate::io::output::{hex, millis, readable};
 
-/// One request.
+/// A waiting request.
 #[derive(Clone, Debug, JsonSchema, Serialize)]
 #[schemars(rename = "WaitLine")]
 pub(crate) struct TopWaitLine {
-    /// The name of the lock, readable.
+    /// The lock name in human-readable form.
     pub(crate) name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     pub(crate) name_hex: String,
-    /// The type, such as `rw-lock`.
+    /// The resource type, such as `rw-lock`.
     pub(crate) r#type: String,
-    /// The node that waits.
+    /// The name of the waiting node.
     pub(crate) node: String,
-    /// The debtor through which it came; empty: it has a session with the server itself.
+    /// The debtor that relayed the request. Empty if the node has a session directly with the
+    /// server.
     pub(crate) via: String,
-    /// What it asks for, such as `write`.
+    /// The requested mode, such as `write`.
     pub(crate) mode: String,
-    /// What the request called itself; empty if nothing.
+    /// The request's label. Empty if the request has none.
     pub(crate) label: String,
-    /// How long it has waited.
+    /// How long the request has been waiting, in milliseconds.
     pub(crate) waited_ms: u64,
 }
 

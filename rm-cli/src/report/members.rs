@@ -1,4 +1,4 @@
-//! The members of a cluster, as text and as a [`MembersLine`] in JSON.
+//! Cluster membership, formatted as text or as a JSON [`MembersLine`].
 
 use std::fmt::Write as _;
 
@@ -10,74 +10,79 @@ use serde::Serialize;
 use super::status::{OUT_OF_USE, role, standing, standing_in_words};
 use crate::io::output::{self, hex, millis, readable, span, tame};
 
-/// The result of `members`.
+/// The output of `members`.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct MembersLine {
-    /// The server that answered.
+    /// The name of the server that responded.
     node: String,
-    /// The address that was asked.
+    /// The address that was queried.
     endpoint: String,
-    /// Its registration; 0: none.
+    /// The server's registration number, or 0 if it is not registered.
     reg: u64,
-    /// `standalone`, `member` or `relay`: in the middle of a tree.
+    /// The server's role: `standalone`, `member` or `relay` (a server that borrows from another
+    /// server).
     role: &'static str,
-    /// `active`, `gathering`, `suspended`, `leaving` or `outside`.
+    /// The server's state: `active`, `gathering` (recovering), `suspended`, `leaving` or `outside`
+    /// (not a member).
     standing: &'static str,
-    /// The epoch of its view; 0: it has none.
+    /// The epoch of the server's view, or 0 if it has no view.
     epoch: u32,
-    /// The first epoch of the cluster; 0: not known.
+    /// The cluster's first epoch, or 0 if unknown.
     founded: u32,
-    /// The length of a lease.
+    /// The lease duration, in milliseconds.
     lease_ms: u64,
-    /// The members of that view.
+    /// The members in the server's view.
     members: Vec<MemberLine>,
-    /// Members whose reports it waits for.
+    /// The members whose recovery reports the server is still waiting for.
     missing: Vec<String>,
-    /// How long it knows itself to be a member; null: for ever.
+    /// How much longer the server's membership is known to be valid, in milliseconds. Null if it
+    /// never expires.
     good_for_ms: Option<u64>,
-    /// What keeps the list of members, and how it stands with it.
+    /// The cluster coordinator, which stores the member list, and the state of the connection to
+    /// it.
     coordinator: CoordinatorLine,
-    /// How long what nobody has told of may still be in use.
+    /// The remaining grace period in milliseconds, during which unreported credit may still be in
+    /// use.
     grace_ms: u64,
 }
 
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct MemberLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// Its registration; 0: none.
+    /// The member's registration number, or 0 if it is not registered.
     reg: u64,
-    /// Where it is reached.
+    /// The member's network address.
     address: String,
-    /// `full` or `leaving`.
+    /// The membership state: `full` or `leaving`.
     state: &'static str,
-    /// Its share beside the others'.
+    /// The member's share of the resources, relative to the weights of the other members.
     weight: u32,
 }
 
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct CoordinatorLine {
-    /// Which it is.
+    /// The kind of coordinator, such as `etcd`.
     kind: String,
-    /// Whether it can be reached.
+    /// Whether the coordinator is reachable.
     connected: bool,
-    /// What went wrong last; empty if nothing did.
+    /// The most recent error. Empty if there has been none.
     last_error: String,
-    /// The version of its software; empty where it has none.
+    /// The coordinator's software version. Empty if it reports none.
     version: String,
-    /// How long its last answer took, in microseconds.
+    /// The latency of the coordinator's most recent response, in microseconds.
     latency_us: u64,
-    /// What is known to be wrong with it.
+    /// Known problems with the coordinator.
     warnings: Vec<String>,
 }
 
 pub(crate) fn in_words(view: &MembersView) -> String {
     let node = tame(&view.node);
     let mut text = match (&view.view, view.role) {
-        (_, NodeRole::Relay) => format!("{node} is in the middle of a tree, and no member"),
-        (None, _) => format!("{node} knows no view of its cluster yet"),
+        (_, NodeRole::Relay) => format!("{node} is a relay, not a cluster member"),
+        (None, _) => format!("{node} has no view of its cluster yet"),
         (Some(cluster), NodeRole::Standalone | NodeRole::Member) => format!(
             "view {} as {node} sees it, lease {}\n{}",
             cluster.epoch(),
@@ -85,22 +90,19 @@ pub(crate) fn in_words(view: &MembersView) -> String {
             table(view, cluster.members()),
         ),
     };
-    let mut say = |line: &str| write!(text, "\n{line}").expect("a string takes everything");
+    let mut say = |line: &str| write!(text, "\n{line}").expect("writing to a string cannot fail");
     say(&format!("{node} is {}", standing_in_words(view.standing)));
     if !view.missing.is_empty() {
         let missing: Vec<_> = view.missing.iter().map(|name| tame(name)).collect();
-        say(&format!(
-            "it waits for the reports of {}",
-            missing.join(", ")
-        ));
+        say(&format!("waiting for reports from {}", missing.join(", ")));
     }
     if let Some(good_for) = view.good_for {
-        say(&format!("it may lend for another {}", span(good_for)));
+        say(&format!("membership valid for another {}", span(good_for)));
     }
     if !view.grace.is_zero() {
         let grace = span(view.grace);
         say(&format!(
-            "for another {grace} what nobody has told of may still be in use"
+            "grace period: unreported credit may be in use for another {grace}"
         ));
     }
     say(&coordinator_in_words(&view.coordinator));
@@ -125,22 +127,23 @@ fn table(view: &MembersView, members: &[Member]) -> String {
 fn coordinator_in_words(coordinator: &CoordinatorView) -> String {
     let mut text = format!("coordinator: {}", tame(&coordinator.kind));
     if !coordinator.version.is_empty() {
-        write!(text, " {}", tame(&coordinator.version)).expect("a string takes everything");
+        write!(text, " {}", tame(&coordinator.version)).expect("writing to a string cannot fail");
     }
     if !coordinator.is_connected {
         text.push_str(OUT_OF_USE);
     }
     if !coordinator.last_error.is_empty() {
         let error = tame(&coordinator.last_error);
-        write!(text, ", last error: {error}").expect("a string takes everything");
+        write!(text, ", last error: {error}").expect("writing to a string cannot fail");
     }
     for warning in &coordinator.warnings {
-        write!(text, "\nwarning: {}", tame(warning)).expect("a string takes everything");
+        write!(text, "\nwarning: {}", tame(warning)).expect("writing to a string cannot fail");
     }
     text
 }
 
-/// Returns what a member does. One that is leaving knows it before a view says so; where it is the only one, none ever does.
+/// Returns a member's state. The responding server knows that it is leaving before a view records
+/// it. If it is the only member, no view ever records it.
 fn state(view: &MembersView, member: &Member) -> &'static str {
     let is_itself = member.reg == view.reg;
     match member.state {
@@ -242,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn people_read_who_is_a_member_and_what_is_waited_for() {
+    fn text_shows_members_and_missing_reports() {
         let text = in_words(&seen());
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "view 12 as a sees it, lease 15.0 s");
@@ -250,16 +253,16 @@ mod tests {
         assert_eq!(lines[3], "b     8    10.0.0.8:7600  leaving  1");
         assert_eq!(
             lines[4],
-            "a is gathering: it waits for the reports of other members"
+            "a is gathering: recovering, waiting for reports from other members"
         );
-        assert_eq!(lines[5], "it waits for the reports of b");
-        assert_eq!(lines[6], "it may lend for another 3.0 s");
-        assert!(lines[7].starts_with("coordinator: etcd, which cannot be used now"));
+        assert_eq!(lines[5], "waiting for reports from b");
+        assert_eq!(lines[6], "membership valid for another 3.0 s");
+        assert!(lines[7].starts_with("coordinator: etcd, currently unavailable"));
         assert!(!text.contains('\u{1b}'));
     }
 
     #[test]
-    fn a_server_that_leaves_is_leaving_also_where_no_view_says_so() {
+    fn leaving_server_is_reported_before_the_view_changes() {
         let mut view = seen();
         view.standing = Standing::Leaving;
         let line = serde_json::to_value(MembersLine::new("h:1", &view)).unwrap();
@@ -270,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_read_the_same() {
+    fn json_shows_members_and_missing_reports() {
         let line = serde_json::to_value(MembersLine::new("h:1", &seen())).unwrap();
         assert_eq!(line["epoch"], 12);
         assert_eq!(line["members"][1]["state"], "leaving");

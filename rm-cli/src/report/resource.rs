@@ -1,4 +1,4 @@
-//! One resource as text, and in JSON as a [`SummaryLine`] or a [`ShowLine`].
+//! The state of one resource, formatted as text or as a JSON [`SummaryLine`] or [`ShowLine`].
 
 use std::fmt::Write as _;
 
@@ -9,70 +9,74 @@ use serde::Serialize;
 
 use crate::io::output::{hex, millis, mode_in_words, readable, span, tame};
 
-/// A line of `ls`.
+/// One line of `ls` output.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct SummaryLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// The type, such as `rw-lock`; empty where nothing is called so.
+    /// The resource type, such as `rw-lock`. Empty if no resource has this name.
     r#type: String,
-    /// Holders at the server's own process.
+    /// The number of holders in the server's own process.
     holds: u32,
-    /// Clients with credit of it, held or cached.
+    /// The number of clients that have credit for the resource, whether held or cached.
     debtors: u32,
-    /// Requests that wait at the server.
+    /// The number of requests waiting at the server.
     waiting: u32,
 }
 
-/// A line of `show`.
+/// One line of `show` output.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct ShowLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// Empty where the server knows nothing of that name.
+    /// The resource type. Empty if the server has no resource with this name.
     r#type: String,
-    /// Whether the server knows of it; if not, nobody holds it and nobody waits.
+    /// Whether the server has any state for the resource. If not, it has no holders and no waiters.
     known: bool,
-    /// The highest fencing token the server has seen.
+    /// The highest fencing token that the server has seen.
     fence: u64,
-    /// The same as text: numbers above 2^53 lose their last digits in JavaScript and in `jq`.
+    /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
     fence_text: String,
-    /// Holders, caches and waiting requests.
+    /// The holders, the nodes with cached credit, and the waiting requests.
     entries: Vec<EntryLine>,
-    /// How many more entries there are.
+    /// The number of entries that the server omitted.
     omitted: u32,
 }
 
-/// One party's part in a lock.
+/// A holder, a node with cached credit, or a waiting request.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct EntryLine {
-    /// `holds`, `caches`, `waits` or `silent`.
+    /// The kind of entry: `holds`, `caches`, `waits` or `silent` (the node is unresponsive).
     kind: &'static str,
-    /// The node, by its name.
+    /// The node name.
     node: String,
-    /// The debtor through which it is known; empty: it has a session with the server itself.
+    /// The debtor through which the node is connected. Empty if the node has a session directly
+    /// with the server.
     via: String,
-    /// The mode, such as `read` or `write`; of cached credit, how much it is; empty where it is not known.
+    /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
+    /// unknown.
     mode: String,
-    /// What the request called itself; empty if nothing.
+    /// The request's label. Empty if the request has none.
     label: String,
-    /// How long it has held, or waited.
+    /// How long the node has held or waited for the resource, in milliseconds.
     age_ms: u64,
-    /// The fencing token of a holder; of a lock, the highest that the server has seen.
+    /// The fencing token. For a holder, this is its own token. For a lock, it is the highest token
+    /// that the server has seen.
     fence: Option<u64>,
-    /// The same as text: numbers above 2^53 lose their last digits in JavaScript and in `jq`.
+    /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
     fence_text: Option<String>,
-    /// How many guards share a holder's hold.
+    /// The number of guards that share the hold. Null if unknown or if the entry is not a holder.
     guards: Option<u32>,
-    /// Of a node without a connection: when its lease ends.
+    /// The remaining lease time of a disconnected node, in milliseconds. Null if the node is
+    /// connected.
     lease_left_ms: Option<u64>,
 }
 
-/// Nothing is called so, whatever its type.
+/// Returns an empty view for a name that matches no resource of any type.
 pub(crate) fn unknown(name: &ResourceKey) -> ResourceView {
     ResourceView {
         type_id: TypeId(0),
@@ -84,24 +88,25 @@ pub(crate) fn unknown(name: &ResourceKey) -> ResourceView {
     }
 }
 
-/// Returns who holds, who caches, who waits, in sentences.
+/// Describes the resource's holders, caching nodes and waiters, one per line.
 pub(crate) fn in_words(view: &ResourceView) -> String {
     let name = readable(view.key.as_bytes());
     if view.entries.is_empty() {
-        return format!("{name}: nobody holds it, nobody waits");
+        return format!("{name}: no holders, no waiters");
     }
     let mut text = format!("{name} ({}), fence {}", tame(&view.type_name), view.fence);
     let entries = view.entries.iter();
     for entry in entries.filter(|entry| !says_nothing_new(entry, &view.entries)) {
-        write!(text, "\n  {}", entry_in_words(entry)).expect("a string takes everything");
+        write!(text, "\n  {}", entry_in_words(entry)).expect("writing to a string cannot fail");
     }
     if view.omitted > 0 {
-        write!(text, "\n  and {} more", view.omitted).expect("a string takes everything");
+        write!(text, "\n  and {} more", view.omitted).expect("writing to a string cannot fail");
     }
     text
 }
 
-/// Returns whether the server only knows that a node has credit, and the node itself tells who uses it.
+/// Returns `true` if `entry` only shows that a node has credit, and another entry gives details on
+/// how that credit is used.
 fn says_nothing_new(entry: &Entry, all: &[Entry]) -> bool {
     let is_below = |other: &Entry| other.via.split(" > ").next() == Some(&*entry.node);
     let is_better = |other: &Entry| {
@@ -113,35 +118,35 @@ fn says_nothing_new(entry: &Entry, all: &[Entry]) -> bool {
 
 fn entry_in_words(entry: &Entry) -> String {
     let node = match tame(&entry.node) {
-        empty if empty.is_empty() => "a node without a name".into(),
+        empty if empty.is_empty() => "an unnamed node".into(),
         node => node,
     };
     let node = match tame(&entry.via) {
         via if via.is_empty() => node,
-        via => format!("{node} (by way of {via})"),
+        via => format!("{node} (via {via})"),
     };
     let mode = mode_in_words(&entry.mode);
     let age = span(entry.age);
     let mut text = match entry.kind {
         EntryKind::Holds => format!("{node} holds it {mode}, for {age}"),
-        // Since when, and how much of it is in use, the server does not know.
-        EntryKind::Caches => format!("{node} has it cached, and may use it"),
-        EntryKind::Silent => format!("{node} may hold it, and does not answer"),
+        // The server does not know how long the credit has been cached or how much is in use.
+        EntryKind::Caches => format!("{node} has it cached and may be using it"),
+        EntryKind::Silent => format!("{node} may hold it but is not responding"),
         EntryKind::Waits if entry.mode.is_empty() => format!("{node} waits for it, for {age}"),
         EntryKind::Waits => format!("{node} waits {mode}, for {age}"),
     };
     if entry.guards > 1 {
-        write!(text, ", {} times", entry.guards).expect("a string takes everything");
+        write!(text, ", {} times", entry.guards).expect("writing to a string cannot fail");
     }
     if let Some(left) = entry.lease_left {
         let left = span(left);
-        write!(text, "; its lease ends in {left} at most").expect("a string takes everything");
+        write!(text, "; its lease expires within {left}").expect("writing to a string cannot fail");
     }
     if let Some(fence) = entry.fence {
-        write!(text, ", fence {fence}").expect("a string takes everything");
+        write!(text, ", fence {fence}").expect("writing to a string cannot fail");
     }
     if !entry.label.is_empty() {
-        write!(text, ": {}", tame(&entry.label)).expect("a string takes everything");
+        write!(text, ": {}", tame(&entry.label)).expect("writing to a string cannot fail");
     }
     text
 }
@@ -224,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn show_says_who_holds_and_who_waits() {
+    fn show_lists_holders_and_waiters() {
         let text = in_words(&view(vec![
             entry(EntryKind::Holds, "write", "resize"),
             entry(EntryKind::Waits, "read", ""),
@@ -239,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn show_says_of_a_holder_once_that_it_holds_and_of_a_cache_that_it_may() {
+    fn show_lists_a_holder_once_and_marks_caches_as_possibly_in_use() {
         let other = Entry {
             node: "web-2".into(),
             ..entry(EntryKind::Caches, "read", "")
@@ -250,13 +255,13 @@ mod tests {
             entry(EntryKind::Holds, "write", ""),
         ]));
         let lines: Vec<_> = text.lines().skip(1).collect();
-        assert_eq!(lines[0], "  web-2 has it cached, and may use it");
+        assert_eq!(lines[0], "  web-2 has it cached and may be using it");
         assert_eq!(lines[1], "  web-1 holds it to write, for 1.5 s, fence 7");
         assert_eq!(lines.len(), 2);
     }
 
     #[test]
-    fn show_says_how_often_a_node_holds_what_its_guards_share() {
+    fn show_counts_guards_that_share_a_hold() {
         let mut readers = entry(EntryKind::Holds, "read", "");
         readers.guards = 3;
         let text = in_words(&view(vec![readers]));
@@ -265,13 +270,13 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_nobody_knows_is_free() {
+    fn unknown_lock_is_shown_as_free() {
         let text = in_words(&unknown(&ResourceKey::new(b"x").unwrap()));
-        assert_eq!(text, "x: nobody holds it, nobody waits");
+        assert_eq!(text, "x: no holders, no waiters");
     }
 
     #[test]
-    fn a_stranger_cannot_drive_the_terminal_through_a_label() {
+    fn control_characters_in_a_label_are_escaped() {
         let text = in_words(&view(vec![entry(
             EntryKind::Holds,
             "write",
@@ -282,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_in_json_readable_and_exact() {
+    fn json_has_readable_and_exact_names() {
         let summary = Summary {
             type_id: TypeId(1),
             type_name: "rw-lock".into(),

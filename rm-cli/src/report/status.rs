@@ -1,4 +1,4 @@
-//! The status of a server, as text and as a [`StatusLine`] in JSON.
+//! Server status, formatted as text or as a JSON [`StatusLine`].
 
 use std::collections::BTreeMap;
 
@@ -8,50 +8,53 @@ use serde::Serialize;
 
 use crate::io::output::{self, millis, span, tame};
 
-/// A line of `status`.
+/// One line of `status` output.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct StatusLine {
-    /// The address that was asked.
+    /// The address that was queried.
     endpoint: String,
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The version of the server's software.
+    /// The server's software version.
     software: String,
-    /// What keeps the list of members, and how it stands with it.
+    /// The cluster coordinator, which stores the member list, and the state of the connection to
+    /// it.
     coordinator: String,
-    /// The epoch; 0: none.
+    /// The server's epoch, or 0 if it has none.
     epoch: u32,
-    /// The length of a lease.
+    /// The lease duration, in milliseconds.
     lease_ms: u64,
-    /// How long the server has run.
+    /// The server's uptime, in milliseconds.
     uptime_ms: u64,
-    /// How long the server will still lend nothing, after a restart.
+    /// The remaining grace period after a restart, in milliseconds. Until it ends, the server lends
+    /// no credit that may still be in use.
     grace_ms: u64,
-    /// Sessions with clients and other members.
+    /// The number of sessions with clients and other members.
     sessions: u32,
-    /// Resources with any state.
+    /// The number of resources for which the server has state.
     resources: u64,
-    /// `standalone`, `member` or `relay`.
+    /// The server's role: `standalone`, `member` or `relay`.
     role: &'static str,
-    /// `active`, `gathering`, `suspended`, `leaving` or `outside`.
+    /// The server's state: `active`, `gathering` (recovering), `suspended`, `leaving` or `outside`
+    /// (not a member).
     standing: &'static str,
-    /// The epoch of the view that the server goes by.
+    /// The epoch of the server's current view.
     view_epoch: u32,
-    /// The members of that view.
+    /// The number of members in the server's current view.
     members: u32,
-    /// Whether it reaches its coordinator; what has none does.
+    /// Whether the server can reach its cluster coordinator. True if it has no coordinator.
     coordinator_connected: bool,
-    /// Counters since the start, by name.
+    /// Counters since the server started, keyed by name.
     counters: BTreeMap<String, u64>,
 }
 
-/// Returns `true` if a status has a nonzero entry of that name.
+/// Returns `true` if `status` has a nonzero counter called `name`.
 pub(crate) fn is_set(status: &StatusView, name: &str) -> bool {
     let mut counters = status.counters.iter();
     counters.any(|(counter, value)| counter == name && *value > 0)
 }
 
-/// Returns what programs call a role.
+/// Returns the machine-readable name of a role.
 pub(crate) const fn role(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Standalone => "standalone",
@@ -60,10 +63,11 @@ pub(crate) const fn role(role: NodeRole) -> &'static str {
     }
 }
 
-/// What is said behind a coordinator that a server has no session with: it may be away, or full, or refuse the server.
-pub(crate) const OUT_OF_USE: &str = ", which cannot be used now";
+/// Suffix for the name of a coordinator with which the server has no session. The coordinator may
+/// be unreachable, out of space, or rejecting the server.
+pub(crate) const OUT_OF_USE: &str = ", currently unavailable";
 
-/// Returns what programs call a standing.
+/// Returns the machine-readable name of a server state.
 pub(crate) const fn standing(standing: Standing) -> &'static str {
     match standing {
         Standing::Active => "active",
@@ -74,18 +78,16 @@ pub(crate) const fn standing(standing: Standing) -> &'static str {
     }
 }
 
-/// The same for people, with what it means.
+/// Returns the name of a server state with a human-readable explanation.
 pub(crate) const fn standing_in_words(standing: Standing) -> &'static str {
     match standing {
         Standing::Active => "active",
-        Standing::Gathering => "gathering: it waits for the reports of other members",
-        Standing::Suspended => {
-            "suspended: it does not know whether it is still a member, and lends nothing"
-        }
+        Standing::Gathering => "gathering: recovering, waiting for reports from other members",
+        Standing::Suspended => "suspended: cannot confirm its membership and grants no locks",
         Standing::Leaving => {
-            "leaving: it lends nothing new, and stops when what it has lent is back or handed over"
+            "leaving: grants no new locks and stops once its loans are returned or handed over"
         }
-        Standing::Outside => "outside: it is no member",
+        Standing::Outside => "outside: not a cluster member",
     }
 }
 
@@ -98,7 +100,7 @@ pub(crate) fn in_words(status: &StatusView) -> String {
         ("server", tame(&status.name)),
         ("version", tame(&status.software)),
         ("role", role(status.role).into()),
-        ("standing", standing_in_words(status.standing).into()),
+        ("state", standing_in_words(status.standing).into()),
         ("members", status.members.to_string()),
         ("coordinator", coordinator),
         ("epoch", status.epoch.to_string()),
@@ -108,8 +110,7 @@ pub(crate) fn in_words(status: &StatusView) -> String {
         ("locks", status.resources.to_string()),
     ];
     if !status.grace.is_zero() {
-        let why =
-            "what was lent before may still be in use: what nobody has told of is lent after that";
+        let why = "earlier loans may still be in use; unreported credit is not lent until then";
         rows.push(("grace", format!("{}, {why}", span(status.grace))));
     }
     let counters = status.counters.iter();

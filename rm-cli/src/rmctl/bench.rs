@@ -1,10 +1,11 @@
-//! `rmctl bench`: what locks cost against this server, in three quick measurements.
+//! `rmctl bench`: measures lock latency against a server in three scenarios.
 //!
-//! * *uncached*: a lock nobody has, taken and released: one round trip to the server.
-//! * *cached*: a lock this client has, taken and released again: no message.
-//! * *hand-over*: a lock that another client has just released: the server recalls it.
+//! * *uncached*: acquires and releases an unused lock, which takes one round trip to the server.
+//! * *cached*: acquires and releases a lock that this client has cached, which sends no message.
+//! * *hand-over*: acquires a lock that another client has cached, so the server must recall it.
 //!
-//! Each gets a third of the time. Names are fresh in every run, and everything goes back at the end.
+//! Each scenario gets a third of the time. Every run uses new lock names and returns all credit at
+//! the end.
 
 use std::time::Duration;
 
@@ -20,38 +21,40 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output};
 use crate::remote::connect::connect_as;
 
-/// The most locks the first measurement leaves in the server until the end.
+/// Maximum number of locks that the uncached scenario creates. They stay on the server until the
+/// run ends.
 const FRESH_MAX: u32 = 100_000;
-/// Cached locks are too quick for a clock: so many are measured at once.
+/// Number of cached acquisitions per sample. A single one is too fast to time accurately.
 const BATCH: u32 = 1_000;
-/// The longest time that is told apart from longer ones.
+/// Upper bound of the histogram. Longer latencies are recorded as this value.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// The result of `bench`.
+/// The output of `bench`.
 #[derive(JsonSchema, Serialize)]
 #[schemars(rename = "Report")]
 pub(crate) struct BenchReport {
-    /// A lock that nobody has yet: the server is asked.
+    /// Latency of a write lock that no node has cached, which needs a request to the server.
     uncached_write: Measurement,
-    /// A lock to read whose credit is cached.
+    /// Latency of a read lock whose credit is cached.
     cached_read: Measurement,
-    /// A lock to write whose credit is cached.
+    /// Latency of a write lock whose credit is cached.
     cached_write: Measurement,
-    /// A lock to write that another client has cached.
+    /// Latency of a write lock that another client has cached.
     hand_over: Measurement,
 }
 
-/// One measurement. For cached locks each sample is the mean of a batch of 1,000.
+/// Latency statistics for one scenario. For cached locks, each sample is the mean of 1,000
+/// acquisitions.
 #[derive(JsonSchema, Serialize)]
 #[schemars(rename = "Line")]
 struct Measurement {
-    /// How often it was measured.
+    /// The number of samples.
     samples: u64,
     /// The median, in nanoseconds.
     p50_ns: u64,
-    /// What 99 of 100 took at most, in nanoseconds.
+    /// The 99th percentile, in nanoseconds.
     p99_ns: u64,
-    /// The longest, in nanoseconds.
+    /// The maximum, in nanoseconds.
     max_ns: u64,
 }
 
@@ -113,7 +116,7 @@ async fn batches(
 ) -> Result<Latencies, AcquireError> {
     let mut samples = Latencies::new();
     let until = Instant::now() + each;
-    // The first time it is not cached yet.
+    // Warm up, because the first acquisition is not cached.
     take().await?;
     while Instant::now() < until {
         let asked = Instant::now();
@@ -121,7 +124,7 @@ async fn batches(
             take().await?;
         }
         samples.add(asked.elapsed() / BATCH);
-        // What never waits never lets the client renew its lease.
+        // Cached acquisitions never yield, so yield here to let the client renew its lease.
         tokio::task::yield_now().await;
     }
     Ok(samples)
@@ -151,7 +154,7 @@ struct Latencies(Histogram<u64>);
 impl Latencies {
     fn new() -> Self {
         let longest = LONGEST.as_nanos() as u64;
-        Self(Histogram::new_with_max(longest, 3).expect("the bounds are sound"))
+        Self(Histogram::new_with_max(longest, 3).expect("the histogram bounds are valid"))
     }
 
     fn add(&mut self, took: Duration) {
@@ -199,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_beyond_the_histogram_counts_as_its_longest() {
+    fn latency_above_the_histogram_range_saturates() {
         let mut samples = Latencies::new();
         samples.add(Duration::from_nanos(20));
         samples.add(Duration::MAX);

@@ -1,6 +1,6 @@
-//! `rmctl counter`: a number that all nodes count on.
+//! `rmctl counter`: reads or updates a counter shared by all nodes.
 //!
-//! JSON shape, stable: one [`CounterLine`].
+//! The JSON output is one [`CounterLine`]. Its format is stable.
 
 use std::process;
 use std::time::Duration;
@@ -17,17 +17,17 @@ use crate::io::output::{Output, hex, readable, span};
 use crate::io::signals::{ENDING, Signals};
 use crate::remote::connect::connect_as;
 
-/// How long to wait for the server to confirm that it has the new number.
+/// How long to wait for the server to acknowledge the new value.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
-/// A counter.
+/// The value of a counter.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct CounterLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// Its number, as text: it may have 128 bits.
+    /// The counter's value. It is a string because it can have up to 128 bits.
     number: String,
 }
 
@@ -56,7 +56,7 @@ pub(crate) async fn run(
         }
     };
     if args.is_change() {
-        // If this fails, the disconnect still returns the number.
+        // If the flush fails, the value is still returned to the server on disconnect.
         let _ = counter.timeout(FLUSH_MAX).flush().await;
     }
     client.close().await;
@@ -70,7 +70,7 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
-/// Makes the change that the options ask for, and returns the resulting number.
+/// Applies the change selected by the options and returns the resulting value.
 async fn count(counter: &Counter, args: &CounterArgs) -> Result<u128, CounterError> {
     match (args.add, args.sub, args.set, args.at_least) {
         (Some(by), ..) => counter.add(by).await,
@@ -100,13 +100,14 @@ fn failure(name: &[u8], error: &CounterError) -> Failure {
                 |last| format!("it was at {last}, but later changes may have been lost in a crash"),
             );
             Failure::new(Exit::NOT_DONE, format_args!("{name} is in doubt: {known}")).hint(
-                "give --at-least with the highest number that may have been used (0 for a new counter); \
-                 for a counter that survives crashes, use 'rmctl txn put --add NODE:KEY=N'",
+                "pass --at-least with the highest number that may have been used (0 for a \
+                 new counter); for a counter that survives crashes, use 'rmctl txn put --add \
+                 NODE:KEY=N'",
             )
         }
         CounterError::OtherWidth { is, .. } => {
             Failure::new(Exit::USAGE, format_args!("{name} has {is}"))
-                .hint(format!("give --bits {}", is.bits()))
+                .hint(format!("pass --bits {}", is.bits()))
         }
         CounterError::Underflow { .. } => {
             Failure::new(Exit::NOT_DONE, format_args!("{name}: {error}"))

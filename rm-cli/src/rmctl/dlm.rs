@@ -1,4 +1,5 @@
-//! `rmctl dlm`: lockspaces of this host, and programs that take its daemon for the kernel's lock manager.
+//! `rmctl dlm`: manages this host's lockspaces, and runs programs that use the local daemon in
+//! place of the kernel's lock manager.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt as _;
@@ -20,23 +21,23 @@ use crate::host::dlm_socket::DlmCaller;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, hex, readable};
 
-/// The hint for a daemon that does not answer.
+/// The hint shown when the daemon is unreachable.
 const NO_DAEMON: &str =
     "start 'rmd --agent --dlm' on this host, or name its socket with --socket or RM_DLM_SOCKET";
 
-/// The directory where the kernel shows its configuration.
+/// The mount point of the kernel's configfs.
 const CONFIG: &str = "/sys/kernel/config";
-/// The variable by which the loader of programs finds libraries.
+/// The environment variable that holds the dynamic loader's search path.
 const LIBRARIES: &str = "LD_LIBRARY_PATH";
 
 /// A lockspace that this host has joined or still has locks in.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct SpaceLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// The locks that programs of this host have in it, or have left behind.
+    /// The number of locks in the lockspace that programs on this host hold or have orphaned.
     locks: u64,
 }
 
@@ -54,7 +55,7 @@ fn connect(socket: &Path) -> Result<DlmCaller, Failure> {
     DlmCaller::connect(socket).map_err(|error| {
         let (exit, what) = match error.kind() {
             io::ErrorKind::PermissionDenied => (Exit::DENIED, "this user may not open"),
-            _ => (Exit::UNAVAILABLE, "nobody answers at"),
+            _ => (Exit::UNAVAILABLE, "cannot connect to"),
         };
         let error = format_args!("{what} {}: {error}", socket.display());
         Failure::new(exit, error).hint(NO_DAEMON)
@@ -64,8 +65,8 @@ fn connect(socket: &Path) -> Result<DlmCaller, Failure> {
 fn call(daemon: &DlmCaller, request: Request) -> Result<Answer, Failure> {
     let mut room = [0; PACKET_MAX];
     let answer = daemon.call(&request.encode(), &mut room);
-    let answer = answer.map_err(|error| Failure::system("the daemon does not answer", &error))?;
-    let differs = || Failure::new(Exit::PROTOCOL, "the daemon is of another version");
+    let answer = answer.map_err(|error| Failure::system("the daemon is not responding", &error))?;
+    let differs = || Failure::new(Exit::PROTOCOL, "the daemon runs a different version");
     Answer::decode(answer).ok_or_else(|| differs().hint("restart rmd"))
 }
 
@@ -100,7 +101,7 @@ fn list(socket: &Path, output: Output) -> Result<Exit, Failure> {
         return Ok(Exit::OK);
     }
     if rows.len() == 1 {
-        output.notice("rmctl", "this host has joined no lockspace");
+        output.notice("rmctl", "this host has not joined any lockspace");
         return Ok(Exit::OK);
     }
     output::line(&output::table(&rows))?;
@@ -132,43 +133,44 @@ fn done(socket: &Path, name: &Name, request: Request) -> Result<Exit, Failure> {
     }
 }
 
-/// The failure of a call that the daemon refused.
+/// Converts the daemon's refusal into a failure with a hint.
 fn refused(what: &str, answer: &Answer) -> Failure {
     let (exit, error, hint) = match Code::of(answer.code) {
         Some(Code::Busy) => (
             Exit::NOT_DONE,
-            "there are locks in it",
-            "end the programs that hold them, or add --force to release what they left behind",
+            "the lockspace still has locks",
+            "stop the programs that hold them, or add --force to release orphaned locks",
         ),
         Some(Code::NotFound) => (
             Exit::NOT_DONE,
             "this host has not joined it",
-            "'rmctl dlm ls' tells what it has joined",
+            "run 'rmctl dlm ls' to list the joined lockspaces",
         ),
         Some(Code::NotAllowed) => (
             Exit::DENIED,
-            "a rule of the server forbids it",
-            "ask whoever runs the server for a rule that allows it",
+            "denied by the server's access rules",
+            "ask the server's administrator for a rule that allows it",
         ),
         Some(Code::NotConnected) => (
             Exit::UNAVAILABLE,
             "there is no connection to the cluster",
-            "look at 'rmctl status'",
+            "check 'rmctl status'",
         ),
         _ => (
             Exit::PROTOCOL,
             "the daemon refused it",
-            "give 'rmctl' and 'rmd' the same version",
+            "use the same version of 'rmctl' and 'rmd'",
         ),
     };
     Failure::new(exit, format_args!("{what}: {error}")).hint(hint)
 }
 
-/// Becomes a program that finds our library and the files of a lock manager; returns only where it cannot.
+/// Replaces this process with `command`, set up to load our `libdlm` and to see the daemon's
+/// emulated configfs files. Returns only on failure.
 fn exec(socket: &Path, library: &Path, command: &[OsString]) -> Failure {
     let files = Files::root(socket);
     if !files.is_dir() {
-        let error = format_args!("there is no {}", files.display());
+        let error = format_args!("{} does not exist", files.display());
         return Failure::new(Exit::UNAVAILABLE, error).hint(NO_DAEMON);
     }
     if !library.join("libdlm.so.3").exists() {
@@ -177,7 +179,7 @@ fn exec(socket: &Path, library: &Path, command: &[OsString]) -> Failure {
             .hint("install the package rmd, or name the directory with --library");
     }
     if let Err(error) = show(&files) {
-        return Failure::system("cannot show the program a lock manager in /sys", &error)
+        return Failure::system("cannot mount the lock manager's files in /sys", &error)
             .hint("run it as root");
     }
     let before = env::var_os(LIBRARIES).filter(|dirs| !dirs.is_empty());
@@ -191,11 +193,11 @@ fn exec(socket: &Path, library: &Path, command: &[OsString]) -> Failure {
     crate::rmctl::lock::cannot_run(&command[0], &error)
 }
 
-/// Shows `files` where the kernel has its configuration, to this process alone.
+/// Mounts `files` over the kernel's configfs, in a private mount namespace.
 fn show(files: &Path) -> io::Result<()> {
     let nothing = None::<&str>;
     unshare(CloneFlags::CLONE_NEWNS)?;
-    // What is mounted outside from now on is seen here, and not the other way round.
+    // Later mounts propagate into this namespace, but not out of it.
     mount(
         nothing,
         "/",
@@ -204,7 +206,7 @@ fn show(files: &Path) -> io::Result<()> {
         nothing,
     )?;
     if !Path::new(CONFIG).is_dir() {
-        // This kernel can have no such configuration.
+        // This kernel has no configfs, so create the mount point on a tmpfs.
         let parent = Path::new(CONFIG).parent().unwrap_or(Path::new("/sys"));
         mount(
             Some("none"),

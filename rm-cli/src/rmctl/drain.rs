@@ -1,12 +1,13 @@
-//! `rmctl drain`: a server hands over what it has, and stops.
+//! `rmctl drain`: makes a server hand over its locks and stop.
 //!
-//! The order goes to the server itself, which refuses new requests, calls credit home and waits for holders, as long as
-//! it is told. This command looks on, and is done when the server has gone: alone, when nobody answers any more; in a
-//! cluster, when no view has it.
+//! The command is sent to the server itself. The server refuses new requests, recalls its credit,
+//! and waits for holders until the given timeout. `rmctl` polls the server and exits when it is
+//! gone. A standalone server is gone when it no longer responds, and a cluster member when it has
+//! also left the other members' view.
 //!
 //! Objects are not handed over, so the command first reports those that become unreachable.
 //!
-//! JSON shape, stable: an [`DrainEvent`] a line.
+//! The JSON output is one [`DrainEvent`] per line. Its format is stable.
 
 use std::time::{Duration, Instant};
 
@@ -25,58 +26,60 @@ use crate::remote::contact;
 use crate::remote::endpoints::addresses;
 use crate::report::status::{standing, standing_in_words};
 
-/// How often is looked.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(250);
-/// A server that has done all it can has so long to go.
+/// How long the server may take to exit after the drain timeout.
 const LAST_STEPS: Duration = Duration::from_secs(10);
 
-/// Maximum number of unreachable objects that are named.
+/// Maximum number of unreachable objects to list.
 const NAMES_SHOWN: u32 = 10;
 
-/// An event of `drain`.
+/// An event printed by `drain`.
 #[derive(JsonSchema, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 #[schemars(rename = "Event")]
 pub(crate) enum DrainEvent {
-    /// The server keeps objects, which are unreachable until it runs again. Printed first.
+    /// The server stores objects, which are unreachable until it runs again. This event is printed
+    /// first.
     ObjectsUnreachable {
-        /// The server, by its name.
+        /// The server name.
         node: String,
-        /// The number of its objects; null if the server does not report it.
+        /// The number of objects on the server. Null if the server does not report it.
         objects: Option<u64>,
-        /// The readable names of up to 10 of them.
+        /// The human-readable names of up to 10 of the objects.
         names: Vec<String>,
     },
-    /// It has begun. Printed anew when something changed.
+    /// The drain is in progress. This event is printed again whenever the progress changes.
     Draining(LocksLeft),
-    /// It has gone. `clean`: everything had come back.
+    /// The server has stopped.
     Drained {
-        /// The server, by its name.
+        /// The server name.
         node: String,
-        /// Whether everything had come back.
+        /// Whether all locks were returned before the server stopped.
         clean: bool,
     },
-    /// It is still there, and the time is over.
+    /// The timeout expired, and the server is still running.
     NotDrained(LocksLeft),
 }
 
-/// The locks that a server that drains still has.
+/// The locks that a draining server still has.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
 #[schemars(rename = "Progress")]
 pub(crate) struct LocksLeft {
-    /// The node, by its name.
+    /// The server name.
     node: String,
-    /// `active`, `gathering`, `suspended`, `leaving` or `outside`.
+    /// The server's state: `active`, `gathering` (recovering), `suspended`, `leaving` or `outside`
+    /// (not a member).
     standing: &'static str,
-    /// Loans that are out.
+    /// The number of outstanding loans.
     loans: u64,
-    /// Guards of the server's own process.
+    /// The number of guards held in the server's own process.
     holds: u64,
     #[serde(skip)]
     standing_in_words: &'static str,
 }
 
-/// The state of a server that drains, as far as it can be seen.
+/// The observed state of a draining server.
 enum DrainStatus {
     There(LocksLeft),
     Gone,
@@ -92,7 +95,7 @@ pub(crate) async fn run(
         node: args.node.clone(),
         within: args.timeout,
     };
-    // A server that has no locks stops immediately, and cannot be asked afterwards.
+    // Query first, because a server without locks stops immediately.
     let unreachable = unreachable_objects(endpoints, &args.node).await;
     let began = Instant::now();
     let (outcome, address) = contact::order(&addresses, action, &args.reason).await?;
@@ -132,7 +135,8 @@ pub(crate) async fn run(
     Ok(Exit::NOT_DONE)
 }
 
-/// Returns the objects of the server `node`, unless it has none or cannot be asked.
+/// Returns an event that lists the objects on the server `node`. Returns `None` if the server has
+/// no objects or cannot be queried.
 async fn unreachable_objects(endpoints: &[String], node: &str) -> Option<DrainEvent> {
     let address = address_of(endpoints, node).await?;
     let mut operator = contact::open(&address).await.ok()?;
@@ -153,7 +157,7 @@ async fn unreachable_objects(endpoints: &[String], node: &str) -> Option<DrainEv
     let (objects, keys) = match status.map_err(|error| maintenance_failure(node, error)) {
         Ok(status) if status.objects == 0 => return None,
         Ok(status) => (Some(status.objects), status.keys),
-        // A server of an earlier version shows that it keeps objects only by its refusal.
+        // An older server reveals that it stores objects only by rejecting this query.
         Err(failure) if keeps_objects.is_none() && failure.exit != Exit::PROTOCOL => return None,
         Err(_) => (None, Vec::new()),
     };
@@ -165,7 +169,7 @@ async fn unreachable_objects(endpoints: &[String], node: &str) -> Option<DrainEv
     })
 }
 
-/// Returns the address of the server `node`, as the first endpoint that answers knows it.
+/// Returns the address of the server `node`, according to the first endpoint that responds.
 async fn address_of(endpoints: &[String], node: &str) -> Option<String> {
     let (address, mut operator) = contact::open_first(&addresses(endpoints).ok()?)
         .await
@@ -181,7 +185,8 @@ async fn address_of(endpoints: &[String], node: &str) -> Option<String> {
     member.map(|member| member.address.clone())
 }
 
-/// Looks at the server, and where it does not answer, at what others say of it; who they are, it says itself.
+/// Polls the server, and adds the other members of its view to `others`. If the server does not
+/// respond, checks whether those members still have it in their view.
 async fn look(address: &str, others: &mut Vec<String>, node: &str) -> DrainStatus {
     if let Some((progress, view)) = ask(address, node).await {
         let is_member = view.role == NodeRole::Member;
@@ -205,7 +210,7 @@ async fn look(address: &str, others: &mut Vec<String>, node: &str) -> DrainStatu
                     standing: "gone",
                     loans: 0,
                     holds: 0,
-                    standing_in_words: "gone, and still a member in the view of others",
+                    standing_in_words: "stopped, but still in the other members' view",
                 });
             }
             return DrainStatus::Gone;
@@ -219,7 +224,7 @@ async fn ask(address: &str, node: &str) -> Option<(LocksLeft, MembersView)> {
     let view = contact::members(&mut operator).await;
     let status = operator.ask(Query::Status).await;
     operator.close().await;
-    // Another server may have come to that address.
+    // A different server may now be listening on this address.
     let view = view.ok().filter(|view| view.node == node)?;
     let Ok(Answer::Status(status)) = status else {
         return None;
@@ -259,14 +264,14 @@ impl DrainEvent {
             }
             Self::Draining(progress) => progress.in_words(),
             Self::Drained { node, clean: true } => {
-                format!("{}: drained, everything had come back", tame(node))
+                format!("{}: drained, all locks were returned", tame(node))
             }
             Self::Drained { node, .. } => format!(
-                "{}: it stopped when its time was over, with locks still in use: they end with their leases",
+                "{}: stopped at the timeout with locks still in use; they expire with their leases",
                 tame(node)
             ),
             Self::NotDrained(progress) => format!(
-                "the time is over, and it has not stopped: {}",
+                "timed out before the server stopped: {}",
                 progress.in_words()
             ),
         }
@@ -280,6 +285,6 @@ impl LocksLeft {
         } = self;
         let node = tame(node);
         let standing = self.standing_in_words;
-        format!("{node}: {standing}; {loans} loans out, {holds} held by itself")
+        format!("{node}: {standing}; {loans} loans outstanding, {holds} held by the server itself")
     }
 }

@@ -1,7 +1,8 @@
-//! `rmctl hold`: takes locks and holds them, until standard input ends or a signal comes.
+//! `rmctl hold`: acquires locks and holds them until standard input closes or a signal arrives.
 //!
-//! It is for programs that cannot start the work as a child: they start `rmctl hold`, read the line that says that
-//! the locks are held, and close its standard input when they are done. If they die, it is closed too.
+//! This command is for programs that cannot run their work as a child process. Such a program
+//! starts `rmctl hold`, waits for the line that reports the locks as held, and closes the command's
+//! standard input when it is done. If the program dies, the pipe closes as well.
 
 use rm_node::Client;
 use schemars::JsonSchema;
@@ -16,37 +17,39 @@ use crate::io::signals::{ENDING, Signals};
 use crate::io::stdin;
 use crate::remote::connect::connect_for;
 
-/// An event of `hold`.
+/// An event printed by `hold`.
 #[derive(JsonSchema, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 #[schemars(rename = "Event")]
 pub(crate) enum HoldEvent {
-    /// All are held.
+    /// All locks have been acquired.
     Held {
-        /// The mode, such as `read` or `write`; of cached credit, how much it is; empty where it is not known.
+        /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
+        /// unknown.
         mode: &'static str,
-        /// Each lock, sorted by name.
+        /// The locks, sorted by name.
         locks: Vec<HeldLock>,
     },
-    /// They are held no more. It ends with 113.
+    /// The locks were lost. The command exits with status 113.
     Lost {
-        /// Why.
+        /// A human-readable reason for the loss.
         reason: String,
     },
-    /// They were given back. It ends with 0.
+    /// The locks were released. The command exits with status 0.
     Released,
 }
 
-/// A lock that is held.
+/// A held lock.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct HeldLock {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// The fencing token of a holder; of a lock, the highest that the server has seen.
+    /// The fencing token. For a holder, this is its own token. For a lock, it is the highest token
+    /// that the server has seen.
     fence: u64,
-    /// The same as text: numbers above 2^53 lose their last digits in JavaScript and in `jq`.
+    /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
     fence_text: String,
 }
 
@@ -81,9 +84,9 @@ async fn hold(
         taken = acquire::take(client, endpoints, names, &args.wanted, output) => taken?,
         signal = until_ending(signals) => return Ok(Exit::signalled(signal.as_raw())),
         _ = &mut closed => {
-            let error = "standard input ended before the locks were had";
+            let error = "standard input closed before the locks were acquired";
             return Err(Failure::new(Exit(args.wanted.conflict_exit_code), error)
-                .hint("keep it open for as long as the locks are to be held"));
+                .hint("keep standard input open for as long as you need the locks"));
         }
     };
     say(&held(&taken), output)?;
@@ -98,7 +101,7 @@ async fn hold(
         return Ok(Exit::LOST);
     }
     drop(taken);
-    // So that whoever reads the line finds the locks free.
+    // Disconnect first, so that the locks are already free when the caller reads the event.
     client.close().await;
     say(&HoldEvent::Released, output)?;
     Ok(Exit::OK)

@@ -1,8 +1,9 @@
-//! A command that adds one to the number in a file, for `rmctl lock` in tests: it is started thousands of times, and starting a
-//! shell for it would take most of the time.
+//! A test helper for `rmctl lock` that increments the number in a file. Tests run it thousands of
+//! times, and starting a shell instead would dominate their run time.
 //!
-//! It reads, then replaces the file by a new one: whole at any moment, also where it is killed, but an increment that
-//! runs at the same time is lost. The fencing token goes into the file beside the number, and must rise.
+//! The command reads the file and then atomically replaces it. The file is therefore always
+//! complete, even if the command is killed, but a concurrent increment is lost. The fencing token
+//! is stored with the number and must increase.
 
 use std::path::Path;
 use std::{fs, io};
@@ -12,8 +13,8 @@ use crate::io::exit::{Exit, Failure};
 pub(crate) fn run(file: &Path) -> Result<Exit, Failure> {
     let fence = std::env::var("RM_FENCE").ok();
     let fence: Option<u64> = fence.and_then(|fence| fence.parse().ok());
-    let fence =
-        fence.ok_or_else(|| wrong("RM_FENCE has no token: it must run under rmctl lock"))?;
+    let fence = fence
+        .ok_or_else(|| wrong("RM_FENCE contains no token; run this command under rmctl lock"))?;
     let text = fs::read_to_string(file).map_err(|error| unusable(&error))?;
     let (number, last) = parse(&text).ok_or_else(|| wrong("the file is torn"))?;
     if fence <= last {
@@ -26,7 +27,7 @@ pub(crate) fn run(file: &Path) -> Result<Exit, Failure> {
     Ok(Exit::OK)
 }
 
-/// The number, and the token it was written with.
+/// Parses the number and the fencing token that it was written with.
 fn parse(text: &str) -> Option<(u64, u64)> {
     let (number, fence) = text.strip_suffix('\n')?.split_once(' ')?;
     Some((number.parse().ok()?, fence.parse().ok()?))
@@ -37,7 +38,7 @@ fn wrong(what: &str) -> Failure {
 }
 
 fn unusable(error: &io::Error) -> Failure {
-    Failure::system("cannot use the file", error)
+    Failure::system("cannot access the file", error)
 }
 
 #[cfg(test)]
@@ -45,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_file_is_found() {
+    fn torn_file_is_detected() {
         assert_eq!(parse("7 3\n"), Some((7, 3)));
         for torn in ["", "7", "7 3", "7 \n", "x 3\n"] {
             assert_eq!(parse(torn), None, "{torn:?}");

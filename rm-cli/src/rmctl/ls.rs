@@ -11,7 +11,7 @@ use crate::remote::merge::Merge;
 use crate::remote::servers::Servers;
 use crate::report::resource::SummaryLine;
 
-/// What stands above the columns of `ls`.
+/// The column headers of `ls`.
 const HEADER: [&str; 5] = ["NAME", "TYPE", "CLIENTS", "WAITING", "HELD BY SERVER"];
 
 pub(crate) async fn run(
@@ -31,7 +31,7 @@ async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Ex
     let mut merge = Merge::new(servers.each().map(|server| &mut server.asked), prefix);
     let mut page = merge.next().await?;
     if page.is_empty() && !output.is_json() {
-        output.notice("rmctl", "no such lock is held, cached or waited for");
+        output.notice("rmctl", "no matching lock is held, cached or waited for");
     }
     let mut table = vec![HEADER.map(String::from).to_vec()];
     let mut columns = Columns::default();
@@ -43,7 +43,7 @@ async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Ex
         } else {
             table.extend(rows(&page));
             columns.fit(&table);
-            // So that they seldom grow under way.
+            // Include buffered rows, so that the columns rarely need to widen mid-listing.
             columns.fit(&rows(merge.ahead()));
             output::line(&columns.table(&table))?;
             table.clear();

@@ -1,5 +1,5 @@
-//! `rmctl completions` and `rmctl man`: scripts for shells, and pages for `man`. Both follow from the flags, so they tell no
-//! more and no less than `--help`.
+//! `rmctl completions` and `rmctl man`: shell completion scripts and man pages. Both are generated
+//! from the argument definitions, so they always match `--help`.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -10,29 +10,30 @@ use clap_mangen::Man;
 use crate::args::{CompletionsArgs, ManArgs, Rmctl, Rmd};
 use crate::io::exit::{Exit, Failure};
 
-/// Prints the script of one shell.
+/// Prints the completion script for one shell.
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut visible(), "rmctl", &mut script);
     print(&script)
 }
 
-/// Prints the page of `rmctl`, or writes all pages to a directory.
+/// Prints the man page of `rmctl`, or writes all man pages to a directory.
 pub(crate) fn pages(args: &ManArgs) -> Result<Exit, Failure> {
     let Some(dir) = &args.dir else {
         let page = page(visible());
-        return print(&page.map_err(|error| Failure::system("cannot make the page", &error))?);
+        return print(
+            &page.map_err(|error| Failure::system("cannot generate the man page", &error))?,
+        );
     };
     let written = write_all(dir);
     written.map_err(|error| {
         let what = format!("cannot write to {}", dir.display());
-        Failure::system(&what, &error)
-            .hint("name a directory that exists and that you may write to")
+        Failure::system(&what, &error).hint("specify an existing, writable directory")
     })?;
     Ok(Exit::OK)
 }
 
-/// `rmctl` without the commands that it only gives itself.
+/// Returns the `rmctl` command definition without its hidden internal subcommands.
 fn visible() -> Command {
     let all = Rmctl::command();
     let commands = all.get_subcommands();
@@ -66,7 +67,7 @@ fn page(command: Command) -> io::Result<Vec<u8>> {
 
 fn print(bytes: &[u8]) -> Result<Exit, Failure> {
     match io::stdout().write_all(bytes) {
-        // Who closes the pipe early has seen enough.
+        // A broken pipe only means that the reader stopped early.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err(Failure::system("cannot write to standard output", &error))
         }

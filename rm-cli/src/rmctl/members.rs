@@ -1,4 +1,4 @@
-//! `rmctl members`: the cluster, as seen by the first server that answers.
+//! `rmctl members`: shows the cluster as seen by the first server that responds.
 
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;

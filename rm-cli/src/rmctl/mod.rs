@@ -52,7 +52,7 @@ pub fn rmctl() -> ExitCode {
 
 fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
     let endpoints = &args.endpoints;
-    // The demonstration brings its own server, which speaks plain text on this machine.
+    // The demo runs its own local server without TLS.
     if !matches!(
         args.command,
         RmctlCommand::Demo(_) | RmctlCommand::DemoClient(_)

@@ -1,4 +1,4 @@
-//! `rmctl objects`: the object databases of servers, and the commands that maintain them.
+//! `rmctl objects`: inspects and maintains the servers' object databases.
 
 use std::collections::BTreeMap;
 
@@ -20,11 +20,11 @@ use crate::remote::contact::not_understood;
 pub(crate) struct DatabaseLine {
     /// The name of the server.
     node: String,
-    /// The identity of the database in hexadecimal. A restore changes it.
+    /// The database ID in hexadecimal. A restore changes it.
     database: String,
     /// The number of objects.
     objects: u64,
-    /// Why the objects are suspended; null if they are not.
+    /// The reason why the objects are suspended. Null if they are not suspended.
     suspended: Option<String>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Converts the error of a change to the data directory `dir`.
+/// Converts an error from modifying the data directory `dir` into a failure.
 #[cfg(feature = "objects")]
 pub(crate) fn offline_failure(dir: &std::path::Path, error: OfflineError) -> Failure {
     if let OfflineError::Directory(error) = error {
@@ -65,7 +65,7 @@ pub(crate) fn offline_failure(dir: &std::path::Path, error: OfflineError) -> Fai
     Failure::new(Exit::DATA_DIR, tame(&text))
 }
 
-/// Converts the error of a maintenance request to the server `node`.
+/// Converts an error from a maintenance request to the server `node` into a failure.
 pub(crate) fn maintenance_failure(node: &str, error: MaintenanceError) -> Failure {
     let name = tame(node);
     let refused = |exit, text: &str| Failure::new(exit, format_args!("{name}: {}", tame(text)));

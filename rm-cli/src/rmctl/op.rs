@@ -1,4 +1,4 @@
-//! `rmctl op`: commands that run as operations, and the inspection of their journals.
+//! `rmctl op`: runs commands as operations and inspects their journals.
 
 use std::time::Duration;
 
@@ -14,22 +14,22 @@ use crate::io::output::{self, Output, span, table, tame};
 
 mod run;
 
-/// An entity that an operation works on, or left behind.
+/// An entity that a running or abandoned operation has recorded in its journal.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct OperationLine {
-    /// The entity, readable.
+    /// The entity name in human-readable form.
     entity: String,
-    /// The identity of the operation.
+    /// The operation ID.
     id: String,
-    /// Its name.
+    /// The operation name.
     name: String,
-    /// How far it is.
+    /// The operation's current phase.
     phase: String,
-    /// The client that began it.
+    /// The client that started the operation.
     node: String,
-    /// The server that keeps its journal.
+    /// The server that stores the operation's journal.
     journal: String,
-    /// For how long it has been at work, in milliseconds.
+    /// The time since the operation started, in milliseconds.
     age_ms: u64,
 }
 
@@ -83,11 +83,12 @@ async fn list(
     let lines: Vec<_> = items.map(OperationLine::from).collect();
     let errors = error_messages(&listing);
     if let Some(id) = of.filter(|_| lines.is_empty() && errors.is_empty()) {
-        let error = format_args!("no journal names operation {id}: it has finished, or keeps none");
+        let error =
+            format_args!("no journal lists operation {id}: it has finished or has no journal");
         return Err(Failure::new(Exit::NOT_DONE, error));
     }
     let mut rows = vec![
-        ["ENTITY", "OPERATION", "PHASE", "OF", "SINCE", "IDENTITY"]
+        ["ENTITY", "OPERATION", "PHASE", "CLIENT", "AGE", "IDENTITY"]
             .map(String::from)
             .to_vec(),
     ];
@@ -112,7 +113,7 @@ async fn list(
     if !output.is_json() && rows.len() > 1 {
         output::line(&table(&rows))?;
     } else if !output.is_json() && errors.is_empty() {
-        output.notice("rmctl", "no operation keeps a journal");
+        output.notice("rmctl", "no operation has a journal entry");
     }
     Ok(if errors.is_empty() {
         Exit::OK
@@ -128,7 +129,7 @@ async fn phase(endpoints: &[String], name: &str) -> Result<Exit, Failure> {
             Exit::USAGE,
             "there is no operation with a journal: RM_OP and RM_JOURNAL are not set",
         )
-        .hint("run it from the command of 'rmctl op run --journal NODE'")
+        .hint("run this from a command started by 'rmctl op run --journal NODE'")
     };
     let variable = |name| std::env::var(name).map_err(|_| missing());
     let id = variable("RM_OP")?.parse().map_err(|_| missing())?;
@@ -152,7 +153,7 @@ async fn end(
     let listing = admin.journals().await?;
     let removed = admin.remove_operation(&listing, id, reason).await?;
     if removed == 0 {
-        let error = format_args!("no journal names operation {id}");
+        let error = format_args!("no journal lists operation {id}");
         let failure = Failure::new(Exit::NOT_DONE, error);
         return Err(match listing.errors.is_empty() {
             true => failure.hint("'rmctl op ls' lists all entries"),
@@ -164,7 +165,7 @@ async fn end(
     }
     output.notice(
         "rmctl",
-        &format!("removed: {removed} entities are free of it"),
+        &format!("removed the operation from {removed} entities"),
     );
     Ok(Exit::OK)
 }

@@ -1,7 +1,7 @@
-//! A poll of one name, again and again: for commands that wait for something to change.
+//! Repeated polling of one name, for commands that wait for a change.
 //!
-//! Each look asks the servers once. A connection that broke, or a view that changed, is made good once a look; if that does not
-//! help, the look fails.
+//! Each poll queries the servers once. If a connection has broken or the view has changed, the
+//! poller reconnects once. If that does not help, the poll fails.
 
 use rm_core::id::ResourceKey;
 
@@ -11,14 +11,14 @@ use crate::remote::servers::Servers;
 use crate::report::why;
 use crate::report::why::graph::Graph;
 
-/// A lookout for changes of one name.
+/// A poller for the state of one name.
 #[derive(Debug)]
 pub(crate) struct Lookout<'a> {
     endpoints: &'a [String],
     name: &'a ResourceKey,
     output: Output,
     servers: Option<Servers>,
-    /// Who does not answer is told of once.
+    /// Whether unreachable servers have already been reported. They are reported only once.
     is_told: bool,
 }
 
@@ -37,7 +37,8 @@ impl<'a> Lookout<'a> {
         }
     }
 
-    /// Returns what is called so at this moment, of every type; one that says that nothing is, where nothing is.
+    /// Returns the current graph of each resource with this name, one per type. If there is none,
+    /// returns a single empty graph.
     pub(crate) async fn look(&mut self) -> Result<Vec<Graph>, Failure> {
         let known = match self.servers.take() {
             Some(servers) => self.ask(servers).await.ok().flatten(),
@@ -56,14 +57,15 @@ impl<'a> Lookout<'a> {
             }
         };
         if graphs.is_empty() {
-            // The view changed while it was asked.
-            let doubt = "the servers were just changing".into();
+            // The view changed during the query.
+            let doubt = "the cluster membership changed during the query".into();
             graphs.push(Graph::untold(self.name, vec![doubt]));
         }
         Ok(graphs)
     }
 
-    /// Asks, and keeps the connections if they were good for it; `None`: other servers are to be asked.
+    /// Queries the servers, and keeps the connections if all servers responded. Returns `None` if
+    /// the server list is stale and the caller must reconnect.
     async fn ask(&mut self, mut servers: Servers) -> Result<Option<Vec<Graph>>, Failure> {
         if servers.is_stale().await? {
             servers.close().await;
@@ -74,7 +76,7 @@ impl<'a> Lookout<'a> {
             graphs.push(why::untold(&mut servers, self.name).await?);
         }
         if servers.is_partial() {
-            // Those that did not answer are tried again at the next look.
+            // Reconnect on the next poll, to retry the servers that did not respond.
             servers.close().await;
         } else {
             self.servers = Some(servers);
@@ -82,7 +84,7 @@ impl<'a> Lookout<'a> {
         Ok(Some(graphs))
     }
 
-    /// Says goodbye.
+    /// Disconnects from the servers.
     pub(crate) async fn close(self) {
         if let Some(servers) = self.servers {
             servers.close().await;

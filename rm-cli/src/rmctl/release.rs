@@ -1,6 +1,6 @@
-//! `rmctl release`: what is lent of a lock is taken back though somebody uses it.
+//! `rmctl release`: revokes a lock from its current holders.
 //!
-//! JSON shape, stable: one [`ReleaseLine`]. Times are in milliseconds.
+//! The JSON output is one [`ReleaseLine`]. Its format is stable, and times are in milliseconds.
 
 use std::time::Duration;
 
@@ -14,34 +14,36 @@ use crate::io::output::{Output, hex, millis, readable, span, tame};
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
 
-/// The result of `release`.
+/// The output of `release`.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct ReleaseLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// Where it was done.
+    /// The address of the server that performed the release.
     endpoint: String,
-    /// `polite` or `now`.
+    /// The kind of release: `polite` (cooperative, waits for the holders) or `now` (immediate).
     how: &'static str,
-    /// Whether nobody has it any more, as far as the server knows.
+    /// Whether the lock is now free, as far as the server knows.
     free: bool,
-    /// Each loan that there was.
+    /// The loans that were outstanding, and the outcome for each.
     loans: Vec<LoanLine>,
-    /// How many more there were.
+    /// The number of loans that the server omitted.
     omitted: u32,
-    /// Guards of the server's own process, which were not taken away.
+    /// The number of guards in the server's own process. These are not revoked.
     own_holds: u32,
 }
 
 #[derive(JsonSchema, Serialize)]
 struct LoanLine {
-    /// The node, by its name.
+    /// The name of the node that had the loan.
     node: String,
-    /// `returned`, `silent` or `closed`.
+    /// The outcome: `returned`, `silent` (the node is unresponsive and keeps the loan until its
+    /// lease expires) or `closed` (revoked without acknowledgment).
     end: &'static str,
-    /// How long, at most, the node may still believe that it has it.
+    /// The maximum time for which the node may still believe that it holds the lock, in
+    /// milliseconds.
     believed_ms: u64,
 }
 
@@ -91,7 +93,7 @@ const fn is_over(end: LoanEnd) -> bool {
     }
 }
 
-/// Says what was done, and what cannot be promised.
+/// Describes the result of the release, including what it does not guarantee.
 fn in_words(name: &str, loans: &[Released], omitted: u32, own_holds: u32) -> String {
     let mut lines: Vec<String> = loans.iter().map(loan_in_words).collect();
     if omitted > 0 {
@@ -99,12 +101,14 @@ fn in_words(name: &str, loans: &[Released], omitted: u32, own_holds: u32) -> Str
     }
     if own_holds > 0 {
         lines.push(format!(
-            "the server's own process holds it ({own_holds} guards): end that there, it is not taken away"
+            "the server's own process holds it ({own_holds} guards); these are not revoked \
+             and must be released in that process"
         ));
     }
     if lines.is_empty() {
         return format!(
-            "{name}: nothing is lent of it, so nobody lost anything; name another type of lock by --type"
+            "{name}: no loans are outstanding, so nothing was revoked; use --type for \
+             another type of lock"
         );
     }
     if loans
@@ -112,8 +116,8 @@ fn in_words(name: &str, loans: &[Released], omitted: u32, own_holds: u32) -> Str
         .any(|loan| matches!(loan.end, LoanEnd::Closed { .. }))
     {
         lines.push(
-            "others can have it now, with larger fencing tokens. It is not promised that the former holders \
-             have stopped: what they still write is refused only by a store that checks the tokens"
+            "others can acquire it now, with higher fencing tokens. The former holders may \
+             still be running: only storage that checks the tokens will reject their writes"
                 .into(),
         );
     }
@@ -124,13 +128,14 @@ fn loan_in_words(loan: &Released) -> String {
     let node = tame(&loan.node);
     let left = |left: Duration| span(left);
     match loan.end {
-        LoanEnd::Returned => format!("{node} gave it back: its holders know that they lost it"),
+        LoanEnd::Returned => format!("{node} returned it, and its holders know that they lost it"),
         LoanEnd::Silent { ends_in } => format!(
-            "{node} does not answer: it keeps it until its lease ends, in {} at most. Then it is free; --now does not wait",
+            "{node} is not responding and keeps it until its lease expires, within {}. The \
+             lock is then free; use --now to skip the wait",
             left(ends_in)
         ),
         LoanEnd::Closed { believed_for } => format!(
-            "taken from {node}, which may believe for another {} that it has it",
+            "revoked from {node}, which may believe for another {} that it holds the lock",
             left(believed_for)
         ),
     }
@@ -161,30 +166,31 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_promised_is_said_where_a_loan_was_closed_and_only_there() {
+    fn warning_appears_only_if_a_loan_was_closed() {
         let second = Duration::from_secs(1);
         let closed = released(LoanEnd::Closed {
             believed_for: second,
         });
         let text = in_words("x", &closed, 0, 0);
         assert!(text.contains("may believe for another 1.0 s"), "{text}");
-        assert!(text.contains("not promised"), "{text}");
+        assert!(text.contains("may still be running"), "{text}");
         let text = in_words("x", &released(LoanEnd::Returned), 0, 0);
-        assert!(!text.contains("not promised"), "{text}");
+        assert!(!text.contains("may still be running"), "{text}");
     }
 
     #[test]
-    fn of_a_silent_holder_it_is_said_when_its_lease_ends() {
+    fn lease_expiry_is_shown_for_an_unresponsive_holder() {
         let ends_in = Duration::from_secs(9);
         let text = in_words("x", &released(LoanEnd::Silent { ends_in }), 0, 0);
-        assert!(text.contains("in 9.0 s at most"), "{text}");
+        assert!(text.contains("within 9.0 s"), "{text}");
     }
 
     #[test]
-    fn where_nothing_was_lent_that_is_said() {
+    fn release_without_loans_is_reported() {
         assert_eq!(
             in_words("x", &[], 0, 0),
-            "x: nothing is lent of it, so nobody lost anything; name another type of lock by --type"
+            "x: no loans are outstanding, so nothing was revoked; use --type for another \
+             type of lock"
         );
     }
 }

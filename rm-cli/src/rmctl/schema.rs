@@ -1,7 +1,8 @@
-//! The schema of the objects of `--json`: `rmctl schema`, and `docs/JSON.md`, which is what it prints as a page.
+//! `rmctl schema`: prints the schema of the `--json` output. Its Markdown form is `docs/JSON.md`.
 //!
-//! Both are made from the structs that are printed, so they cannot say anything else. A test compares the page with the
-//! file, and another one the output of each command with its schema.
+//! Both forms are generated from the structs that the commands serialize, so they cannot diverge
+//! from the code. One test compares the generated page with the file, and another validates each
+//! command's output against its schema.
 
 use std::fmt::Write as _;
 
@@ -16,12 +17,12 @@ use crate::io::output;
 use crate::report::{members, resource, status, why};
 use crate::rmd;
 
-/// One kind of object.
+/// The schema of one kind of JSON object.
 #[derive(Serialize)]
 struct Shape {
-    /// Who prints it; empty: each command, on standard error.
+    /// The command that prints the object. Empty if any command may print it to standard error.
     command: &'static str,
-    /// How many, and when.
+    /// How many such objects are printed, and when.
     when: &'static str,
     schema: Value,
 }
@@ -34,49 +35,53 @@ fn shape<T: JsonSchema>(command: &'static str, when: &'static str) -> Shape {
     }
 }
 
-/// All kinds, in the order of `rmctl --help`.
+/// Returns all schemas, in the order of `rmctl --help`.
 fn shapes() -> Vec<Shape> {
     vec![
-        shape::<hold::HoldEvent>("hold", "one when something happens to the locks"),
+        shape::<hold::HoldEvent>("hold", "one each time the state of the locks changes"),
         shape::<resource::SummaryLine>("ls", "one for each lock"),
-        shape::<resource::ShowLine>("show", "one for each type that has the name"),
-        shape::<why::WhyLine>("why", "one for each type that has the name"),
-        shape::<tree::BranchLine<'_>>("tree", "one for each node, after the one above it"),
+        shape::<resource::ShowLine>("show", "one for each resource type that has this name"),
+        shape::<why::WhyLine>("why", "one for each resource type that has this name"),
+        shape::<tree::BranchLine<'_>>("tree", "one for each node, after its parent"),
         shape::<top::sample::TopLine>("top", "one"),
-        shape::<watch::WatchLine<'_>>("watch", "one at first, and one at each change"),
+        shape::<watch::WatchLine<'_>>("watch", "one at the start and one for each change"),
         shape::<wait::FreeLine>("wait", "one at the end, if the lock is free"),
         shape::<status::StatusLine>("status", "one for each server"),
         shape::<members::MembersLine>("members", "one"),
         shape::<release::ReleaseLine>("release", "one"),
-        shape::<drain::DrainEvent>("drain", "one when something changed, and one at the end"),
+        shape::<drain::DrainEvent>("drain", "one for each change and one at the end"),
         #[cfg(target_os = "linux")]
         shape::<super::dlm::SpaceLine>("dlm ls", "one for each lockspace"),
         shape::<op::OperationLine>(
             "op ls",
-            "one for each entity that somebody works on with a journal; `op show` prints those of one operation",
+            "one for each entity of an operation that has a journal; `op show` prints those \
+             of one operation",
         ),
         shape::<txn::CommittedLine>("txn put", "one"),
         shape::<txn::ObjectLine>("txn get", "one for each object"),
         shape::<txn::TransactionLine>(
             "txn ls",
-            "one for each server that has a part of a transaction",
+            "one for each server that takes part in a transaction",
         ),
         shape::<txn::FateLine>(
             "txn show",
-            "one, and then those of `txn ls` for that transaction",
+            "one, followed by the `txn ls` objects for that transaction",
         ),
-        shape::<txn::MarkLine>("txn mark ls", "one for each mark at each server"),
+        shape::<txn::MarkLine>("txn mark ls", "one for each high-water mark on each server"),
         shape::<super::objects::DatabaseLine>("objects status", "one for each server"),
         shape::<super::backup::BackupLine>("backup", "one for each server, at the end"),
         #[cfg(feature = "objects")]
         shape::<super::backup::restore::RestoreLine>("restore", "one"),
         shape::<counter::CounterLine>("counter", "one"),
-        shape::<doctor::finding::Finding>("doctor", "one for each thing that was looked at"),
+        shape::<doctor::finding::Finding>("doctor", "one for each check"),
         shape::<bench::BenchReport>("bench", "one"),
         shape::<demo::verdict::Verdict>("demo", "one"),
-        shape::<rmd::event::ServeEvent>("rmd", "one when it is ready, and one at the end"),
-        shape::<output::ErrorLine<'_>>("", "one if the command failed, on standard error"),
-        shape::<output::NoticeLine<'_>>("", "any number, on standard error"),
+        shape::<rmd::event::ServeEvent>(
+            "rmd",
+            "one when the server is ready and one when it stops",
+        ),
+        shape::<output::ErrorLine<'_>>("", "one on standard error if the command fails"),
+        shape::<output::NoticeLine<'_>>("", "one on standard error for each notice"),
     ]
 }
 
@@ -85,14 +90,13 @@ pub(crate) fn run(args: &SchemaArgs) -> Result<Exit, Failure> {
     if let Some(of) = &args.of {
         let known: Vec<_> = shapes.iter().map(|shape| shape.command).collect();
         if of.is_empty() || !known.contains(&of.as_str()) {
-            let error = format_args!("'{of}' prints no JSON");
+            let error = format_args!("'{of}' has no JSON output");
             let known: Vec<_> = known
                 .into_iter()
                 .filter(|known| !known.is_empty())
                 .collect();
-            return Err(
-                Failure::new(Exit::USAGE, error).hint(format!("these do: {}", known.join(", ")))
-            );
+            return Err(Failure::new(Exit::USAGE, error)
+                .hint(format!("commands with JSON output: {}", known.join(", "))));
         }
         shapes.retain(|shape| shape.command == of);
     }
@@ -107,24 +111,25 @@ pub(crate) fn run(args: &SchemaArgs) -> Result<Exit, Failure> {
     Ok(Exit::OK)
 }
 
-const INTRODUCTION: &str = "\
-# JSON
+const INTRODUCTION: &str = "# JSON
 
-For authors of scripts.
-The commands of `rmctl`, and `rmd`, print this with `--json`: one object a line, on standard output. This page is what
-`rmctl schema --format markdown` prints; `rmctl schema` prints the same as JSON Schema, for validators and generators.
+This reference is for script authors.
 
-**What stays.** A field keeps its name, its type and its meaning from version to version, and a value of a closed list its
-meaning. New fields may be added to an object, new values to a list, and new objects to a stream of events: readers
-ignore what they do not know. What has to go is announced in the change log a version before.
+With `--json`, `rmctl` and `rmd` print one JSON object per line to standard output. This page is
+generated by `rmctl schema --format markdown`. `rmctl schema` prints the same information as JSON
+Schema, for validators and code generators.
 
-**Units** are in the names: `_ms` milliseconds, `_us` microseconds, `_ns` nanoseconds, `_bytes` bytes. Numbers are whole, but for
-rates. Names of locks
-can be any bytes, so they are there twice: readable, and in hexadecimal. Lists may be empty; what is not known is
-null, or an empty string where the table says so.
+**Stability.** A field keeps its name, type and meaning across versions, and an enumerated value
+keeps its meaning. New versions may add fields, enumerated values and events, so readers should
+ignore any that they do not recognize. Removals are announced in the changelog one version ahead.
+
+**Units** are part of the field name: `_ms` for milliseconds, `_us` for microseconds, `_ns` for
+nanoseconds and `_bytes` for bytes. All numbers except rates are integers. A lock name can contain
+any bytes, so it appears both in human-readable form and in hexadecimal. Lists may be empty. An
+unknown value is null, or an empty string where the table specifies that.
 ";
 
-/// All kinds, for people.
+/// Renders all schemas as a Markdown page.
 fn page(shapes: &[Shape]) -> String {
     let mut text = String::from(INTRODUCTION);
     let mut last = None;
@@ -149,7 +154,7 @@ fn page(shapes: &[Shape]) -> String {
     text
 }
 
-/// The first paragraph of a description, in one line.
+/// Returns the first paragraph of a schema's description as a single line.
 fn text_of(schema: &Value) -> String {
     let text = schema.get("description").and_then(Value::as_str);
     let text = text.unwrap_or_default().split("\n\n").next();
@@ -161,7 +166,7 @@ struct SchemaPage {
 }
 
 impl SchemaPage {
-    /// The table of an object, or one for each of its variants.
+    /// Appends the field table of an object, or one table for each of its variants.
     fn object(&self, schema: &Value, text: &mut String) {
         if let Some(variants) = schema.get("oneOf").and_then(Value::as_array) {
             for variant in variants {
@@ -246,17 +251,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_what_the_code_says() {
+    fn json_reference_is_up_to_date() {
         let file = include_str!("../../../docs/JSON.md");
         let page = page(&shapes());
         assert!(
             file.trim_end() == page.trim_end(),
-            "docs/JSON.md differs: write it anew with `rmctl schema --format markdown > docs/JSON.md`"
+            "docs/JSON.md is out of date; regenerate it with `rmctl schema --format markdown \
+             > docs/JSON.md`"
         );
     }
 
     #[test]
-    fn each_field_says_what_it_means() {
+    fn every_field_has_a_description() {
         fn bare(path: &str, schema: &Value, found: &mut Vec<String>) {
             match schema {
                 Value::Object(map) => {

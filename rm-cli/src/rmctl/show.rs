@@ -1,4 +1,4 @@
-//! `rmctl show`: the holders, caches and waiting requests of one lock.
+//! `rmctl show`: lists the holders, caching nodes and waiting requests of one lock.
 
 use crate::args::ShowArgs;
 use crate::io::exit::{Exit, Failure};

@@ -1,4 +1,4 @@
-//! `rmctl status`: the state of each server.
+//! `rmctl status`: shows the state of each server.
 
 use rm_core::inspect::{Answer, Query, StatusView};
 
@@ -8,7 +8,8 @@ use crate::remote::contact;
 use crate::remote::endpoints::addresses;
 use crate::report::status::{StatusLine, in_words};
 
-/// Asks all of them. One that does not answer is complained of, and makes the exit code 75.
+/// Queries every endpoint. An unreachable server is reported as an error and sets the exit code
+/// to 75.
 pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Failure> {
     let addresses = addresses(endpoints)?;
     let mut failed = None;

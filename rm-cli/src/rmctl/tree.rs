@@ -1,9 +1,11 @@
-//! `rmctl tree`: who has borrowed from whom.
+//! `rmctl tree`: shows the tree of creditors and debtors.
 //!
-//! One branch a node, summed over all locks that were asked for; a lock by itself is for `show`. A server asks its
-//! debtors, and those in the middle theirs, so the depth of the tree is that of the cluster.
+//! Each node has one branch, with totals over all selected locks. Use `show` for a single lock. A
+//! server queries its debtors, and relays query theirs, so the output covers the full depth of the
+//! tree.
 //!
-//! JSON shape, stable: a [`BranchLine`] a node, each after the one above it.
+//! The JSON output is one [`BranchLine`] per node, with parents before their children. Its format
+//! is stable.
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStringExt as _;
@@ -18,31 +20,33 @@ use crate::io::output::{self, Output, tame};
 use crate::remote::pages::Pages;
 use crate::remote::servers::Servers;
 
-/// A line of `tree`.
+/// One line of `tree` output.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct BranchLine<'a> {
-    /// The node, by its name.
+    /// The node name.
     node: &'a str,
-    /// From the server down to the node above; empty: it is the server.
+    /// The node's ancestors, from the server down to its parent. Empty for the server itself.
     above: &'a [String],
     #[serde(flatten)]
     sums: Sums,
 }
 
-/// The sums of one node, over all locks.
+/// One node's totals over all selected locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema, Serialize)]
 struct Sums {
-    /// Locks of which it has credit, used or cached; of a server, those that it lends.
+    /// The number of locks for which the node has credit, whether held or cached. For a server, the
+    /// number of locks that it lends.
     lent: u64,
-    /// Guards.
+    /// The number of guards that the node holds.
     held: u64,
-    /// Its requests that wait.
+    /// The number of the node's waiting requests.
     waiting: u64,
-    /// Locks for which it was asked and did not answer.
+    /// The number of locks for which the node did not respond to the query.
     silent: u64,
 }
 
-/// Nodes by their way from the server: each after the one above it.
+/// Totals keyed by the path from the server to the node, so that parents sort before their
+/// children.
 type Branches = BTreeMap<Vec<String>, Sums>;
 
 pub(crate) async fn run(
@@ -64,7 +68,7 @@ pub(crate) async fn run(
     servers.close().await;
     if more {
         let text = format!(
-            "only the first {} locks were looked at: --limit takes more, PREFIX others",
+            "only the first {} locks were included; raise --limit, or select others with PREFIX",
             args.limit
         );
         output.notice("rmctl", &text);
@@ -73,7 +77,7 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
-/// The locks that are looked at, with the server that lists each; and whether there are more.
+/// Returns up to `limit` matching locks, each with its server's name, and whether more locks match.
 async fn find(
     servers: &mut Servers,
     prefix: &[u8],
@@ -109,7 +113,7 @@ fn add(branches: &mut Branches, server: &str, view: &ResourceView) {
     }
 }
 
-/// From the server to the node of an entry.
+/// Returns the path from the server to the entry's node.
 fn way(server: &str, entry: &Entry) -> Vec<String> {
     let between = entry.via.split(" > ").filter(|node| !node.is_empty());
     let mut way: Vec<String> = vec![server.into()];
@@ -123,13 +127,13 @@ fn way(server: &str, entry: &Entry) -> Vec<String> {
 fn print(branches: &Branches, output: Output) -> Result<(), Failure> {
     if output.is_json() {
         for (way, &sums) in branches {
-            let (node, above) = way.split_last().expect("a way begins with the server");
+            let (node, above) = way.split_last().expect("a path starts with the server");
             output::line(&output::json(&BranchLine { node, above, sums }))?;
         }
         return Ok(());
     }
     if branches.is_empty() {
-        output.notice("rmctl", "no such lock is held, cached or waited for");
+        output.notice("rmctl", "no matching lock is held, cached or waited for");
         return Ok(());
     }
     output::line(&in_words(branches))
@@ -160,12 +164,12 @@ fn in_words(branches: &Branches) -> String {
     lines.join("\n")
 }
 
-/// The lines in front of a node that join it to those above it.
+/// Returns the tree-drawing prefix that connects a node to its ancestors.
 fn branch(ways: &[&Vec<String>], index: usize) -> String {
     let way = ways[index];
     let mut text = String::new();
     for depth in 2..=way.len() {
-        // Whether another one with the same node above it follows.
+        // Check whether a later sibling exists at this depth.
         let follows = ways[index + 1..]
             .iter()
             .take_while(|other| other.len() >= depth && other[..depth - 1] == way[..depth - 1])
@@ -194,11 +198,11 @@ mod tests {
     }
 
     #[test]
-    fn each_node_stands_below_the_one_that_it_borrowed_from() {
+    fn each_node_is_listed_under_its_creditor() {
         let view = ResourceView {
             type_id: TypeId(1),
             type_name: "rw-lock".into(),
-            key: ResourceKey::new(b"x").expect("a name"),
+            key: ResourceKey::new(b"x").expect("valid name"),
             entries: vec![
                 entry(EntryKind::Caches, "rack", ""),
                 entry(EntryKind::Caches, "app-1", "rack"),

@@ -1,8 +1,9 @@
-//! `rmctl wait`: until nobody holds a lock, without taking it.
+//! `rmctl wait`: waits until a lock is free, without acquiring it.
 //!
-//! It looks again and again: what the lock was like in between is not seen. It stands in nobody's way.
+//! The command polls, so it misses states that occur between two polls. It never blocks other
+//! requests.
 //!
-//! JSON shape, stable: one [`FreeLine`].
+//! The JSON output is one [`FreeLine`]. Its format is stable.
 
 use std::time::Instant;
 
@@ -17,16 +18,16 @@ use crate::io::output::{Output, hex, millis, readable, span};
 use crate::report::why::graph::Graph;
 use crate::report::why::render;
 
-/// The result of `wait`.
+/// The output of `wait`.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct FreeLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
     /// Always `free`.
     state: &'static str,
-    /// How long it has waited.
+    /// How long the command waited, in milliseconds.
     waited_ms: u64,
 }
 
@@ -70,7 +71,7 @@ fn still_taken(graph: &Graph, args: &WaitArgs) -> Failure {
     let by = render::by_whom(graph);
     let error = format_args!("'{name}' was not free within {}: {by}", span(most));
     Failure::new(Exit(args.conflict_exit_code), error).hint(format!(
-        "'rmctl why {}' tells who waits for whom",
+        "run 'rmctl why {}' to see what blocks it",
         render::shell_word(args.name.as_bytes())
     ))
 }

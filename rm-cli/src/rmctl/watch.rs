@@ -1,8 +1,10 @@
-//! `rmctl watch`: a line at each change of who holds a lock and who waits for it.
+//! `rmctl watch`: prints a line whenever the holders or waiters of a lock change.
 //!
-//! It looks again and again: what came and went between two looks is not seen. The first line tells how it is.
+//! The command polls, so it misses changes that are undone between two polls. The first line shows
+//! the initial state.
 //!
-//! JSON shape, stable: a [`WatchLine`] at each change. Times are in milliseconds.
+//! The JSON output is one [`WatchLine`] per change. Its format is stable, and times are in
+//! milliseconds.
 
 use std::time::{Duration, Instant};
 
@@ -17,41 +19,43 @@ use crate::io::output::{Output, hex, millis, readable};
 use crate::report::why::graph::{Graph, Has};
 use crate::report::why::render;
 
-/// A line of `watch`.
+/// One line of `watch` output.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct WatchLine<'a> {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// The type, such as `rw-lock`; empty where nothing is called so.
+    /// The resource type, such as `rw-lock`. Empty if no resource has this name.
     r#type: &'a str,
-    /// Since the watch began.
+    /// The time since the command started, in milliseconds.
     at_ms: u64,
-    /// `free`, `held`, `wanted` (held, and somebody waits for it), or `unknown`: not everybody answers that may know of
-    /// holders.
+    /// The lock's state: `free`, `held`, `wanted` (a request is waiting) or `unknown` (a server
+    /// that may know of holders did not respond).
     state: &'static str,
-    /// Those that hold it, or are in the way.
+    /// The holders, and the nodes whose credit blocks a request.
     holders: &'a [WatchedParty],
-    /// The requests that wait.
+    /// The waiting requests.
     waits: &'a [WatchedParty],
 }
 
-/// A party that holds or waits. What changes by itself, such as how long, is left out: it is no news.
+/// A holder or a waiter. Values that change continuously, such as durations, are omitted so that
+/// they do not count as changes.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
 #[schemars(rename = "Party")]
 struct WatchedParty {
-    /// The node, by its name.
+    /// The node name.
     node: String,
-    /// The mode, such as `read` or `write`; of cached credit, how much it is; empty where it is not known.
+    /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
+    /// unknown.
     mode: String,
-    /// What the request called itself; empty if nothing.
+    /// The request's label. Empty if the request has none.
     label: String,
-    /// Of a holder.
+    /// The holder's fencing token. Null for a waiter or if unknown.
     fence: Option<u64>,
-    /// The same as text: numbers above 2^53 lose their last digits in JavaScript and in `jq`.
+    /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
     fence_text: Option<String>,
-    /// Of a holder whose node does not answer.
+    /// Whether this is a holder whose node is unresponsive.
     silent: bool,
 }
 
@@ -98,7 +102,7 @@ fn is_reached(until: Until, graphs: &[Graph]) -> bool {
     }
 }
 
-/// The time since the watch began, and how it is.
+/// Formats the elapsed time and the lock's state as one line.
 fn in_words(graph: &Graph, at_ms: u64) -> String {
     let seconds = Duration::from_millis(at_ms).as_secs_f64();
     format!("{seconds:8.1} s  {}", render::by_whom(graph))
@@ -127,7 +131,7 @@ impl WatchedResource {
             silent: false,
         });
         let mut holders: Vec<_> = holders.collect();
-        // Servers tell of them in no order that lasts.
+        // Sort, because servers report holders in no stable order.
         holders.sort_by(|a, b| (&a.node, a.fence, &a.label).cmp(&(&b.node, b.fence, &b.label)));
         Self {
             type_name: graph.type_name.clone(),

@@ -1,4 +1,4 @@
-//! `rmctl why`: which requests wait for which holders, and what an operator can do about it.
+//! `rmctl why`: shows which requests wait for which holders, and what an operator can do about it.
 //!
 //! The command queries the servers and, through them, the holders' nodes. The result therefore
 //! combines states from slightly different times. If no request waits, it shows the holders.
@@ -39,7 +39,8 @@ async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Resul
     Ok(Exit::OK)
 }
 
-/// Of whose request the chain is told: of the one that was named, else of the youngest, which waits behind most.
+/// Selects the request whose wait chain is shown. This is the youngest request that matches
+/// `wanted`, or else the youngest overall, since it is last in the queue.
 fn whose(graph: &Graph, wanted: Option<&str>) -> Result<Option<usize>, Failure> {
     let Some(wanted) = wanted else {
         return Ok(graph.waits.len().checked_sub(1));
@@ -48,8 +49,8 @@ fn whose(graph: &Graph, wanted: Option<&str>) -> Result<Option<usize>, Failure> 
     match graph.waits.iter().rposition(is_it) {
         Some(place) => Ok(Some(place)),
         None => {
-            let error = format_args!("no request waits with '{wanted}' in its node or label");
-            Err(Failure::new(Exit::NOT_DONE, error).hint("leave out --for to see all that wait"))
+            let error = format_args!("no waiting request has '{wanted}' in its node name or label");
+            Err(Failure::new(Exit::NOT_DONE, error).hint("omit --for to see all waiting requests"))
         }
     }
 }

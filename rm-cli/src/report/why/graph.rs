@@ -1,45 +1,46 @@
-//! The wait-for graph of one resource: what a server tells of it, with the arrows drawn.
+//! The wait-for graph of one resource, built from a server's view of that resource.
 //!
-//! An arrow goes from a request to each older one that it waits behind, and to each holder that was asked to give way for
-//! it. Both kinds come from those who decide: the books of the servers and of the holders' own nodes. What an older node
-//! does not tell is left out, and never guessed.
+//! A request has an edge to each older request that it is queued behind, and to each holder that
+//! was asked to release the resource for it. Both kinds of edge come from the ledgers that make the
+//! decisions, at the servers and at the holders' own nodes. Edges that a node of an older version
+//! does not report are omitted, never guessed.
 
 use std::time::Duration;
 
 use rm_core::id::{Class, Order, ResourceKey, TypeId};
 use rm_core::inspect::{Entry, EntryKind, ResourceView};
 
-/// One resource, its holders, its requests, and the arrows between them.
+/// The holders and waiting requests of one resource, and the wait-for edges between them.
 #[derive(Clone, Debug)]
 pub(crate) struct Graph {
     pub(crate) type_id: TypeId,
     pub(crate) type_name: String,
     pub(crate) key: ResourceKey,
-    /// Those that hold it, and those that have credit of it and are in the way.
+    /// The holders, and the nodes whose credit blocks a request.
     pub(crate) holders: Vec<GraphHolder>,
-    /// Oldest first.
+    /// The waiting requests, oldest first.
     pub(crate) waits: Vec<GraphWait>,
-    /// Nodes that have it cached, and are in nobody's way.
+    /// The number of nodes that have the resource cached and block no request.
     pub(crate) caches: usize,
-    /// How many parties the server left out.
+    /// The number of entries that the server omitted.
     pub(crate) omitted: u32,
-    /// Why there may be holders of whom nobody tells, in sentences.
+    /// Human-readable reasons why there may be unreported holders.
     pub(crate) doubts: Vec<String>,
     pub(crate) fence: u64,
 }
 
-/// The state in which somebody has the resource.
+/// How a node has the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Has {
-    /// It is cached at a node that was asked to give it back.
+    /// The credit is cached at a node that was asked to return it.
     Cached,
-    /// Somebody uses it.
+    /// The resource is in use.
     Held,
-    /// The node does not answer: it may use it.
+    /// The node is unresponsive and may be using the resource.
     Unknown,
 }
 
-/// A party that has it.
+/// A node that holds the resource, or whose credit blocks a request.
 #[derive(Clone, Debug)]
 pub(crate) struct GraphHolder {
     pub(crate) has: Has,
@@ -50,15 +51,15 @@ pub(crate) struct GraphHolder {
     pub(crate) age: Duration,
     pub(crate) fence: Option<u64>,
     pub(crate) guards: u32,
-    /// Where its node has no connection: when its lease is over.
+    /// The remaining lease time, if the node is disconnected.
     pub(crate) lease_left: Option<Duration>,
-    /// The requests for which it was asked to give way.
+    /// Indices of the requests for which this holder was asked to release the resource.
     pub(crate) wanted_by: Vec<usize>,
-    /// How long ago it was asked.
+    /// The time since this holder was asked to release the resource.
     pub(crate) asked: Option<Duration>,
 }
 
-/// A request that waits.
+/// A waiting request.
 #[derive(Clone, Debug)]
 pub(crate) struct GraphWait {
     pub(crate) node: String,
@@ -67,14 +68,14 @@ pub(crate) struct GraphWait {
     pub(crate) label: String,
     pub(crate) age: Duration,
     pub(crate) order: Order,
-    /// The older requests that it waits behind: the nearest ones.
+    /// Indices of the nearest older requests that this request is queued behind.
     pub(crate) behind: Vec<usize>,
-    /// The holders that it waits for.
+    /// Indices of the holders that this request waits for.
     pub(crate) holders: Vec<usize>,
 }
 
 impl GraphWait {
-    /// Returns whether a holder asks to hold something else.
+    /// Returns `true` if this is a conversion request from an existing holder.
     pub(crate) fn converts(&self) -> bool {
         self.order.class == Class::Convert
     }
@@ -129,7 +130,7 @@ impl Graph {
                 caches += 1;
                 continue;
             }
-            // Before it had it, and before anybody waited, nobody asked.
+            // A holder cannot have been asked before the request arrived or before its hold began.
             let asked = wanted_by.iter().map(age).max().map(|asked| match has {
                 Has::Held => asked.min(entry.age),
                 Has::Cached | Has::Unknown => asked,
@@ -147,7 +148,7 @@ impl Graph {
                 label: entry.label.clone(),
                 age: entry.age,
                 order: entry.order?,
-                // Only what is older: whatever a node says, there are no circles among requests for one name.
+                // Keep only older requests, so that a faulty report cannot create a cycle.
                 behind: behind.filter(|&older| older < index).collect(),
                 holders: in_the_way.map(|(holder, _)| holder).collect(),
             })
@@ -166,7 +167,7 @@ impl Graph {
         }
     }
 
-    /// A name of which nobody tells anything.
+    /// Returns an empty graph for a name that no server reported.
     pub(crate) fn untold(key: &ResourceKey, doubts: Vec<String>) -> Self {
         let nothing = Self::new(ResourceView {
             type_id: TypeId(0),
@@ -179,32 +180,34 @@ impl Graph {
         Self { doubts, ..nothing }
     }
 
-    /// Returns whether all that there is to know was told.
+    /// Returns `true` if no entries were omitted and there can be no unreported holders.
     pub(crate) const fn is_complete(&self) -> bool {
         self.omitted == 0 && self.doubts.is_empty()
     }
 
-    /// Returns whether somebody has it, or may have it.
+    /// Returns `true` if the resource is held or may be held.
     pub(crate) const fn is_held(&self) -> bool {
         !self.holders.is_empty()
     }
 
-    /// Returns whether nobody has it, and nobody is about to. Where something is not known, it is not free.
+    /// Returns `true` if the resource has no holders and no waiters. An incomplete graph is never
+    /// considered free.
     pub(crate) const fn is_free(&self) -> bool {
         self.holders.is_empty() && self.waits.is_empty() && self.is_complete()
     }
 
-    /// Returns whether a request waits of which nothing says why.
+    /// Returns `true` if a request is waiting without any known blocker.
     pub(crate) fn is_puzzled(&self) -> bool {
         let is_bare = |wait: &GraphWait| wait.behind.is_empty() && wait.holders.is_empty();
         self.waits.iter().any(is_bare)
     }
 
-    /// From a request over those that it waits behind, each time the nearest, to one that waits for holders.
+    /// Returns the chain of requests that starts at `from`, follows the nearest older request at
+    /// each step, and ends at a request that is not queued behind another.
     pub(crate) fn chain(&self, from: usize) -> Vec<usize> {
         let mut chain = vec![from];
         let mut last = from;
-        // Each is older than the one before, so it ends.
+        // The loop terminates because each request is older than the previous one.
         while let Some(&next) = self.waits[last].behind.first() {
             chain.push(next);
             last = next;
@@ -212,7 +215,7 @@ impl Graph {
         chain
     }
 
-    /// All holders that a request waits for, be it for others' sake.
+    /// Returns all holders that a request waits for, directly or through older requests.
     pub(crate) fn holders_before(&self, wait: usize) -> Vec<usize> {
         let mut seen = vec![false; self.waits.len()];
         let mut left = vec![wait];
@@ -234,14 +237,15 @@ fn of_kind(view: &ResourceView, kind: EntryKind) -> impl Iterator<Item = &Entry>
     view.entries.iter().filter(move |entry| entry.kind == kind)
 }
 
-/// Returns whether the node of an entry is that debtor, or below it.
+/// Returns `true` if the entry's node is `debtor` or is connected through `debtor`.
 fn is_below(entry: &Entry, debtor: &str) -> bool {
     let first = entry.via.split(" > ").next().unwrap_or_default();
     entry.node == debtor || first == debtor
 }
 
-/// Returns whether others tell what a debtor's credit is used for. Where it was asked for credit, and of those below it that only
-/// cache it none has been, it is itself in the way.
+/// Returns `true` if other entries show how a debtor's credit is used. If the debtor's credit was
+/// recalled but the recall has not reached any caching node below it, the debtor itself is the
+/// blocker and this returns `false`.
 fn is_told_of(view: &ResourceView, cache: &Entry) -> bool {
     let tells = |kind| of_kind(view, kind).any(|entry| is_below(entry, &cache.node));
     let is_in_the_way = |entry: &Entry| !entry.wanted_by.is_empty() || entry.lease_left.is_some();
@@ -254,8 +258,9 @@ fn is_told_of(view: &ResourceView, cache: &Entry) -> bool {
         || of_kind(view, EntryKind::Caches).any(is_relay)
 }
 
-/// Returns what the debtor was asked for that a holder is at or below: the holder's own node may be of an older version, or has
-/// not heard yet.
+/// Returns the requests for which credit was recalled from the debtor at or above `holder`. The
+/// holder's own node may not report them, because it runs an older version or has not yet received
+/// the recall.
 fn asked_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
     let mut debtors = of_kind(view, EntryKind::Caches);
     let debtor = debtors.find(|cache| is_below(holder, &cache.node));
@@ -288,14 +293,14 @@ pub(super) mod tests {
         ResourceView {
             type_id: TypeId(1),
             type_name: "rw-lock".into(),
-            key: ResourceKey::new(name.as_bytes()).expect("a name"),
+            key: ResourceKey::new(name.as_bytes()).expect("valid name"),
             entries,
             omitted: 0,
             fence: 7,
         }
     }
 
-    /// `report` waits behind `resize job 7`, which waits for `nightly`.
+    /// Returns a view in which `report` is queued behind `resize job 7`, which waits for `nightly`.
     pub(crate) fn night() -> ResourceView {
         let holder = Entry {
             label: "nightly".into(),
@@ -322,18 +327,18 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_chain_leads_from_the_youngest_over_the_barrier_to_the_holder() {
+    fn chain_leads_from_the_youngest_request_through_the_barrier_to_the_holder() {
         let graph = Graph::new(night());
         assert_eq!(graph.chain(1), [1, 0]);
         assert_eq!(graph.holders_before(1), [0]);
         assert_eq!(graph.waits[0].holders, [0]);
-        assert_eq!(graph.holders.len(), 1, "its debtor is the holder itself");
+        assert_eq!(graph.holders.len(), 1, "the debtor is the holder itself");
         assert_eq!(graph.holders[0].asked, Some(Duration::from_secs(12)));
         assert!(!graph.is_puzzled());
     }
 
     #[test]
-    fn what_somebody_left_out_or_nobody_could_tell_is_not_free() {
+    fn incomplete_graph_is_not_free() {
         let free = || Graph::new(view("x", Vec::new()));
         assert!(free().is_free());
         let mut left_out = free();
@@ -343,7 +348,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn who_only_has_it_cached_is_in_the_way_if_it_was_asked() {
+    fn cached_credit_blocks_only_if_recalled() {
         let mut asked = entry(EntryKind::Caches, "a", "1", 0);
         asked.wanted_by = vec![order(1)];
         let mut waits = entry(EntryKind::Waits, "c", "write", 1);
@@ -355,7 +360,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_holder_that_says_nothing_of_it_is_in_the_way_of_those_for_whom_its_debtor_was_asked() {
+    fn holder_inherits_the_recalls_of_its_debtor() {
         let mut cache = entry(EntryKind::Caches, "rack", "1", 0);
         cache.wanted_by = vec![order(1)];
         let mut holds = entry(EntryKind::Holds, "low", "write", 9);
@@ -368,7 +373,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_relay_is_in_the_way_until_somebody_below_it_was_asked_too() {
+    fn relay_is_the_blocker_until_the_recall_reaches_a_node_below_it() {
         let told = |asked: Vec<Order>| {
             let mut relay = entry(EntryKind::Caches, "rack", "1", 0);
             relay.wanted_by = vec![order(1)];
@@ -386,7 +391,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_node_that_says_that_two_wait_behind_each_other_is_not_believed() {
+    fn reported_cycle_between_two_requests_is_ignored() {
         let wait = |number, behind| Entry {
             order: Some(order(number)),
             behind: vec![order(behind)],

@@ -1,4 +1,4 @@
-//! The wait-for graph of a lock, as text and as a [`WhyLine`] in JSON.
+//! The wait-for graph of a lock, formatted as text or as a JSON [`WhyLine`].
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
@@ -19,7 +19,7 @@ pub(crate) mod render;
 use self::graph::{Graph, GraphHolder, GraphWait, Has};
 use self::paths::Path;
 
-/// The types that every server knows: what nobody tells of may be of each.
+/// The resource types built into every server. An unreported name could have any of these types.
 const TYPES: [TypeId; 7] = [
     RwLockType::ID,
     SemaphoreType::ID,
@@ -30,118 +30,132 @@ const TYPES: [TypeId; 7] = [
     CounterType::ID,
 ];
 
-/// A line of `why`.
+/// One line of `why` output.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct WhyLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     name_hex: String,
-    /// The type, such as `rw-lock`; empty where nothing is called so.
+    /// The resource type, such as `rw-lock`. Empty if no resource has this name.
     r#type: String,
-    /// The highest fencing token the server has seen.
+    /// The highest fencing token that the server has seen.
     fence: u64,
-    /// The same as text: numbers above 2^53 lose their last digits in JavaScript and in `jq`.
+    /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
     fence_text: String,
-    /// Those that hold it, or are in the way.
+    /// The holders, and the nodes whose credit blocks a request.
     holders: Vec<HolderLine>,
-    /// Oldest first.
+    /// The waiting requests, oldest first.
     waits: Vec<WaitLine>,
-    /// Nodes that have it cached and are in nobody's way.
+    /// The number of nodes that have the resource cached and block no request.
     caches: usize,
-    /// How many parties the server left out.
+    /// The number of entries that the server omitted.
     omitted: u32,
-    /// Why there may be holders of whom nobody tells; empty: all that concern it have answered.
+    /// Reasons why there may be unreported holders. Empty if all relevant servers responded.
     doubts: Vec<String>,
-    /// From the request that was asked about over those that it waits behind: places in `waits`.
+    /// The selected request, followed by the requests that it is queued behind, as indices into
+    /// `waits`.
     chain: Vec<usize>,
-    /// Holders that themselves wait for other names.
+    /// Wait-for paths through holders that are themselves waiting for other resources.
     paths: Vec<PathLine>,
-    /// What people can do.
+    /// Human-readable suggestions for resolving the wait.
     advice: Vec<String>,
 }
 
 #[derive(JsonSchema, Serialize)]
 struct HolderLine {
-    /// `holds`, `caches` or `silent`.
+    /// The kind of holder: `holds`, `caches` or `silent` (the node is unresponsive).
     kind: &'static str,
-    /// The node, by its name.
+    /// The node name.
     node: String,
-    /// The debtor through which it is known; empty: it has a session with the server itself.
+    /// The debtor through which the node is connected. Empty if the node has a session directly
+    /// with the server.
     via: String,
-    /// The mode, such as `read` or `write`; of cached credit, how much it is; empty where it is not known.
+    /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
+    /// unknown.
     mode: String,
-    /// What the request called itself; empty if nothing.
+    /// The request's label. Empty if the request has none.
     label: String,
-    /// How long it has held.
+    /// How long the node has held the resource, in milliseconds.
     held_ms: u64,
-    /// The fencing token of a holder; of a lock, the highest that the server has seen.
+    /// The fencing token. For a holder, this is its own token. For a lock, it is the highest token
+    /// that the server has seen.
     fence: Option<u64>,
-    /// The same as text: numbers above 2^53 lose their last digits in JavaScript and in `jq`.
+    /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
     fence_text: Option<String>,
-    /// How many guards share a holder's hold; null where that is not known.
+    /// The number of guards that share the hold. Null if unknown.
     guards: Option<u32>,
-    /// How long ago it was asked to give way; null: nobody wants it.
+    /// The time since the holder was asked to release the resource, in milliseconds. Null if it was
+    /// not asked.
     asked_ms: Option<u64>,
-    /// When its lease ends; null: it has a connection.
+    /// The remaining lease time of a disconnected holder, in milliseconds. Null if the holder is
+    /// connected.
     lease_left_ms: Option<u64>,
-    /// The requests that it was asked for: places in `waits`.
+    /// The requests for which the holder was asked to release the resource, as indices into
+    /// `waits`.
     wanted_by: Vec<usize>,
 }
 
 #[derive(JsonSchema, Serialize)]
 struct WaitLine {
-    /// The node, by its name.
+    /// The node name.
     node: String,
-    /// The debtor through which it is known; several are separated by ` > `; empty: it has a session with the server itself.
+    /// The debtor through which the node is connected. Multiple debtors are separated by ` > `.
+    /// Empty if the node has a session directly with the server.
     via: String,
-    /// The mode, such as `read` or `write`; of cached credit, how much it is; empty where it is not known.
+    /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
+    /// unknown.
     mode: String,
-    /// What the request called itself; empty if nothing.
+    /// The request's label. Empty if the request has none.
     label: String,
-    /// How long it has waited.
+    /// How long the request has been waiting, in milliseconds.
     waited_ms: u64,
-    /// Whether a holder asks to hold something else.
+    /// Whether this is a conversion request from an existing holder.
     converts: bool,
-    /// The older requests that it waits behind: places in `waits`.
+    /// The older requests that this request is queued behind, as indices into `waits`.
     behind: Vec<usize>,
-    /// Those that it waits for: places in `holders`.
+    /// The holders that this request waits for, as indices into `holders`.
     holders: Vec<usize>,
 }
 
 #[derive(JsonSchema, Serialize)]
 struct PathLine {
-    /// The last of them waits for the first, and node and label say of each that it is one task.
+    /// Whether the path is a confirmed deadlock: the last link waits for the first, and matching
+    /// nodes and labels identify each link as a single task.
     deadlock: bool,
-    /// The last of them may wait for the first: not all have a label that says so.
+    /// Whether the path is a possible deadlock: the last link may wait for the first, but the
+    /// labels do not confirm it.
     perhaps: bool,
-    /// Of a circle of transactions: the place in `links` of the youngest, which is denied by itself. Null: not all name one.
+    /// For a cycle of lock transactions, the index in `links` of the youngest transaction, whose
+    /// request is denied automatically. Null if the path is not a cycle or a request has no
+    /// transaction.
     youngest: Option<usize>,
-    /// Each holder that itself waits, from the first to the last.
+    /// The holders on the path, in order. Each is itself waiting for another resource.
     links: Vec<LinkLine>,
 }
 
 #[derive(JsonSchema, Serialize)]
 struct LinkLine {
-    /// The node, by its name.
+    /// The name of the holder's node.
     node: String,
-    /// What it holds, and the label of that hold.
+    /// The name of the resource that is held.
     holds: String,
-    /// What the request called itself; empty if nothing.
+    /// The request's label. Empty if the request has none.
     label: String,
-    /// What it waits for, with node and label of that request.
+    /// The name of the resource that the holder is waiting for.
     waits_for: String,
-    /// The node of that request.
+    /// The node that made the waiting request.
     wait_node: String,
-    /// The label of that request.
+    /// The label of the waiting request.
     wait_label: String,
-    /// The mode, such as `read` or `write`; of cached credit, how much it is; empty where it is not known.
+    /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
+    /// unknown.
     mode: String,
-    /// How long it has waited.
+    /// How long the request has been waiting, in milliseconds.
     waited_ms: u64,
 }
 
-/// Fetches what is called `name`, of every type, with its arrows.
+/// Fetches the wait-for graph of each resource called `name`, one per resource type.
 pub(crate) async fn graphs(
     servers: &mut Servers,
     name: &ResourceKey,
@@ -154,7 +168,7 @@ pub(crate) async fn graphs(
     Ok(graphs)
 }
 
-/// The graph which says that nothing is called `name`, as far as that is known.
+/// Returns an empty graph for `name`, with any reasons why it may have unreported holders.
 pub(crate) async fn untold(servers: &mut Servers, name: &ResourceKey) -> Result<Graph, Failure> {
     let doubts = servers.doubts(&TYPES, name).await?;
     Ok(Graph::untold(name, doubts))

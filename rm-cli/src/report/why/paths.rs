@@ -1,11 +1,13 @@
-//! The search over names: on from a holder that itself waits, to whom it waits for in the end, or in a circle.
+//! Search for wait-for paths across resources. A path starts at a holder that is itself waiting,
+//! and ends at the final blocker or in a cycle.
 //!
-//! Somebody who holds one name and waits for another is known by the node, or by the label: one task may have two nodes, as
-//! with a `rmctl lock` within another. A node may also be two tasks that have nothing to do with each other: a server
-//! cannot know, so a circle is sure only where node and label are the same at each step, and the label says something.
+//! A hold is matched with a request for another resource by node or by label. Labels are needed
+//! because one task may use two nodes, as with nested `rmctl lock` commands. One node may also run
+//! unrelated tasks, which a server cannot distinguish. A cycle is therefore confirmed only if the
+//! node and a non-empty label match at every step.
 //!
-//! **Bound.** No more than [`NAMES_MAX`] names are asked about, [`DEPTH_MAX`] deep, in [`STEPS_MAX`] steps, and [`PATHS_MAX`]
-//! ways are told.
+//! **Limits.** The search queries at most [`NAMES_MAX`] resources, to a depth of [`DEPTH_MAX`], in
+//! at most [`STEPS_MAX`] steps. It reports at most [`PATHS_MAX`] paths.
 
 use std::collections::HashMap;
 
@@ -16,36 +18,37 @@ use super::graph::{Graph, GraphHolder, Has};
 use crate::io::exit::{Exit, Failure};
 use crate::remote::servers::Servers;
 
-/// The most names that are asked about.
+/// Maximum number of resources to query.
 const NAMES_MAX: usize = 16;
-/// The most holders that one way goes over.
+/// Maximum number of holders on one path.
 const DEPTH_MAX: usize = 8;
-/// The most holders that are looked at, each as often as a way leads to it.
+/// Maximum number of holder visits. A holder counts once for each path that reaches it.
 const STEPS_MAX: usize = 4_096;
-/// The most ways that are told.
+/// Maximum number of paths to report.
 const PATHS_MAX: usize = 8;
-/// The most ways that are looked for: those that are no circles are told of only where there is room.
+/// Maximum number of paths to collect. Cycles take priority when the list is truncated.
 const FOUND_MAX: usize = 2 * PATHS_MAX;
 
-/// A holder that itself waits.
+/// A holder that is itself waiting for another resource.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingHolder {
-    /// What it holds.
+    /// The resource that is held.
     pub(crate) held: ResourceKey,
-    /// The node and the label of that hold.
+    /// The node of the hold. `label` is the hold's label.
     pub(crate) node: String,
     pub(crate) label: String,
-    /// What it waits for.
+    /// The holder's waiting request.
     pub(crate) wait: LongWait,
 }
 
 impl WaitingHolder {
-    /// Returns whether nothing says that hold and wait belong to different tasks.
+    /// Returns `true` if the hold and the request have the same node and the same, possibly empty,
+    /// label.
     pub(crate) fn is_one_task(&self) -> bool {
         self.node == self.wait.node && self.label == self.wait.label
     }
 
-    /// Returns whether hold and wait belong to the same task, as far as a label can say so.
+    /// Returns `true` if the hold and the request have the same node and the same non-empty label.
     fn is_surely_one_task(&self) -> bool {
         is_surely_same(&self.node, &self.label, &self.wait)
     }
@@ -55,38 +58,41 @@ fn is_surely_same(node: &str, label: &str, wait: &LongWait) -> bool {
     node == wait.node && !label.is_empty() && label == wait.label
 }
 
-/// Returns whether a holder and a request may be the same party.
+/// Returns `true` if the holder and the request have the same node or the same non-empty label.
 fn is_same(holder: &GraphHolder, wait: &LongWait) -> bool {
     let by_label = !holder.label.is_empty() && holder.label == wait.label;
     holder.node == wait.node || by_label
 }
 
-/// Returns whether a holder may be the party that made a request, so that a circle closes: two labels are two tasks.
+/// Returns `true` if the holder may have made the request, which closes a cycle. Different
+/// non-empty labels indicate different tasks.
 fn is_closing(holder: &GraphHolder, wait: &LongWait) -> bool {
     let differs = !holder.label.is_empty() && !wait.label.is_empty() && holder.label != wait.label;
     is_same(holder, wait) && !differs
 }
 
-/// Returns whether somebody uses it, or may. Cached credit is given back, whatever its node waits for.
+/// Returns `true` if the holder is or may be using the resource. A node returns cached credit even
+/// while it waits for other resources.
 const fn may_wait(holder: &GraphHolder) -> bool {
     matches!(holder.has, Has::Held | Has::Unknown)
 }
 
-/// A way on from the holders of the name that was asked about.
+/// A wait-for path that starts at a holder of the queried resource.
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
     pub(crate) links: Vec<WaitingHolder>,
-    /// Node and label of the last holder, where that is the one that waits first: nobody goes on.
+    /// The node and label of the last holder, if it matches the first waiter and so closes a cycle.
     pub(crate) closing: Option<(String, String)>,
 }
 
 impl Path {
-    /// Returns whether the last waits for the first, or for somebody who may be that one.
+    /// Returns `true` if the last link waits for a holder that may be the first link.
     pub(crate) const fn is_circle(&self) -> bool {
         self.closing.is_some()
     }
 
-    /// Of a circle of transactions: the youngest, which is denied by itself. `None` where a request in it names none.
+    /// Returns the index of the youngest lock transaction in a cycle, whose request is denied
+    /// automatically. Returns `None` if the path is not a cycle or a request has no transaction.
     pub(crate) fn youngest(&self) -> Option<usize> {
         self.closing.as_ref()?;
         let born = self.links.iter().map(|link| link.wait.transaction);
@@ -95,7 +101,8 @@ impl Path {
         born.iter().position(|one| one == latest)
     }
 
-    /// Returns whether it is a circle, and each step is one task by node and label.
+    /// Returns `true` if the path is a cycle, and node and label identify each step as a single
+    /// task.
     pub(crate) fn is_deadlock(&self) -> bool {
         let Some(((node, label), first)) = self.closing.as_ref().zip(self.links.first()) else {
             return false;
@@ -107,7 +114,7 @@ impl Path {
 
 type Name = (TypeId, ResourceKey);
 
-/// The knowledge of the other names so far.
+/// The state of a path search, including the graphs fetched so far.
 struct PathSearch<'a> {
     servers: &'a mut Servers,
     waits: Vec<LongWait>,
@@ -116,7 +123,7 @@ struct PathSearch<'a> {
     steps: usize,
 }
 
-/// All ways on from the holders that are in somebody's way.
+/// Returns the wait-for paths that start at the blocking holders of `start`.
 pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<Path>, Failure> {
     let in_the_way = start
         .holders
@@ -127,7 +134,7 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
         return Ok(Vec::new());
     }
     let views = match servers.top(b"", TOP_MAX).await {
-        // Who may not see other names is not told of them.
+        // Report no paths if the caller is not allowed to see other resources.
         Err(failure) if failure.exit == Exit::DENIED => return Ok(Vec::new()),
         views => views?,
     };
@@ -146,14 +153,14 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
         search.go_on(&name, &holder, &mut way).await?;
     }
     let mut paths = search.paths;
-    // A circle says more than a way into it.
+    // List cycles first, since they are more informative than the paths that lead into them.
     paths.sort_by_key(|path| !path.is_circle());
     paths.truncate(PATHS_MAX);
     Ok(paths)
 }
 
 impl PathSearch<'_> {
-    /// From a holder of `name` to what its node waits for.
+    /// Extends the path from a holder of `name` to the resources that the holder is waiting for.
     async fn go_on(
         &mut self,
         name: &Name,
@@ -177,7 +184,7 @@ impl PathSearch<'_> {
             is_same(holder, wait) && (wait.type_id, &wait.key) != (name.0, &name.1)
         };
         let mut waits: Vec<_> = self.waits.iter().filter(is_elsewhere).cloned().collect();
-        // Those of the same task first.
+        // Follow requests with the holder's label first.
         waits.sort_by_key(|wait| wait.label != holder.label);
         let is_deep = way.len() >= DEPTH_MAX;
         if (waits.is_empty() || is_deep) && !way.is_empty() {
@@ -216,7 +223,8 @@ impl PathSearch<'_> {
         Ok(())
     }
 
-    /// Nobody knows how that way goes on. Such ways leave room for circles.
+    /// Records a path that cannot be followed further. At most `PATHS_MAX` such paths are kept,
+    /// which leaves capacity for cycles.
     fn end(&mut self, way: &[WaitingHolder]) {
         if self.paths.len() >= PATHS_MAX {
             return;
@@ -257,7 +265,7 @@ mod tests {
         LongWait {
             type_id: TypeId(1),
             type_name: "rw-lock".into(),
-            key: ResourceKey::new(b"x").expect("a name"),
+            key: ResourceKey::new(b"x").expect("valid name"),
             node: node.into(),
             via: String::new(),
             mode: "write".into(),
@@ -272,7 +280,7 @@ mod tests {
         let [(node, label), (wait_node, wait_label)] = link;
         Path {
             links: vec![WaitingHolder {
-                held: ResourceKey::new(b"y").expect("a name"),
+                held: ResourceKey::new(b"y").expect("valid name"),
                 node: node.into(),
                 label: label.into(),
                 wait: wait(wait_node, wait_label),
@@ -282,11 +290,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_that_all_wait_for_each_other_are_followed_to_an_end_and_told() {
-        // Each label is another one, so no circle ever closes.
+    async fn search_of_a_dense_graph_terminates_and_reports_paths() {
+        // All labels differ, so no cycle ever closes.
         let mut servers = Servers::none();
         let name = |number: u64| {
-            let key = ResourceKey::new(&number.to_le_bytes()).expect("a name");
+            let key = ResourceKey::new(&number.to_le_bytes()).expect("valid name");
             (TypeId(1), key)
         };
         let graph = |number: u64| {
@@ -317,14 +325,14 @@ mod tests {
         search
             .go_on(&name(0), &first, &mut way)
             .await
-            .expect("no server is asked");
+            .expect("no server is queried");
         assert!(search.steps <= STEPS_MAX + 1, "{}", search.steps);
         assert_eq!(search.paths[0].links.len(), DEPTH_MAX);
         assert!(!search.paths[0].is_circle());
     }
 
     #[test]
-    fn two_tasks_of_one_node_that_say_so_are_no_circle() {
+    fn different_labels_on_one_node_do_not_close_a_cycle() {
         assert!(!is_closing(&holder("n", "a"), &wait("n", "b")));
         assert!(is_closing(&holder("n", "a"), &wait("n", "a")));
         assert!(is_closing(&holder("n", ""), &wait("n", "b")));
@@ -332,20 +340,20 @@ mod tests {
     }
 
     #[test]
-    fn the_youngest_of_a_circle_is_the_transaction_that_was_born_last_and_needs_all_births() {
+    fn youngest_is_the_latest_transaction_and_requires_all_transactions() {
         let mut path = circle([("n", "a"), ("n", "a")], ("n", "a"));
         path.links.push(path.links[0].clone());
-        assert_eq!(path.youngest(), None, "they name no transactions");
+        assert_eq!(path.youngest(), None, "the requests have no transactions");
         path.links[0].wait.transaction = Some(order(7));
         assert_eq!(path.youngest(), None);
         path.links[1].wait.transaction = Some(order(3));
         assert_eq!(path.youngest(), Some(0));
         path.closing = None;
-        assert_eq!(path.youngest(), None, "no circle");
+        assert_eq!(path.youngest(), None, "not a cycle");
     }
 
     #[test]
-    fn a_circle_is_a_deadlock_only_where_all_labels_say_so_the_last_one_too() {
+    fn cycle_is_a_deadlock_only_if_all_labels_match() {
         let same = [("n", "a"), ("n", "a")];
         assert!(circle(same, ("n", "a")).is_deadlock());
         assert!(!circle(same, ("n", "")).is_deadlock());

@@ -1,5 +1,5 @@
-//! `rmctl why` in words: a tree of who waits for whom, the chain of one request, ways over other names, and what can be
-//! done.
+//! Text output of `rmctl why`: the wait-for tree, the chain of one request, paths through other
+//! resources, and suggested remedies.
 
 use std::fmt::Write as _;
 
@@ -11,10 +11,10 @@ use super::paths::Path;
 use crate::args::type_in_words;
 use crate::io::output::{BAD, PLAIN, is_unseen, mode_in_words, readable, span, tame};
 
-/// The most requests that a tree shows below one holder, and the most holders of a chain.
+/// Maximum number of holders, or of requests under one tree node, to show.
 const SHOWN_MAX: usize = 24;
 
-/// All there is to say of one resource.
+/// Returns the full report for one resource.
 pub(crate) fn in_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> String {
     let mut text = headline(graph);
     let mut tree = Tree {
@@ -25,14 +25,10 @@ pub(crate) fn in_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> St
     tree.grow();
     text.push_str(&tree.text);
     if graph.omitted > 0 {
-        let _ = write!(
-            text,
-            "\nand {} more, of whom the server does not tell",
-            graph.omitted
-        );
+        let _ = write!(text, "\nand {} more that the server omitted", graph.omitted);
     }
     for doubt in &graph.doubts {
-        let _ = write!(text, "\nnot all is known: {}", tame(doubt));
+        let _ = write!(text, "\nincomplete information: {}", tame(doubt));
     }
     if let Some(from) = from {
         let _ = write!(text, "\n\n{}", chain_in_words(graph, from));
@@ -42,7 +38,7 @@ pub(crate) fn in_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> St
     }
     let advice = advice(graph, paths);
     if !advice.is_empty() {
-        let _ = write!(text, "\n\nwhat can be done:");
+        let _ = write!(text, "\n\nsuggestions:");
         for line in advice {
             let _ = write!(text, "\n  {line}");
         }
@@ -50,7 +46,7 @@ pub(crate) fn in_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> St
     text
 }
 
-/// The same without styles.
+/// Returns the full report for one resource without terminal styles.
 #[cfg(feature = "top")]
 pub(crate) fn in_plain_words(graph: &Graph, from: Option<usize>, paths: &[Path]) -> String {
     in_words(graph, from, paths)
@@ -58,12 +54,12 @@ pub(crate) fn in_plain_words(graph: &Graph, from: Option<usize>, paths: &[Path])
         .replace(PLAIN, "")
 }
 
-/// Says what is known of it, in a line.
+/// Returns a one-line summary of the resource.
 fn headline(graph: &Graph) -> String {
     let name = readable(graph.key.as_bytes());
     let nobody = nobody(graph);
     let kind = match tame(&graph.type_name) {
-        kind if kind.is_empty() => return format!("{name}: {nobody}, nobody waits"),
+        kind if kind.is_empty() => return format!("{name}: {nobody}, no waiters"),
         kind => kind,
     };
     let held = graph
@@ -72,37 +68,37 @@ fn headline(graph: &Graph) -> String {
         .filter(|holder| holder.has == Has::Held);
     let held = held.count();
     match (graph.waits.len(), held, graph.caches) {
-        (0, 0, 0) => format!("{name} ({kind}): nobody waits, {nobody}"),
+        (0, 0, 0) => format!("{name} ({kind}): no waiters, {nobody}"),
         (0, 0, 1) => {
-            format!("{name} ({kind}): nobody waits, {nobody}; one node has it cached")
+            format!("{name} ({kind}): no waiters, {nobody}; one node has it cached")
         }
         (0, 0, caches) => {
-            format!("{name} ({kind}): nobody waits, {nobody}; {caches} nodes have it cached")
+            format!("{name} ({kind}): no waiters, {nobody}; {caches} nodes have it cached")
         }
-        (0, _, _) => format!("{name} ({kind}): nobody waits; it is held"),
-        (1, _, _) => format!("{name} ({kind}): 1 request waits"),
-        (waits, _, _) => format!("{name} ({kind}): {waits} requests wait"),
+        (0, _, _) => format!("{name} ({kind}): no waiters; it is held"),
+        (1, _, _) => format!("{name} ({kind}): 1 request waiting"),
+        (waits, _, _) => format!("{name} ({kind}): {waits} requests waiting"),
     }
 }
 
-/// The words which say that nobody holds the resource, as far as that is known.
+/// Returns the phrase for a resource without holders, qualified if the graph is incomplete.
 const fn nobody(graph: &Graph) -> &'static str {
     if graph.is_complete() {
-        "nobody holds it"
+        "no holders"
     } else {
-        "nobody is known to hold it"
+        "no known holders"
     }
 }
 
-/// Names somebody: by the label where there is one.
+/// Formats the name of a holder or waiter, including its label if it has one.
 fn who(node: &str, via: &str, label: &str) -> String {
     let mut text = match (tame(label), tame(node)) {
-        (label, node) if label.is_empty() && node.is_empty() => "a node without a name".into(),
+        (label, node) if label.is_empty() && node.is_empty() => "an unnamed node".into(),
         (label, node) if label.is_empty() => node,
         (label, node) => format!("{label} on {node}"),
     };
     if !via.is_empty() {
-        let _ = write!(text, " (by way of {})", tame(via));
+        let _ = write!(text, " (via {})", tame(via));
     }
     text
 }
@@ -115,7 +111,7 @@ fn of_wait(wait: &GraphWait) -> String {
     who(&wait.node, &wait.via, &wait.label)
 }
 
-/// A holder, in a line.
+/// Describes a holder in one line.
 fn holder_in_words(holder: &GraphHolder) -> String {
     let name = of_holder(holder);
     let mut text = match holder.has {
@@ -123,8 +119,8 @@ fn holder_in_words(holder: &GraphHolder) -> String {
             let mode = mode_in_words(&holder.mode);
             format!("{name} holds it {mode}, for {}", span(holder.age))
         }
-        Has::Cached => format!("{name} has it cached, and may use it"),
-        Has::Unknown => format!("{name} may hold it, and does not answer"),
+        Has::Cached => format!("{name} has it cached and may be using it"),
+        Has::Unknown => format!("{name} may hold it but is not responding"),
     };
     if holder.guards > 1 {
         let _ = write!(text, ", {} times", holder.guards);
@@ -133,28 +129,29 @@ fn holder_in_words(holder: &GraphHolder) -> String {
         let _ = write!(text, ", fence {fence}");
     }
     if let Some(asked) = holder.asked {
-        let _ = write!(text, "; asked to give way {} ago", span(asked));
+        let _ = write!(text, "; asked to release it {} ago", span(asked));
     }
     if let Some(left) = holder.lease_left {
-        let _ = write!(text, "; its lease ends in {} at most", span(left));
+        let _ = write!(text, "; its lease expires within {}", span(left));
     }
     text
 }
 
-/// A request, in a line.
+/// Describes a waiting request in one line.
 fn wait_in_words(wait: &GraphWait) -> String {
     let name = of_wait(wait);
     let age = span(wait.age);
     let mode = mode_in_words(&wait.mode);
     match (wait.mode.is_empty(), wait.converts()) {
-        (true, false) => format!("{name} waits for {age}"),
+        (true, false) => format!("{name} has been waiting for {age}"),
         (false, false) => format!("{name} waits {mode}, for {age}"),
-        (true, true) => format!("{name} waits to change what it holds, for {age}"),
-        (false, true) => format!("{name} waits to go over to {}, for {age}", tame(&wait.mode)),
+        (true, true) => format!("{name} waits to convert its hold, for {age}"),
+        (false, true) => format!("{name} waits to convert to {}, for {age}", tame(&wait.mode)),
     }
 }
 
-/// Each holder with those below it that wait for it, and those below these that wait behind them.
+/// Renderer for the wait-for tree. Each holder is a root, and each request appears under the holder
+/// or older request that it waits for.
 struct Tree<'a> {
     graph: &'a Graph,
     is_shown: Vec<bool>,
@@ -174,14 +171,17 @@ impl Tree<'_> {
             let others = holder.wanted_by.len() - own.len();
             self.branches(&own, "");
             if own.is_empty() && others > 0 {
-                let _ = write!(self.text, "\n└─ waited for by who waits for others too");
+                let _ = write!(
+                    self.text,
+                    "\n└─ blocks requests that also have other blockers"
+                );
             }
         }
         if graph.holders.len() > SHOWN_MAX {
             let more = graph.holders.len() - SHOWN_MAX;
             let _ = write!(self.text, "\nand {more} more holders");
         }
-        // Those of which nothing is said but that they wait.
+        // Add the requests that have no known blocker.
         for index in 0..graph.waits.len() {
             if !self.is_shown[index] && graph.waits[index].behind.is_empty() {
                 self.is_shown[index] = true;
@@ -192,7 +192,7 @@ impl Tree<'_> {
         }
     }
 
-    /// The requests that wait behind this one and nobody nearer.
+    /// Returns the requests that are queued directly behind the request at `index`.
     fn behind(&self, index: usize) -> Vec<usize> {
         let is_next = |wait: &usize| self.graph.waits[*wait].behind.first() == Some(&index);
         (index + 1..self.graph.waits.len())
@@ -201,7 +201,7 @@ impl Tree<'_> {
     }
 
     fn branches(&mut self, waits: &[usize], indent: &str) {
-        // As deep as requests wait behind each other: not by calls, of which there is an end.
+        // Use an explicit stack, because a long queue could overflow the call stack.
         let mut left: Vec<(usize, String, bool)> = Vec::new();
         let push = |left: &mut Vec<_>, waits: &[usize], indent: &str| {
             let shown = waits.len().min(SHOWN_MAX);
@@ -217,11 +217,11 @@ impl Tree<'_> {
             let wait = &self.graph.waits[index];
             let mut line = wait_in_words(wait);
             if !wait.behind.is_empty() {
-                line.push_str(", behind that");
+                line.push_str(", queued behind it");
             }
             let others = wait.holders.len().saturating_sub(1);
             if others > 0 {
-                let _ = write!(line, "; also for {others} other holders");
+                let _ = write!(line, "; also blocked by {others} other holders");
             }
             let branch = if is_last { "└─" } else { "├─" };
             let _ = write!(self.text, "\n{indent}{branch} {line}");
@@ -229,14 +229,14 @@ impl Tree<'_> {
             let deeper = format!("{indent}{}", if is_last { "   " } else { "│  " });
             if below.len() > SHOWN_MAX {
                 let more = below.len() - SHOWN_MAX;
-                let _ = write!(self.text, "\n{deeper}({more} more wait behind that)");
+                let _ = write!(self.text, "\n{deeper}({more} more queued behind it)");
             }
             push(&mut left, &below, &deeper);
         }
     }
 }
 
-/// From one request to the holders, in a sentence.
+/// Describes the chain from one request to its blocking holders in a sentence.
 pub(crate) fn chain_in_words(graph: &Graph, from: usize) -> String {
     let chain = graph.chain(from);
     let first = &graph.waits[chain[0]];
@@ -273,14 +273,14 @@ pub(crate) fn chain_in_words(graph: &Graph, from: usize) -> String {
                     span(holder.age)
                 ),
                 Has::Cached => format!("{name}, which has it cached"),
-                Has::Unknown => format!("{name}, which does not answer"),
+                Has::Unknown => format!("{name}, which is not responding"),
             }
         })
         .collect();
     if holders.is_empty() {
         let _ = write!(
             text,
-            "{verb} for credit that is on its way, or of which the server knows nothing yet"
+            "{verb} for credit that is in transit or not yet reported to the server"
         );
     } else {
         let _ = write!(text, "{verb} for {}", holders.join(", and "));
@@ -288,14 +288,14 @@ pub(crate) fn chain_in_words(graph: &Graph, from: usize) -> String {
     text
 }
 
-/// Over other names, in a sentence.
+/// Describes a wait-for path across resources.
 fn path_in_words(path: &Path) -> String {
     let mut text = String::new();
     if path.is_circle() {
         let what = if path.is_deadlock() {
             "deadlock"
         } else {
-            "perhaps a deadlock"
+            "possible deadlock"
         };
         let _ = write!(text, "{BAD}{what}:{PLAIN} ");
     }
@@ -312,7 +312,7 @@ fn path_in_words(path: &Path) -> String {
         );
         if !link.is_one_task() {
             let waits = who(&link.wait.node, "", &link.wait.label);
-            let _ = write!(text, ", as {waits}: that may be another task");
+            let _ = write!(text, ", as {waits}, which may be a different task");
         }
     }
     if path.is_circle() {
@@ -329,13 +329,13 @@ fn path_in_words(path: &Path) -> String {
     text
 }
 
-/// The same without styles.
+/// Describes a wait-for path without terminal styles.
 #[cfg(feature = "http")]
 pub(crate) fn path_in_plain_words(path: &Path) -> String {
     path_in_words(path).replace(BAD, "").replace(PLAIN, "")
 }
 
-/// Says who has it, in a few words; `None`: nobody does.
+/// Briefly describes the holders. Returns `None` if there are none.
 pub(crate) fn held_by(graph: &Graph) -> Option<String> {
     match &graph.holders[..] {
         [] => None,
@@ -348,30 +348,30 @@ pub(crate) fn held_by(graph: &Graph) -> Option<String> {
     }
 }
 
-/// Says who has it and how many wait, in a line.
+/// Describes the holders and the waiters in one line.
 pub(crate) fn by_whom(graph: &Graph) -> String {
     let mut text = held_by(graph).unwrap_or_else(|| nobody(graph).into());
     let _ = match &graph.waits[..] {
-        [] => write!(text, "; nobody waits"),
+        [] => write!(text, "; no waiters"),
         [one] => write!(text, "; {}", wait_in_words(one)),
         [one, others @ ..] => {
             write!(
                 text,
-                "; {}, and {} others behind",
+                "; {}, with {} more queued behind it",
                 wait_in_words(one),
                 others.len()
             )
         }
     };
     if let Some(doubt) = graph.doubts.first() {
-        let _ = write!(text, "; not all is known: {}", tame(doubt));
+        let _ = write!(text, "; incomplete information: {}", tame(doubt));
     } else if graph.omitted > 0 {
-        let _ = write!(text, "; {} more are not told of", graph.omitted);
+        let _ = write!(text, "; {} more omitted", graph.omitted);
     }
     text
 }
 
-/// Lists what people can do about it.
+/// Returns suggestions for unblocking the waiting requests.
 pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
     let mut lines = Vec::new();
     if graph.waits.is_empty() {
@@ -381,37 +381,43 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
     if let Some((path, youngest)) = paths.iter().find_map(|path| Some((path, path.youngest()?))) {
         let wait = &path.links[youngest].wait;
         lines.push(format!(
-            "wait: {} is the youngest transaction in the circle, and is denied by itself, mostly within 30 s",
+            "wait: {} is the youngest transaction in the cycle and will be denied \
+             automatically, usually within 30 s",
             who(&wait.node, "", &wait.label)
         ));
     } else if paths.iter().any(Path::is_circle) {
         lines.push(
-            "name a transaction in all of these requests: then the youngest is denied by itself"
+            "use a lock transaction for each of these requests, so that the youngest is \
+             denied automatically"
                 .into(),
         );
-        lines.push("end one of those that wait in a circle, and let all take the names in the same order ('rmctl lock a b', 'lock_all')".into());
+        lines.push(
+            "stop one of the waiters in the cycle, and acquire locks in the same order \
+         everywhere ('rmctl lock a b', 'lock_all')"
+                .into(),
+        );
     }
     if let Some(path) = paths.iter().find(|path| !path.is_circle())
         && let Some(last) = path.links.last()
     {
         let next = shell_word(last.wait.key.as_bytes());
-        lines.push(format!("go on there: rmctl why {next}"));
+        lines.push(format!("inspect the next lock: rmctl why {next}"));
     }
     let blocking = |holder: &&GraphHolder| !holder.wanted_by.is_empty();
     for holder in graph.holders.iter().filter(blocking).take(3) {
         let who = of_holder(holder);
         lines.push(match (holder.has, holder.lease_left) {
-            (Has::Held, None) => format!("let {who} finish, or end it"),
+            (Has::Held, None) => format!("let {who} finish, or stop it"),
             (Has::Held | Has::Cached | Has::Unknown, Some(left)) => format!(
-                "wait: {who} cannot be reached, and loses it when its lease ends, in {} at most",
+                "wait: {who} is unreachable and loses the lock when its lease expires, within {}",
                 span(left)
             ),
             (Has::Cached, None) => {
-                format!("look again: {who} was asked to give it back, which takes a moment")
+                format!("check again shortly: {who} was asked to return the lock")
             }
             (Has::Unknown, None) => format!(
-                "see whether {who} is busy, stopped or cut off: it is connected and does not answer; if it is dead, it \
-                 loses it when its lease ends"
+                "check whether {who} is busy, stopped or cut off: it is connected but not \
+                 responding; if it is dead, it loses the lock when its lease expires"
             ),
         });
     }
@@ -422,21 +428,24 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
             format!(" --type {}", type_in_words(graph.type_id))
         };
         lines.push(format!(
-            "take it away: rmctl release --force{kind} --reason TEXT {name} (its holders lose it, and are told)"
+            "revoke the lock: rmctl release --force{kind} --reason TEXT {name} (its holders \
+             lose it and are notified)"
         ));
     }
     if graph.is_puzzled() {
         lines.push(
-            "look again in a moment; 'rmctl status' tells whether a server has just started and lends nothing yet, and \
-             whether all are of this version: older ones do not say who waits for whom"
+            "check again shortly; 'rmctl status' shows whether a server has just started and \
+             is not granting locks yet, or runs an older version that does not report \
+             blockers"
                 .into(),
         );
     }
     lines
 }
 
-/// A name as a shell takes it at the end of a command, so that the command gets the same bytes. What looks like a flag has
-/// `--` before it; what cannot be shown is escaped as `bash`, `zsh` and POSIX of 2024 read it.
+/// Quotes a name for use as the last argument of a shell command, preserving its exact bytes. A
+/// name that starts with `-` is preceded by `--`. Unprintable bytes use the `$'...'` syntax of
+/// `bash`, `zsh` and POSIX 2024.
 pub(crate) fn shell_word(name: &[u8]) -> String {
     let dashes = if name.starts_with(b"-") { "-- " } else { "" };
     let is_plain = |c: char| c.is_alphanumeric() || "/._-:@%+=,".contains(c);
@@ -448,7 +457,8 @@ pub(crate) fn shell_word(name: &[u8]) -> String {
         _ => {
             let mut word = format!("{dashes}$'");
             for &byte in name {
-                // Three octal digits each time: a digit that follows cannot be taken for part of it.
+                // Always write three octal digits, so that a following digit is not read as part of
+                // the escape.
                 let _ = match byte {
                     b'\'' | b'\\' => write!(word, "\\{}", char::from(byte)),
                     b' '..=b'~' => write!(word, "{}", char::from(byte)),
@@ -467,14 +477,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tree_shows_the_holder_then_who_waits_for_it_then_who_waits_behind_that() {
+    fn tree_shows_holder_then_waiter_then_queued_request() {
         let graph = Graph::new(night());
         let text = in_words(&graph, Some(1), &[]);
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines[0], "volumes/42 (rw-lock): 2 requests wait");
+        assert_eq!(lines[0], "volumes/42 (rw-lock): 2 requests waiting");
         assert_eq!(
             lines[1],
-            "nightly on n2 holds it to read, for 4 min 0 s, fence 7; asked to give way 12.0 s ago"
+            "nightly on n2 holds it to read, for 4 min 0 s, fence 7; asked to release it 12.0 s ago"
         );
         assert_eq!(
             lines[2],
@@ -482,22 +492,22 @@ mod tests {
         );
         assert_eq!(
             lines[3],
-            "   └─ report on web-2 waits to read, for 3.0 s, behind that"
+            "   └─ report on web-2 waits to read, for 3.0 s, queued behind it"
         );
     }
 
     #[test]
-    fn what_is_not_known_is_said_and_nobody_is_said_not_to_hold_it() {
+    fn incomplete_graph_is_flagged_and_not_reported_as_unheld() {
         let mut graph = Graph::new(view("x", Vec::new()));
-        assert!(in_words(&graph, None, &[]).contains("nobody holds it"));
+        assert!(in_words(&graph, None, &[]).contains("no holders"));
         graph.doubts.push("b does not answer".into());
         let text = in_words(&graph, None, &[]);
-        assert!(!text.contains("nobody holds it"), "{text}");
+        assert!(!text.contains("no holders"), "{text}");
         assert!(
-            text.contains("not all is known: b does not answer"),
+            text.contains("incomplete information: b does not answer"),
             "{text}"
         );
-        assert!(by_whom(&graph).starts_with("nobody is known to hold it"));
+        assert!(by_whom(&graph).starts_with("no known holders"));
     }
 
     #[test]
@@ -511,14 +521,14 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_done_begins_with_the_holder_and_ends_with_force() {
+    fn advice_starts_with_the_holder_and_ends_with_forced_release() {
         let advice = advice(&Graph::new(night()), &[]);
-        assert_eq!(advice[0], "let nightly on n2 finish, or end it");
+        assert_eq!(advice[0], "let nightly on n2 finish, or stop it");
         assert!(advice[1].contains("rmctl release --force --reason TEXT volumes/42"));
     }
 
     #[test]
-    fn a_name_is_quoted_for_the_shell_where_it_must_be() {
+    fn name_is_shell_quoted_when_needed() {
         assert_eq!(shell_word(b"volumes/42"), "volumes/42");
         assert_eq!(shell_word(b"it's 7"), r"'it'\''s 7'");
         assert_eq!(shell_word(b"-rf"), "-- -rf");

@@ -1,8 +1,9 @@
 //! The format of a backup file.
 //!
-//! A file is [`MAGIC`] followed by records, each a big-endian length of four bytes and a protobuf
-//! message: one [`BackupManifest`], any number of [`BackupRecord`]s, and an empty record. The last
-//! 16 bytes are the XXH3 checksum of all others, so a truncated or damaged file is recognized.
+//! A file consists of [`MAGIC`] followed by records. Each record is a four-byte big-endian length
+//! and a protobuf message. The records are one [`BackupManifest`], any number of [`BackupRecord`]s,
+//! and an empty record. The last 16 bytes are the XXH3 checksum of all preceding bytes, which
+//! detects truncation and corruption.
 
 use std::io::{self, Write};
 
@@ -10,13 +11,13 @@ use bytes::Bytes;
 use prost::Message;
 use xxhash_rust::xxh3::Xxh3;
 
-/// The first bytes of a file, including the version of the format.
+/// The signature at the start of a backup file, including the format version.
 pub(super) const MAGIC: &[u8; 16] = b"rmctl backup v1\n";
 
-/// The servers of a backup.
+/// The first record of a backup, which lists the servers that it contains.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct BackupManifest {
-    /// When the backup was taken, in milliseconds since 1970.
+    /// The time of the backup, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "1")]
     pub(super) taken_ms: u64,
     #[prost(message, repeated, tag = "2")]
@@ -38,7 +39,7 @@ pub(super) struct BackupRecord {
     /// The server's index in the manifest.
     #[prost(uint32, tag = "1")]
     pub(super) server: u32,
-    /// Never empty.
+    /// The encoded rows. Never empty.
     #[prost(bytes = "bytes", tag = "2")]
     pub(super) rows: Bytes,
 }
@@ -103,7 +104,7 @@ impl<R: io::Read> BackupReader<R> {
         }
     }
 
-    /// Returns the next record, or `None` after the last one if the checksum is right.
+    /// Returns the next record, or `None` after the last record if the checksum matches.
     pub(super) fn next<M: Message + Default>(&mut self) -> io::Result<Option<M>> {
         let mut length = [0; 4];
         self.fill(&mut length)?;

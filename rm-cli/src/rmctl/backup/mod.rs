@@ -1,9 +1,10 @@
-//! `rmctl backup`: one file with the objects of several servers, as they were at one moment.
+//! `rmctl backup`: writes a consistent snapshot of the objects on several servers to one file.
 //!
-//! The command asks all servers to pause their commits, and resumes none before all have paused.
-//! Each server confirms that its pause lasted until then, so the pauses overlap, and the snapshots
-//! that the servers opened meanwhile are consistent. A backup whose pauses did not overlap starts
-//! again. The chunks go to a temporary file, which gets its name when it is complete and synced.
+//! The command asks all servers to pause their commits, and resumes them only after all have
+//! paused. Each server confirms that it was still paused when it was resumed. The pauses therefore
+//! overlap, and the snapshots opened during them are consistent. If the pauses did not overlap, the
+//! backup starts over. Chunks are written to a temporary file, which is renamed once it is complete
+//! and synced.
 
 use std::fs::File;
 use std::io;
@@ -29,15 +30,15 @@ mod file;
 #[cfg(feature = "objects")]
 pub(crate) mod restore;
 
-/// How often the command tries to pause all servers, and to fetch one chunk.
+/// Maximum number of attempts to pause all servers, or to fetch one chunk.
 const ATTEMPTS: usize = 3;
 
-/// One server of a complete backup.
+/// The result of a completed backup for one server.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct BackupLine {
     /// The name of the server.
     node: String,
-    /// The number of its objects in the backup.
+    /// The number of this server's objects in the backup.
     objects: u64,
 }
 
@@ -48,7 +49,7 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let name = tame(&args.file.display().to_string());
     let unwritable = |error: io::Error| Failure::system(&format!("cannot write {name}"), &error);
-    // Renaming the backup onto a device or a link would replace that.
+    // Even with `--force`, do not replace a device or a symbolic link.
     if (args.file.symlink_metadata()).is_ok_and(|file| !args.force || !file.is_file()) {
         let failure = Failure::new(Exit::USAGE, format_args!("{name} already exists"));
         return Err(failure.hint("choose another name, or add --force to replace a regular file"));
@@ -92,7 +93,7 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
-/// Returns the servers to back up, and warns if that leaves any out.
+/// Returns the servers to back up, and warns if any known server is excluded.
 async fn select_servers(
     admin: &ObjectAdmin,
     chosen: &[String],
@@ -113,7 +114,7 @@ async fn select_servers(
     Ok(chosen)
 }
 
-/// Ends the pause at all servers. Returns the first failure.
+/// Resumes commits on all servers. Returns the first failure, if any.
 async fn resume(open: &[OpenBackup]) -> Option<Failure> {
     let backups = open.iter().cloned();
     let requests = backups.map(|it| (it.node.clone(), async move { it.resume().await }));
@@ -128,14 +129,14 @@ async fn cancel(open: &mut Vec<OpenBackup>) {
     open.clear();
 }
 
-/// Makes all servers open a snapshot at the same moment.
+/// Opens mutually consistent snapshots on all servers.
 async fn snapshot(
     admin: &ObjectAdmin,
     servers: &[String],
     open: &mut Vec<OpenBackup>,
 ) -> Result<(), Failure> {
     let hint = "start or repair that server, or leave it out with --servers";
-    // No server is paused in vain for one that is known not to answer.
+    // Check reachability first, to avoid pausing servers for a backup that cannot succeed.
     for node in servers {
         let reached = admin.ping(node);
         reached.await.map_err(|it| Failure::from(it).hint(hint))?;
@@ -206,7 +207,7 @@ async fn download(
     Ok(lines)
 }
 
-/// Fetches one chunk, and asks again if the answer is lost or late.
+/// Fetches one chunk, retrying if the response is lost or times out.
 async fn fetch(backup: OpenBackup, number: u64) -> Result<SnapshotChunk, Failure> {
     let mut first_failure = None;
     for _ in 0..ATTEMPTS {

@@ -1,4 +1,4 @@
-//! `rmctl restore`: puts one server's objects from a backup into its data directory.
+//! `rmctl restore`: restores one server's objects from a backup into its data directory.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -17,7 +17,7 @@ use crate::rmctl::objects::offline_failure;
 
 /// The first bytes of an SQLite database.
 const DATABASE_MAGIC: &[u8; 16] = b"SQLite format 3\0";
-/// Maximum number of lost objects that the text output names.
+/// Maximum number of lost objects to list in the text output.
 const NAMES_SHOWN: usize = 10;
 
 /// The result of a restore.
@@ -25,24 +25,26 @@ const NAMES_SHOWN: usize = 10;
 pub(crate) struct RestoreLine {
     /// The name of the server.
     node: String,
-    /// The number of objects that it has now.
+    /// The number of objects after the restore.
     objects: u64,
-    /// The age of the backup; null for a copy of `objects.db`.
+    /// The age of the backup, in milliseconds. Null if the source is a copy of `objects.db`.
     age_ms: Option<u64>,
-    /// Transactions that were in flight during the backup and are now committed.
+    /// The number of object transactions that were in flight during the backup and are now
+    /// committed.
     committed: u64,
-    /// Transactions that were in flight and are now aborted.
+    /// The number of object transactions that were in flight during the backup and are now aborted.
     aborted: u64,
-    /// Transactions that stay prepared because their coordinator is not in the backup.
+    /// The number of object transactions that remain prepared because their transaction coordinator
+    /// is not in the backup.
     undecided: u64,
-    /// The other object servers, which keep their part of later transactions unless they are
-    /// restored from the same backup.
+    /// The other object servers. Unless they are restored from the same backup, they keep their
+    /// part of any later transactions.
     other_servers: Vec<String>,
-    /// The directory that now has the previous database; null if there was none.
+    /// The directory to which the previous database was moved. Null if there was none.
     replaced: Option<String>,
-    /// The number of objects that differed in the previous database; null if that is unknown.
+    /// The number of objects that differed in the previous database. Null if unknown.
     lost_changes: Option<u64>,
-    /// The readable names of up to 100 of those objects.
+    /// The human-readable names of up to 100 of the objects that differed.
     lost_objects: Vec<String>,
 }
 
@@ -89,7 +91,8 @@ pub(crate) fn run(args: &RestoreArgs, output: Output) -> Result<Exit, Failure> {
     servers
         .iter()
         .for_each(|(_, it)| restore.add_coordinator(*it));
-    // Damage is reported as such, even if it first shows as a row that cannot be inserted.
+    // Read to the checksum even after an insert fails, so that a corrupt file is reported as
+    // corrupt.
     let mut added = Ok(());
     while let Some(record) = reader.next::<BackupRecord>().map_err(unreadable)? {
         let server = servers.get(record.server as usize);
@@ -126,8 +129,8 @@ fn report(
     output.print(&line, || line.describe())?;
     if !line.other_servers.is_empty() {
         let text = format!(
-            "restore {} from the same backup before you start any server: otherwise a transaction \
-             since the backup is kept there and lost at {}",
+            "restore {} from the same backup before you start any server; otherwise \
+             transactions committed since the backup are kept there but lost on {}",
             line.other_servers.join(", "),
             line.node
         );

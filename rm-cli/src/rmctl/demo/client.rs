@@ -1,7 +1,7 @@
-//! A client process of the demonstration: tasks that work on shared files under locks.
+//! A demo client process, whose tasks work on shared files under locks.
 //!
-//! The files are small, so they are read and written in place, on the runtime's threads. The pauses synchronise nothing:
-//! they only keep the windows open that the locks must close.
+//! The files are small, so the tasks use blocking I/O on the runtime's threads. The pauses are not
+//! for synchronization. They widen the race windows that the locks must protect.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::{output, stdin};
 use crate::remote::connect::connect_as;
 
-/// How many tasks of each kind a client runs.
+/// Number of tasks of each kind per client.
 const AUDITORS: usize = 3;
 const CREATORS: usize = 3;
-/// How often a private lock is taken between two rests.
+/// Number of times the private lock is acquired between pauses.
 const PRIVATE_BURST: u32 = 100;
-/// How often a client tells what it has counted.
+/// Interval at which a client reports its counters.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 
 /// The context that all tasks of a client share.
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: &DemoClientArgs) -> Result<Exit, Failure> {
                 None => break,
             },
             _ = reports.tick() => worker.report(false)?,
-            // Whoever started this process is gone.
+            // The parent process has exited.
             _ = &mut closed => return Ok(Exit::OK),
         }
     }
@@ -98,7 +98,7 @@ impl Worker {
         }))
     }
 
-    /// Everything random in a task follows from its number.
+    /// Returns a random number generator seeded with the client index and the task number.
     fn random(&self, task: usize) -> fastrand::Rng {
         fastrand::Rng::with_seed(u64::from(self.index) << 32 | task as u64)
     }
@@ -159,7 +159,7 @@ impl Worker {
         }
     }
 
-    /// A lock that nobody else wants: after the first time it is cached.
+    /// Repeatedly acquires an uncontended lock, which is cached after the first acquisition.
     async fn use_private_lock(self) {
         let lock = self.client.rw_lock(format!("demo/private/{}", self.index));
         while self.is_time_left() {
@@ -172,7 +172,7 @@ impl Worker {
         }
     }
 
-    /// Does `work` under a read lock. The guard must still be good afterwards.
+    /// Runs `work` under a read lock, then checks that the guard is still valid.
     async fn read(
         &self,
         lock: &RwLock,
@@ -191,7 +191,8 @@ impl Worker {
         still_valid(guard.is_valid(), label)
     }
 
-    /// The same under a write lock, and counts the wait for it.
+    /// Runs `work` under a write lock, then checks that the guard is still valid. Also records the
+    /// time spent waiting for the lock.
     async fn write(
         &self,
         lock: &RwLock,
@@ -220,7 +221,7 @@ async fn rest(pauses: u32) {
 }
 
 fn not_had(error: &AcquireError) -> DemoFault {
-    DemoFault::Failure(format!("a lock was not had: {error}"))
+    DemoFault::Failure(format!("cannot acquire a lock: {error}"))
 }
 
 fn still_valid(is_valid: bool, label: &str) -> Result<(), DemoFault> {

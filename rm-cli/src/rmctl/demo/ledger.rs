@@ -1,8 +1,10 @@
-//! The ledger: accounts in one file, whose total never changes, and which only exclusion keeps consistent.
+//! The demo's account ledger: a file of balances with a constant total, which only mutual exclusion
+//! keeps consistent.
 //!
-//! A transfer reads the whole file, moves money, and writes the file anew in two halves with a pause between: a reader
-//! in between would find half a file, another writer would undo the transfer. Each writer leaves its fencing
-//! token and counts the transfers; readers and writers check all of it.
+//! A transfer reads the whole file, moves money, and rewrites the file in two halves with a pause
+//! in between. Without locks, a concurrent reader would see half a file, and a concurrent writer
+//! would undo the transfer. Each writer also stores its fencing token and increments the transfer
+//! count. Readers and writers validate the contents.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -12,7 +14,7 @@ use std::path::Path;
 use super::pause;
 use super::tally::DemoFault;
 
-/// The lock of the file.
+/// Name of the lock that protects the file.
 pub(super) const LOCK: &str = "demo/ledger";
 
 const FILE: &str = "ledger";
@@ -23,32 +25,33 @@ const TOTAL: i64 = ACCOUNTS as i64 * BALANCE_AT_FIRST;
 /// The contents of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ledger {
-    /// The fencing token of the last writer; 0 before the first.
+    /// The fencing token of the last writer, or 0 before the first write.
     pub(super) fence: u64,
-    /// How many transfers were made.
+    /// The number of completed transfers.
     pub(super) transfers: u64,
     balances: Vec<i64>,
 }
 
-/// Writes the file as it is at first.
+/// Creates the file with its initial contents.
 pub(super) fn found(dir: &Path) -> io::Result<()> {
     fs::write(dir.join(FILE), Ledger::new().to_text())
 }
 
-/// The file as it is, checked; in words what is wrong with it.
+/// Reads and validates the file. The error is a human-readable description of the problem.
 pub(super) fn read(dir: &Path) -> Result<Ledger, String> {
     let text = fs::read_to_string(dir.join(FILE));
-    let text = text.map_err(|error| format!("the ledger cannot be read: {error}"))?;
+    let text = text.map_err(|error| format!("cannot read the ledger: {error}"))?;
     Ledger::parse(&text)
 }
 
-/// A reader's work, under a lock with that token (none under sabotage).
+/// Validates the file as a reader. `fence` is the lock's fencing token, or `None` with
+/// `--sabotage`.
 pub(super) fn audit(dir: &Path, fence: Option<u64>) -> Result<(), DemoFault> {
     let ledger = read(dir).map_err(DemoFault::Violation)?;
     ledger.check_fence(fence)
 }
 
-/// A writer's work: moves `amount`, in steps.
+/// Moves a random amount between two accounts, pausing between steps.
 pub(super) async fn transfer(
     dir: &Path,
     fence: Option<u64>,
@@ -64,7 +67,7 @@ pub(super) async fn transfer(
     ledger.transfers += 1;
     ledger.fence = fence.unwrap_or(ledger.fence);
     let stored = store(&dir.join(FILE), &ledger.to_text()).await;
-    stored.map_err(|error| DemoFault::Failure(format!("the ledger cannot be written: {error}")))
+    stored.map_err(|error| DemoFault::Failure(format!("cannot write the ledger: {error}")))
 }
 
 async fn store(path: &Path, text: &str) -> io::Result<()> {
@@ -97,14 +100,14 @@ impl Ledger {
     fn to_text(&self) -> String {
         let mut text = format!("fence {}\ntransfers {}\n", self.fence, self.transfers);
         for balance in &self.balances {
-            writeln!(text, "account {balance}").expect("a string takes everything");
+            writeln!(text, "account {balance}").expect("writing to a string cannot fail");
         }
         text.push_str("end\n");
         text
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let torn = || format!("the ledger is torn: {} bytes without sense", text.len());
+        let torn = || format!("the ledger is torn: cannot parse its {} bytes", text.len());
         let body = text.strip_suffix("end\n").ok_or_else(torn)?;
         let mut ledger = Self {
             balances: Vec::new(),
@@ -132,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ledger_is_read_as_it_was_written() {
+    fn ledger_round_trips_through_text() {
         let mut ledger = Ledger::new();
         ledger.balances[0] -= 2_000;
         ledger.balances[1] += 2_000;
@@ -141,15 +144,15 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_of_a_ledger_is_found_torn() {
+    fn every_truncation_is_detected() {
         let text = Ledger::new().to_text();
         for end in 0..text.len() {
-            assert!(Ledger::parse(&text[..end]).is_err(), "cut at {end}");
+            assert!(Ledger::parse(&text[..end]).is_err(), "truncated at {end}");
         }
     }
 
     #[test]
-    fn money_that_came_or_went_is_found() {
+    fn wrong_total_is_detected() {
         let mut ledger = Ledger::new();
         ledger.balances[3] += 1;
         assert!(
@@ -160,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_does_not_rise_is_a_violation() {
+    fn non_increasing_token_is_a_violation() {
         let mut ledger = Ledger::new();
         ledger.fence = 7;
         assert!(matches!(

@@ -1,21 +1,24 @@
-//! `rmctl demo`: a server and client processes on this machine, real work under locks, and a verdict.
+//! `rmctl demo`: runs a local server and several client processes that work under locks, then
+//! checks the results.
 //!
 //! ```text
-//! this process   starts the others from its own executable, counts, and judges
-//!  server        a server on a port the system picks, its data in a temporary directory
-//!  client ..     each runs tasks over shared files, under locks of the server
-//!    ledger      accounts in one file: money moves in steps, the total must stay
-//!    volumes     snapshots of volumes under read locks, deletion under the write lock
-//!    private     a lock nobody else wants: it is cached, and costs no message
+//! this process   spawns the others from its own executable and checks their results
+//!  server        listens on an ephemeral port and keeps its data in a temporary directory
+//!  client ..     each runs tasks on shared files, under locks from the server
+//!    ledger      transfers money between accounts in one file; the total must not change
+//!    volumes     snapshots volumes under read locks and deletes them under write locks
+//!    private     acquires an uncontended lock, which is cached and needs no messages
 //! ```
 //!
-//! **What is checked.** The work is such that only exclusion keeps the files consistent: it reads and writes in several
-//! steps and pauses in between. Every reader checks what it read, every writer that the fencing token in the file
-//! is older than its own, and at the end no update may be lost, and all credit must be back at
-//! the server. `--sabotage` skips the locks, and shows that the checks bite.
+//! **Checks.** Tasks read and write in several steps with pauses in between, so only mutual
+//! exclusion keeps the files consistent. Every reader validates what it reads. Every writer checks
+//! that the fencing token in the file is lower than its own. At the end, no update may be lost, and
+//! all credit must be back at the server. `--sabotage` skips the locks to show that the checks
+//! detect violations.
 //!
-//! **Ends.** The processes are tied by their standard input: when this one ends, however it ends, the others do too.
-//! The temporary directory goes when this one ends in order, a signal included.
+//! **Cleanup.** The child processes exit when their standard input closes, so they never outlive
+//! this process. The temporary directory is removed when this process exits normally or on a
+//! handled signal.
 
 use std::fs;
 use std::path::Path;
@@ -45,9 +48,9 @@ use self::process::{ClientProcesses, ServerProcess};
 use self::tally::DemoCounts;
 use self::verdict::Verdict;
 
-/// How long a part of the demonstration may take beyond its time before it counts as stuck.
+/// How long a phase of the demo may overrun before it is considered stuck.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often the books are looked at in the end, until they balance.
+/// Polling interval for the final checks of the server's ledgers and for directory removal.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// The first line that the server process prints.
@@ -62,8 +65,8 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<Exit, Failure
         signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let dir = tempfile::Builder::new().prefix("rmctl-demo-").tempdir();
     let dir = dir.map_err(|error| {
-        Failure::system("cannot make a temporary directory", &error)
-            .hint("TMPDIR names the directory for it: is it writable, and not full?")
+        Failure::system("cannot create a temporary directory", &error)
+            .hint("check that the directory named by TMPDIR is writable and has free space")
     })?;
     let verdict = tokio::select! {
         verdict = perform(args, dir.path(), output) => verdict.map(Ok),
@@ -83,7 +86,8 @@ pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<Exit, Failure
     }
 }
 
-/// Removes the directory. Processes that were just killed may write to it for a moment yet.
+/// Removes the directory, retrying because processes that were just killed may still write to it
+/// briefly.
 async fn remove(dir: TempDir) {
     let path = dir.keep();
     let start = Instant::now();
@@ -94,7 +98,7 @@ async fn remove(dir: TempDir) {
     }
 }
 
-/// The demonstration from its first process to its verdict.
+/// Runs the whole demo and returns its verdict.
 async fn perform(args: &DemoArgs, dir: &Path, output: Output) -> Result<Verdict, Failure> {
     let files = dir.join("files");
     let prepared = fs::create_dir(&files)
@@ -119,7 +123,7 @@ async fn perform(args: &DemoArgs, dir: &Path, output: Output) -> Result<Verdict,
 
 fn explain(args: &DemoArgs, address: &str, output: Output) {
     let text = format!(
-        "a server at {address} and {} client processes; work for {}{}",
+        "started a server at {address} and {} client processes; running for {}{}",
         args.clients,
         output::span(args.seconds),
         if args.sabotage {
@@ -131,7 +135,7 @@ fn explain(args: &DemoArgs, address: &str, output: Output) {
     output.notice("demo", &text);
 }
 
-/// Shows the counters, a line a second, until every client has finished.
+/// Prints the counters once per second until every client has finished.
 async fn follow(
     clients: &mut ClientProcesses,
     args: &DemoArgs,
@@ -157,14 +161,15 @@ async fn follow(
         }
     };
     let stuck = || {
-        let error = format_args!("the clients did not finish within {PATIENCE:?} after their time");
+        let error =
+            format_args!("the clients did not finish within {PATIENCE:?} of their deadline");
         Failure::new(Exit::SYSTEM, error)
     };
     let limit = args.seconds.saturating_add(PATIENCE);
     timeout(limit, work).await.unwrap_or_else(|_| Err(stuck()))
 }
 
-/// The books of the server at the end, when everybody said goodbye.
+/// Totals from the server's ledgers after all clients have disconnected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Books {
     loans: u64,
@@ -178,7 +183,8 @@ impl Books {
     }
 }
 
-/// Looks at the books until they balance, or for too long.
+/// Polls the server until it has no loans, holds or waiters, or until the timeout expires. Returns
+/// the last totals.
 async fn settle(judge: &Client) -> Result<Books, Failure> {
     let start = Instant::now();
     loop {
@@ -199,7 +205,7 @@ async fn settle(judge: &Client) -> Result<Books, Failure> {
     }
 }
 
-/// A moment in which others get to run: between two steps of a piece of work, and between two pieces.
+/// Sleeps briefly so that other tasks can run between and during operations.
 async fn pause() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }

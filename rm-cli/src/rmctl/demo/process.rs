@@ -1,7 +1,8 @@
-//! The processes of the demonstration, as the one that started them sees them.
+//! Handles to the demo's child processes.
 //!
-//! They are started from this program's own file, and talk in lines of JSON on standard output. They end when their
-//! standard input does, so they never outlive this process; dropping them kills them.
+//! The children run this program's executable and write JSON lines to standard output. They exit
+//! when their standard input closes, so they never outlive this process. Dropping a handle kills
+//! its children.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -18,7 +19,8 @@ use super::{PATIENCE, ServerReady};
 use crate::args::DemoArgs;
 use crate::io::exit::{Exit, Failure};
 
-/// How many lines of clients may wait to be counted. A client that is ahead of that waits.
+/// Maximum number of buffered client reports. When the buffer is full, reading from the clients
+/// pauses.
 const LINES_MAX: usize = 64;
 
 /// The server process.
@@ -30,7 +32,7 @@ pub(super) struct ServerProcess {
 }
 
 impl ServerProcess {
-    /// Starts it, and waits until it listens.
+    /// Starts the server and waits until it is listening.
     pub(super) async fn start(dir: &Path) -> Result<Self, Failure> {
         let (child, mut lines) = start("__demo-server", ["--dir".as_ref(), dir.as_os_str()])?;
         let ready: ServerReady = next_line(&mut lines, "the server").await?;
@@ -41,7 +43,7 @@ impl ServerProcess {
         })
     }
 
-    /// Stops it in order.
+    /// Shuts the server down gracefully and waits for it to exit.
     pub(super) async fn stop(&mut self) -> Result<(), Failure> {
         drop(self.child.stdin.take());
         let ended = timeout(PATIENCE, async {
@@ -50,7 +52,7 @@ impl ServerProcess {
         });
         match ended.await {
             Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(Ok(status)) => Err(failed(&format!("the server ended with {status}"))),
+            Ok(Ok(status)) => Err(failed(&format!("the server exited with {status}"))),
             Ok(Err(error)) => Err(Failure::system("cannot wait for the server", &error)),
             Err(_) => Err(failed(&format!(
                 "the server did not stop within {PATIENCE:?}"
@@ -59,10 +61,10 @@ impl ServerProcess {
     }
 }
 
-/// The client processes, and what they have counted so far.
+/// The client processes and their latest counters.
 #[derive(Debug)]
 pub(super) struct ClientProcesses {
-    // Kept for their standard input: while it is open, they go on.
+    // Keeps the children's standard input open. They exit when it closes.
     _children: Vec<Child>,
     lines: mpsc::Receiver<(usize, Result<ClientLine, Failure>)>,
     latest: Vec<ClientLine>,
@@ -91,15 +93,16 @@ impl ClientProcesses {
         })
     }
 
-    /// Takes in the next line of a client; tells whether all have finished. Cancel safe.
+    /// Receives the next report from any client. Returns `true` if all clients have finished. This
+    /// method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<bool, Failure> {
-        let gone = || failed("the clients are gone");
+        let gone = || failed("the clients exited unexpectedly");
         let (index, line) = self.lines.recv().await.ok_or_else(gone)?;
         self.latest[index] = line?;
         Ok(self.latest.iter().all(|line| line.is_finished))
     }
 
-    /// The sums over all clients.
+    /// Returns the sum of all clients' counters.
     pub(super) fn counts(&self) -> DemoCounts {
         let mut sum = DemoCounts::default();
         for line in &self.latest {
@@ -109,7 +112,7 @@ impl ClientProcesses {
     }
 }
 
-/// Hands on the lines of one client, up to its last.
+/// Forwards one client's reports until its final report or an error.
 async fn forward(
     index: usize,
     mut lines: Lines<BufReader<ChildStdout>>,
@@ -124,16 +127,18 @@ async fn forward(
     }
 }
 
-/// The next line of a process: it has to come in time, and to be what was expected.
+/// Reads and parses the next line from a child process. Fails on a timeout, at end of file, or if
+/// the line is malformed.
 async fn next_line<T: DeserializeOwned>(
     lines: &mut Lines<BufReader<ChildStdout>>,
     who: &str,
 ) -> Result<T, Failure> {
     let line = timeout(PATIENCE, lines.next_line()).await;
-    let line = line.map_err(|_| failed(&format!("{who} said nothing for {PATIENCE:?}")))?;
+    let line = line.map_err(|_| failed(&format!("{who} produced no output for {PATIENCE:?}")))?;
     let line = line.ok().flatten();
-    let line = line.ok_or_else(|| failed(&format!("{who} ended early; what it said is above")))?;
-    serde_json::from_str(&line).map_err(|error| failed(&format!("{who} said '{line}': {error}")))
+    let line = line.ok_or_else(|| failed(&format!("{who} exited early; see its output above")))?;
+    serde_json::from_str(&line)
+        .map_err(|error| failed(&format!("{who} printed the invalid line '{line}': {error}")))
 }
 
 fn start<'a>(
@@ -142,13 +147,13 @@ fn start<'a>(
 ) -> Result<(Child, Lines<BufReader<ChildStdout>>), Failure> {
     let own = std::env::current_exe();
     let own =
-        own.map_err(|error| Failure::system("cannot find this program's own file", &error))?;
+        own.map_err(|error| Failure::system("cannot find this program's executable", &error))?;
     let child = Command::new(own)
         .arg(command)
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        // Ctrl-C is for the process that started them: it ends them.
+        // Keep Ctrl-C from reaching the children. The parent handles it and stops them.
         .process_group(0)
         .kill_on_drop(true)
         .spawn();
@@ -156,7 +161,7 @@ fn start<'a>(
     let stdout = child
         .stdout
         .take()
-        .expect("it was asked for, and not taken yet");
+        .expect("stdout is piped and not yet taken");
     Ok((child, BufReader::new(stdout).lines()))
 }
 

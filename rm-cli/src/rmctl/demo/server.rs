@@ -1,4 +1,4 @@
-//! The server process of the demonstration.
+//! The demo's server process.
 
 use rm_node::Node;
 use serde::Serialize;
@@ -8,7 +8,7 @@ use crate::args::DemoServerArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::{output, stdin};
 
-/// The line that is printed when it has stopped.
+/// The line that the server prints after it has stopped.
 #[derive(Serialize)]
 struct Stopped {
     clean: bool,
@@ -24,9 +24,9 @@ pub(crate) async fn run(args: &DemoServerArgs) -> Result<Exit, Failure> {
     let node = node.start().await?;
     let address = node.local_addr().map(|address| address.to_string());
     let address =
-        address.ok_or_else(|| Failure::new(Exit::SYSTEM, "the server does not listen"))?;
+        address.ok_or_else(|| Failure::new(Exit::SYSTEM, "the server is not listening"))?;
     output::line(&output::json(&ServerReady { address }))?;
-    // Also where the reading thread is gone: then nobody can tell us to stop any more.
+    // Also stop if the stdin thread has exited, because no stop request can arrive after that.
     drop(closed.await);
     let report = node.stop().await;
     output::line(&output::json(&Stopped {

@@ -1,4 +1,4 @@
-//! The counts of the demonstration's clients, and the lines in which they tell them.
+//! The demo clients' counters and the reports that carry them.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -6,37 +6,37 @@ use std::time::Duration;
 use rm_process::Unpoisoned as _;
 use serde::{Deserialize, Serialize};
 
-/// How many violations are described; all are counted.
+/// Maximum number of violations and failures to describe. All of them are counted.
 const DESCRIBED_MAX: usize = 3;
 
-/// Counters, of one client or of all.
+/// The counters of one client, or their sum over all clients.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 pub(super) struct DemoCounts {
-    /// Work done under read locks.
+    /// Operations completed under read locks.
     pub(super) reads: u64,
-    /// Work done under write locks.
+    /// Operations completed under write locks.
     pub(super) writes: u64,
-    /// Among the writes, those that moved money in the ledger.
+    /// The write operations that transferred money in the ledger.
     pub(super) transfers: u64,
-    /// Times that a file was found as it must not be.
+    /// The number of times a file was found in an inconsistent state.
     pub(super) violations: u64,
-    /// Times that a lock could not be had, or was lost, or a file could not be used.
+    /// The number of operations that failed to acquire a lock, lost a lock, or hit an I/O error.
     pub(super) failures: u64,
-    /// Locks for which the server was asked.
+    /// Acquisitions that needed a request to the server.
     pub(super) remote_acquires: u64,
-    /// Locks that were served out of the client's cache.
+    /// Acquisitions served from the client's cache.
     pub(super) cached_acquires: u64,
-    /// The longest that a writer waited for a lock.
+    /// The longest time that a writer waited for a lock, in milliseconds.
     pub(super) writer_wait_ms_max: u64,
-    /// The first violations and failures, in words.
+    /// Descriptions of the first few violations and failures.
     pub(super) described: Vec<String>,
 }
 
-/// A line from a client process.
+/// A report from a client process.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct ClientLine {
     pub(super) counts: DemoCounts,
-    /// Whether it was the last: the work is done, and the client has said goodbye.
+    /// Whether this is the final report, sent after the client has finished and disconnected.
     pub(super) is_finished: bool,
 }
 
@@ -61,28 +61,29 @@ impl DemoCounts {
     }
 }
 
-/// The counters of one client, counted by its tasks.
+/// One client's counters, shared by its tasks.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     counts: Mutex<DemoCounts>,
 }
 
-/// The kind of fault in one piece of work.
+/// The ways in which a demo operation can fail.
 #[derive(Debug)]
 pub(super) enum DemoFault {
-    /// The file was as it must not be.
+    /// A file was in an inconsistent state.
     Violation(String),
-    /// The work could not be done.
+    /// The operation could not be completed.
     Failure(String),
 }
 
 impl Tally {
-    /// The counts up to now.
+    /// Returns a snapshot of the counters.
     pub(super) fn counts(&self) -> DemoCounts {
         self.with(|counts| counts.clone())
     }
 
-    /// Counts with `count`, and what went wrong, if it did.
+    /// Records the result of an operation. Calls `count` on success, and records the fault
+    /// otherwise.
     pub(super) fn count(&self, done: Result<(), DemoFault>, count: impl FnOnce(&mut DemoCounts)) {
         self.with(|counts| match done {
             Ok(()) => count(counts),
@@ -97,26 +98,26 @@ impl Tally {
         });
     }
 
-    /// A writer has waited so long.
+    /// Records how long a writer waited for a lock.
     pub(super) fn on_writer_wait(&self, waited: Duration) {
         let waited = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
         self.with(|counts| counts.writer_wait_ms_max = counts.writer_wait_ms_max.max(waited));
     }
 
     fn with<R>(&self, count: impl FnOnce(&mut DemoCounts) -> R) -> R {
-        // Counting leaves nothing half done: a poisoned lock is as good as any.
+        // Counter updates leave no inconsistent state, so poisoning can be ignored.
         count(&mut self.counts.lock().unpoisoned())
     }
 }
 
-/// The line of one second.
+/// Formats the progress line that is printed every second.
 pub(super) fn live(elapsed: Duration, before: &DemoCounts, now: &DemoCounts) -> String {
     let acquires = now.cached_acquires + now.remote_acquires;
     let cached = (100 * now.cached_acquires)
         .checked_div(acquires)
         .unwrap_or(0);
     format!(
-        "{:>3} s  reads {} (+{})  writes {} (+{})  locks {acquires}, {cached} % cached  longest wait of a writer {} ms  violations {}",
+        "{:>3} s  reads {} (+{})  writes {} (+{})  locks {acquires}, {cached} % cached  longest writer wait {} ms  violations {}",
         elapsed.as_secs(),
         now.reads,
         now.reads.saturating_sub(before.reads),
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn violations_are_all_counted_and_the_first_described() {
+    fn all_violations_are_counted_and_the_first_are_described() {
         let tally = Tally::default();
         for index in 0..9 {
             let wrong = DemoFault::Violation(format!("number {index}"));
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_add_up_and_the_longest_wait_is_the_longest_of_all() {
+    fn add_sums_counters_and_keeps_the_longest_wait() {
         let mut sum = DemoCounts::default();
         for (reads, writer_wait_ms_max) in [(1, 30), (2, 10)] {
             sum.add(&DemoCounts {

@@ -1,4 +1,4 @@
-//! The verdict: what was seen, what must hold, and whether it did.
+//! The demo's verdict: the observed counts, and whether the invariants held.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -8,28 +8,29 @@ use super::ledger::Ledger;
 use super::tally::DemoCounts;
 use crate::io::output::{BAD, GOOD, PLAIN};
 
-/// The verdict of `demo`. The first seven keys are its stable shape; more may follow.
+/// The output of `demo`. The first seven keys are stable, and more may follow them.
 #[derive(Debug, JsonSchema, Serialize)]
 pub(crate) struct Verdict {
-    /// `ok`, `violated`, or `failed` where the work could not be done.
+    /// `ok`, `violated` (a consistency check failed) or `failed` (the work could not be completed).
     verdict: &'static str,
-    /// Times that a file was found as it must not be.
+    /// The number of times a file was found in an inconsistent state.
     violations: u64,
-    /// Work done under read locks.
+    /// The number of operations completed under read locks.
     reads: u64,
-    /// Work done under write locks.
+    /// The number of operations completed under write locks.
     writes: u64,
-    /// Locks for which the server was asked.
+    /// The number of acquisitions that needed a request to the server.
     remote_acquires: u64,
-    /// Locks that were served out of a client's cache.
+    /// The number of acquisitions served from a client's cache.
     cached_acquires: u64,
-    /// The longest wait of a writer.
+    /// The longest time that a writer waited for a lock, in milliseconds.
     writer_wait_ms_max: u64,
-    /// Work that could not be done: a lock not had or lost, a file not used.
+    /// The number of operations that failed to acquire a lock, lost a lock, or hit an I/O error.
     failures: u64,
-    /// Loans, holds and waiting requests in the server's books at the end; 0 if they balance.
+    /// The number of loans, holds and waiting requests left in the server's ledgers at the end. It
+    /// should be 0.
     books: u64,
-    /// The first violations and failures, in words.
+    /// Human-readable descriptions of the first few violations and failures.
     described: Vec<String>,
 }
 
@@ -38,7 +39,8 @@ impl Verdict {
         let mut described = counts.described.clone();
         if !books.is_balanced() {
             described.push(format!(
-                "the books do not balance: {} loans, {} holds and {} waiting requests were left",
+                "the server's ledgers do not balance: {} loans, {} holds and {} waiting \
+                 requests remain",
                 books.loans, books.holds, books.waiting
             ));
         }
@@ -58,18 +60,18 @@ impl Verdict {
             verdict.failures += 1;
             verdict
                 .described
-                .push("there was no work: give it more time with --seconds".into());
+                .push("no work was done; allow more time with --seconds".into());
         }
         verdict.decide();
         verdict
     }
 
-    /// Judges the ledger as it is at the end, after so many transfers: none may be lost.
+    /// Checks that the final ledger file is valid and has recorded all `transfers`.
     pub(super) fn judge_ledger(&mut self, ledger: &Result<Ledger, String>, transfers: u64) {
         let wrong = match ledger {
-            Err(what) => Some(format!("at the end {what}")),
+            Err(what) => Some(format!("final check: {what}")),
             Ok(ledger) if ledger.transfers != transfers => Some(format!(
-                "{transfers} transfers were made, and the ledger has {}",
+                "{transfers} transfers were made, but the ledger recorded {}",
                 ledger.transfers
             )),
             Ok(_) => None,
@@ -87,8 +89,8 @@ impl Verdict {
 
     pub(super) fn in_words(&self) -> String {
         let work = format!(
-            "{} reads and {} writes of shared files by separate processes; \
-             {} locks asked of the server, {} served from the cache; a writer waited {} ms at most.",
+            "{} reads and {} writes of shared files by separate processes; {} locks \
+             requested from the server, {} served from the cache; longest writer wait {} ms.",
             self.reads,
             self.writes,
             self.remote_acquires,
@@ -105,7 +107,8 @@ impl Verdict {
             _ => (
                 BAD,
                 format!(
-                    "FAILED: {} pieces of work could not be done, {} entries are left in the server's books.",
+                    "FAILED: {} operations could not be completed, and {} entries remain in \
+                     the server's ledgers.",
                     self.failures, self.books
                 ),
             ),
@@ -156,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_verdict_has_the_promised_shape() {
+    fn ok_verdict_has_the_stable_json_shape() {
         let verdict = judge(&counts(), &Books::default(), &ledger(2));
         let json = output::json(&verdict);
         let promised = "{\"verdict\":\"ok\",\"violations\":0,\"reads\":1,\"writes\":2,\
@@ -167,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_a_lost_update_and_a_broken_ledger_make_it_violated() {
+    fn violation_lost_update_or_corrupt_ledger_yields_violated() {
         let mut violated = counts();
         violated.violations = 1;
         let balanced = Books::default();
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn credit_that_is_not_back_or_work_that_was_not_done_makes_it_failed() {
+    fn outstanding_credit_or_no_work_yields_failed() {
         let unbalanced = Books {
             loans: 1,
             ..Books::default()

@@ -1,8 +1,10 @@
-//! Volumes: snapshots are made under read locks of their source, which is deleted under the write lock.
+//! The demo's volumes. A snapshot takes a read lock on its source volume, and deletion takes the
+//! write lock.
 //!
-//! As in a volume service: many `create snapshot from volume X` may copy X at once, and `delete X` must not begin before
-//! the last of them is done. Here a volume is a file with a checksum; deleting truncates it, removes it and
-//! founds it anew, in steps with pauses. Who copies must find the same sound file before and after.
+//! This models a volume service, in which many snapshots may copy a volume concurrently, and
+//! deletion must wait until the last copy has finished. Here a volume is a file with a checksum.
+//! Deletion truncates, removes and recreates the file, with pauses in between. A snapshot must see
+//! the same valid file before and after copying.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -13,24 +15,26 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::pause;
 use super::tally::DemoFault;
 
-/// How many volumes there are.
+/// The number of volumes.
 pub(super) const VOLUMES: usize = 4;
 
 const BODY_BYTES: usize = 16 * 1_024;
-/// Generation, fencing token and checksum of all else.
+/// Size of the header, which holds the generation, the fencing token and a checksum of the rest of
+/// the file.
 const HEADER_BYTES: usize = 24;
 
-/// The lock of a volume.
+/// Returns the name of a volume's lock.
 pub(super) fn lock_name(volume: usize) -> String {
     format!("demo/volume/{volume}")
 }
 
-/// Makes all volumes as they are at first.
+/// Creates all volumes with their initial contents.
 pub(super) fn found(dir: &Path) -> io::Result<()> {
     (0..VOLUMES).try_for_each(|volume| fs::write(path(dir, volume), image(1, 0)))
 }
 
-/// A reader's work: copies `volume` into a file called `snapshot`, checks everything, and removes the copy.
+/// Copies `volume` to a file called `snapshot`, validates the source and the copy, and removes the
+/// copy.
 pub(super) async fn create_snapshot(
     dir: &Path,
     volume: usize,
@@ -52,7 +56,7 @@ pub(super) async fn create_snapshot(
     before.check_fence(volume, fence)
 }
 
-/// A writer's work: deletes `volume` and founds it anew.
+/// Deletes `volume` and recreates it with the next generation number.
 pub(super) async fn delete(dir: &Path, volume: usize, fence: Option<u64>) -> Result<(), DemoFault> {
     let path = path(dir, volume);
     let old = load(&path)?;
@@ -69,7 +73,7 @@ pub(super) async fn delete(dir: &Path, volume: usize, fence: Option<u64>) -> Res
     replaced.await.map_err(|error| unusable(&path, &error))
 }
 
-/// A volume's file, found sound.
+/// The validated contents of a volume file.
 #[derive(Debug)]
 struct Image {
     bytes: Vec<u8>,
@@ -109,7 +113,7 @@ fn parse(bytes: Vec<u8>) -> Option<Image> {
         .then_some(image)
 }
 
-/// A volume's content: different in each generation.
+/// Returns the contents of a volume, which differ in each generation.
 fn image(generation: u64, fence: u64) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_BYTES + BODY_BYTES];
     bytes[..8].copy_from_slice(&generation.to_le_bytes());
@@ -120,7 +124,7 @@ fn image(generation: u64, fence: u64) -> Vec<u8> {
     bytes
 }
 
-/// Of all but itself.
+/// Computes the checksum of everything except the checksum field.
 fn checksum(bytes: &[u8]) -> u64 {
     xxh3_64(&bytes[..16]) ^ xxh3_64(&bytes[HEADER_BYTES..]).rotate_left(1)
 }
@@ -133,7 +137,8 @@ async fn write_in_steps(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(second)
 }
 
-/// A file that is not there was deleted under our feet; anything else is the system's fault.
+/// Classifies an I/O error. A missing file was deleted concurrently, which is a violation. Any
+/// other error is a failure.
 fn unusable(path: &Path, error: &io::Error) -> DemoFault {
     let what = format!("{}: {error}", name(path));
     match error.kind() {
@@ -158,13 +163,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_is_read_as_it_was_written() {
+    fn volume_round_trips() {
         let image = parse(image(3, 7)).unwrap();
         assert_eq!((image.generation, image.fence), (3, 7));
     }
 
     #[test]
-    fn half_a_volume_and_a_changed_one_are_found() {
+    fn truncated_or_modified_volume_is_detected() {
         let whole = image(3, 7);
         assert!(parse(whole[..whole.len() / 2].to_vec()).is_none());
         assert!(parse(Vec::new()).is_none());

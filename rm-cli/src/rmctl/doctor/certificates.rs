@@ -1,6 +1,7 @@
-//! The check of certificates for how long they are still good: those of this process, and those that servers show.
+//! Expiry checks for this process's certificates and for those that servers present.
 //!
-//! A server's certificate is looked at from here, in the handshake, so what is said of it is what clients go by.
+//! A server's certificate is taken from the TLS handshake, so the check sees the same certificate
+//! as clients do.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -11,18 +12,18 @@ use super::finding::{Finding, Severity};
 use super::probe::{MachineFacts, ServerFacts};
 
 const CHECK: &str = "tls";
-/// One that is good for less is to be renewed.
+/// A certificate that expires within this time should be renewed.
 const SOON: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// One certificate.
+/// A certificate and its expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Certificate {
-    /// Whose, and where it is.
+    /// A description of the certificate's subject and location.
     pub(super) what: String,
     pub(super) not_after: SystemTime,
 }
 
-/// The certificates that this process was given.
+/// Returns the certificates configured for this process.
 #[cfg(feature = "tls")]
 pub(super) fn configured() -> Vec<Certificate> {
     use crate::remote::endpoints::transport;
@@ -32,7 +33,7 @@ pub(super) fn configured() -> Vec<Certificate> {
     let words = |view: CertificateView| {
         let role = match view.role {
             CertificateRole::Own => "the certificate",
-            _ => "the authority",
+            _ => "the CA certificate",
         };
         let (subject, file) = (view.subject, view.file.display());
         Certificate {
@@ -48,7 +49,7 @@ pub(super) fn configured() -> Vec<Certificate> {
     Vec::new()
 }
 
-/// The file of this process's key, where every user of the machine can read it.
+/// Returns the path of this process's private key if the file is world-readable.
 pub(super) fn open_key() -> Option<PathBuf> {
     #[cfg(feature = "tls")]
     {
@@ -62,7 +63,7 @@ pub(super) fn open_key() -> Option<PathBuf> {
     None
 }
 
-/// The warning of such a key.
+/// Returns the warning for a world-readable private key.
 pub(super) fn of_open_key(subject: &str, file: &Path) -> Finding {
     let file = file.display();
     let text = format!("every user can read the key in {file}");
@@ -75,7 +76,7 @@ pub(super) fn of_open_key(subject: &str, file: &Path) -> Finding {
     )
 }
 
-/// Returns what is to be said of one, now.
+/// Checks a certificate's expiry time against `now`.
 pub(super) fn of(subject: &str, certificate: &Certificate, now: SystemTime) -> Finding {
     let what = &certificate.what;
     match certificate.not_after.duration_since(now) {
@@ -84,20 +85,26 @@ pub(super) fn of(subject: &str, certificate: &Certificate, now: SystemTime) -> F
             CHECK,
             subject,
             format!("{what} has expired"),
-            "renew it: the files are read again when they change; if it has not, set the clock of this machine",
+            "renew it (the files are reloaded when they change); if it should still be \
+             valid, correct this machine's clock",
         ),
         Ok(left) if left < SOON => Finding::bad(
             Severity::Warn,
             CHECK,
             subject,
             format!("{what} expires in {}", days(left)),
-            "renew it: the files are read again when they change",
+            "renew it (the files are reloaded when they change)",
         ),
-        Ok(left) => Finding::ok(CHECK, subject, format!("{what} is good for {}", days(left))),
+        Ok(left) => Finding::ok(
+            CHECK,
+            subject,
+            format!("{what} is valid for {}", days(left)),
+        ),
     }
 }
 
-/// Returns how a server is spoken with.
+/// Checks whether the connection to a server is encrypted, and when the server's certificate
+/// expires.
 pub(super) fn link(address: &str, seen: &ServerFacts, here: &MachineFacts) -> Vec<Finding> {
     let is_secured = seen.health.as_ref().is_some_and(|health| health.is_secured);
     match &seen.certificate {
@@ -110,15 +117,17 @@ pub(super) fn link(address: &str, seen: &ServerFacts, here: &MachineFacts) -> Ve
             vec![Finding::ok(
                 CHECK,
                 address,
-                "plain, and of this machine only",
+                "unencrypted, but local to this machine",
             )]
         }
         None => vec![Finding::bad(
             Severity::Warn,
             CHECK,
             address,
-            "plain: whoever reaches it can take and release any lock, and whoever is in between can read and change what is said",
-            "give the server --tls-cert, --tls-key and --tls-client-ca, and its clients --tls-ca; or let only trusted machines reach it",
+            "unencrypted: anyone who can connect can acquire and release any lock, and \
+             anyone on the network path can read or modify the traffic",
+            "start the server with --tls-cert, --tls-key and --tls-client-ca, and its \
+             clients with --tls-ca; or restrict access to trusted machines",
         )],
     }
 }
@@ -138,7 +147,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
     #[test]
-    fn a_certificate_is_warned_of_thirty_days_before_it_fails() {
+    fn certificate_warns_thirty_days_before_expiry() {
         let now = SystemTime::UNIX_EPOCH + 20_000 * DAY;
         let level = |not_after| {
             let what = "the certificate web-1".into();
@@ -151,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_is_left_is_told_in_whole_days() {
+    fn remaining_time_is_shown_in_whole_days() {
         assert_eq!(days(DAY / 2), "less than a day");
         assert_eq!(days(DAY), "1 day");
         assert_eq!(days(90 * DAY), "90 days");

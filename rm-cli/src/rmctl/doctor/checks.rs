@@ -1,4 +1,5 @@
-//! The diagnosis: from what was seen to findings. A decision: no clock, no network.
+//! Turns the collected facts into findings. This module is pure and uses neither clocks nor the
+//! network.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,19 +19,19 @@ use crate::io::output::{readable, span};
 mod rules;
 mod transactions;
 
-/// Where a finding is about no single server.
+/// The subject of a finding that concerns no single server.
 const ALL: &str = "all";
 const HERE: &str = "this machine";
-/// A wall clock that is off by more makes requests wait out of turn, so that somebody notices.
+/// Wall-clock offset in seconds above which requests are noticeably served out of order.
 const WALL_OFF: f64 = 1.0;
-/// A directory with less room may not take the next note.
+/// Free space below which the next write to the data directory may fail.
 const ROOM_BYTES: u64 = 1 << 20;
-/// With less it is time to look.
+/// Free space below which a warning is reported.
 const ROOM_BYTES_GOOD: u64 = 64 << 20;
-/// Files that a server has open beside its sessions, and some.
+/// Number of file descriptors that a server needs in addition to its sessions, with some margin.
 const FILES_BESIDE: u64 = 64;
 
-/// All that can be said of them.
+/// Runs all checks on this machine and the probed servers.
 pub(super) fn all(here: &MachineFacts, probes: &[Probe]) -> Vec<Finding> {
     let mut findings = machine(here);
     findings.extend(probes.iter().map(reach));
@@ -62,7 +63,7 @@ pub(super) fn all(here: &MachineFacts, probes: &[Probe]) -> Vec<Finding> {
                 Severity::Warn,
                 "version",
                 address,
-                "it is older than this question, and tells nothing of its machine",
+                "the server is too old to report the health of its machine",
                 "upgrade it",
             )),
         }
@@ -78,7 +79,7 @@ pub(super) fn all(here: &MachineFacts, probes: &[Probe]) -> Vec<Finding> {
 fn machine(here: &MachineFacts) -> Vec<Finding> {
     let clock = if here.counts_suspend {
         let text = format!(
-            "leases are measured by {}, which counts suspend",
+            "leases are measured by {}, which advances during suspend",
             here.clock
         );
         Finding::ok("clock", HERE, text)
@@ -86,7 +87,7 @@ fn machine(here: &MachineFacts) -> Vec<Finding> {
         no_suspend(HERE, here.clock)
     };
     let files = if here.files_max < 256 {
-        let text = format!("a process may have {} files open", here.files_max);
+        let text = format!("the open file limit is {}", here.files_max);
         Finding::bad(
             Severity::Warn,
             "files",
@@ -95,7 +96,7 @@ fn machine(here: &MachineFacts) -> Vec<Finding> {
             "raise the limit: ulimit -n 1024",
         )
     } else {
-        let text = format!("a process may have {} files open", here.files_max);
+        let text = format!("the open file limit is {}", here.files_max);
         Finding::ok("files", HERE, text)
     };
     let certificates = here.certificates.iter();
@@ -111,8 +112,8 @@ fn no_suspend(subject: &str, clock: &str) -> Finding {
         Severity::Warn,
         "clock",
         subject,
-        format!("{clock} may stand still while the machine is suspended"),
-        "do not suspend it while it holds or lends; or rely on fencing tokens alone",
+        format!("{clock} may stop while the machine is suspended"),
+        "do not suspend the machine while it holds or lends locks, or rely only on fencing tokens",
     )
 }
 
@@ -131,15 +132,18 @@ fn reach(probe: &Probe) -> Finding {
             let (text, advice) = match unseen {
                 Unseen::Absent(text) => (
                     text,
-                    "start the server ('rmd'), or mend the address, the route or the firewall; where the server is gone for good, no longer name it",
+                    "start the server ('rmd'), or fix the address, route or firewall; if the \
+                     server is permanently gone, remove it from the endpoints",
                 ),
                 Unseen::NotAllowed(text) => (
                     text,
-                    "it need not be started: ask as a user or with a certificate that it lets in, or have it let this one in, by --socket-mode, --tls-client-ca or a rule with `inspect`",
+                    "access was denied: use an authorized user or certificate, or grant \
+                     access with --socket-mode, --tls-client-ca or a rule with `inspect`",
                 ),
                 Unseen::Unwilling(text) => (
                     text,
-                    "it is there: look into its log, and at the versions of both sides ('rmctl --version')",
+                    "the server is running: check its log and the versions of both sides \
+                     ('rmctl --version')",
                 ),
             };
             Finding::bad(
@@ -161,29 +165,31 @@ fn standing(address: &str, members: &MembersView) -> Vec<Finding> {
             Severity::Warn,
             "standing",
             address,
-            format!("it waits for the reports of {}", members.missing.join(", ")),
-            "it goes on when they have reported, or have been evicted: look again in a few seconds, and at those members",
+            format!("waiting for reports from {}", members.missing.join(", ")),
+            "it resumes when those members have reported or been evicted; check again in a \
+             few seconds, and check those members",
         ),
         Standing::Leaving => Finding::bad(
             Severity::Warn,
             "standing",
             address,
-            "it hands over what it has, and goes",
-            "nothing, if that is meant",
+            "the server is handing over its locks and shutting down",
+            "no action is needed if this is intended",
         ),
         Standing::Suspended => Finding::bad(
             Severity::Fail,
             "standing",
             address,
-            "it does not know whether it is still a member, and lends nothing",
-            "look at its way to the coordinator, or to its creditor",
+            "the server cannot confirm its membership and grants no locks",
+            "check its connection to the coordinator or to its creditor",
         ),
         Standing::Outside => Finding::bad(
             Severity::Fail,
             "standing",
             address,
-            "it is no member of the cluster",
-            "look into its log: another node may have its name, or the coordinator may refuse it",
+            "the server is not a member of the cluster",
+            "check its log: another node may have the same name, or the coordinator may be \
+             rejecting it",
         ),
     });
     if !members.grace.is_zero() {
@@ -192,10 +198,10 @@ fn standing(address: &str, members: &MembersView) -> Vec<Finding> {
             "grace",
             address,
             format!(
-                "for another {} what nobody has told of may still be in use, and is not lent",
+                "for another {}, unreported credit may still be in use and is not lent",
                 span(members.grace)
             ),
-            "wait; it follows the restart or the death of a server",
+            "wait; a grace period follows the restart or failure of a server",
         ));
     }
     findings
@@ -208,8 +214,8 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !coordinator.is_connected || !coordinator.last_error.is_empty() {
         let text = match &*coordinator.last_error {
-            "" => format!("{kind} cannot be used now"),
-            // It may have been reached, and be full.
+            "" => format!("{kind} is currently unavailable"),
+            // Show the actual error, because the coordinator may be reachable but full.
             error => error.into(),
         };
         findings.push(Finding::bad(
@@ -217,7 +223,8 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
             "coordinator",
             address,
             text,
-            "mend it: without it no member is replaced, and once memberships run out nothing is lent",
+            "fix the coordinator: without it no member can be replaced, and no locks are \
+             granted once memberships expire",
         ));
     } else if members.role == NodeRole::Member
         && let every = beats(members)
@@ -228,11 +235,12 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
             "coordinator",
             address,
             format!(
-                "{kind} took {} to answer, and is asked every {}",
+                "{kind} took {} to respond, and is contacted every {}",
                 span(coordinator.latency),
                 span(every)
             ),
-            "give it a faster disk or less to do, or found the cluster with a longer lease",
+            "give the coordinator a faster disk or less load, or create the cluster with a \
+             longer lease",
         ));
     } else {
         findings.push(Finding::ok(
@@ -244,7 +252,8 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
     findings
 }
 
-/// Returns what is known against the coordinator: all servers say the same of it, and it is said once.
+/// Returns the known problems of the cluster coordinator. All servers report the same warnings, so
+/// duplicates are removed.
 fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let warnings = seen
         .iter()
@@ -252,11 +261,11 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let warnings: BTreeSet<_> = warnings.collect();
     let finding = |warning: &String| {
         let (what, advice) = if warning.starts_with(WRONG_CLOCK) {
-            ("wall clock", "let NTP or PTP set it")
+            ("wall clock", "synchronize the clock with NTP or PTP")
         } else {
             (
                 "coordinator",
-                "change that, at the coordinator or in the flags of the servers",
+                "fix this in the coordinator's configuration or in the servers' flags",
             )
         };
         Finding::bad(Severity::Warn, what, ALL, warning.clone(), advice)
@@ -264,7 +273,8 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     warnings.into_iter().map(finding).collect()
 }
 
-/// Returns how often a member confirms that it is one: every quarter of the member lease.
+/// Returns the interval at which a member renews its membership, which is a quarter of the member
+/// lease.
 fn beats(members: &MembersView) -> Duration {
     let lease = members.view.as_ref().map(|view| view.lease());
     lease.map_or(Duration::MAX, |lease| lease.member_length() / 4)
@@ -288,15 +298,16 @@ fn lease(address: &str, seen: &ServerFacts) -> Vec<Finding> {
                 "a round trip took {trip}, and a lease of {length} is renewed every {}",
                 span(renew)
             ),
-            "found the cluster with a longer lease, or mend the network",
+            "create the cluster with a longer lease, or fix the network",
         )
     } else if seen.round_trip_max > renew / 8 {
         Finding::bad(
             Severity::Warn,
             "lease",
             address,
-            format!("a round trip took {trip}, which is much for a lease of {length}"),
-            "found the cluster with a longer lease, or look whether machine and network are overloaded",
+            format!("a round trip took {trip}, which is slow for a lease of {length}"),
+            "create the cluster with a longer lease, or check whether the machine or the \
+             network is overloaded",
         )
     } else {
         Finding::ok(
@@ -316,10 +327,10 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
     let Some(clocks) = seen.clocks else {
         return findings;
     };
-    // Each may be off by so much, in either direction.
+    // Each of the two clocks may drift by the allowed rate, in either direction.
     let most = 2.0 * DRIFT_PER_MILLE as f64 / 1_000.0;
     let rate = format!(
-        "its lease clock runs {:+.3} % beside the one here (+/- {:.3} %)",
+        "its lease clock runs {:+.3} % relative to this machine's (+/- {:.3} %)",
         100.0 * clocks.rate,
         100.0 * clocks.rate_error
     );
@@ -329,16 +340,23 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
             Severity::Fail,
             "clock",
             address,
-            format!("{rate}: one of the two is off by more than 2 %, and leases do not hold"),
-            "mend the clock source of the virtual machine or the hardware; until then only fencing tokens protect",
+            format!("{rate}: one of the two clocks is off by more than 2 %, so leases are unsafe"),
+            "fix the clock source of the virtual machine or hardware; until then, only \
+             fencing tokens protect your data",
         )
     } else if surely > most / 4.0 {
-        Finding::bad(Severity::Warn, "clock", address, rate, "compare both with a third machine")
+        Finding::bad(
+            Severity::Warn,
+            "clock",
+            address,
+            rate,
+            "compare both with a third machine",
+        )
     } else {
         Finding::ok("clock", address, rate)
     });
     let wall = format!(
-        "its wall clock is {:+.3} s from the one here (+/- {:.3} s)",
+        "its wall clock is {:+.3} s from this machine's (+/- {:.3} s)",
         clocks.wall_ahead, clocks.wall_error
     );
     let off = clocks.wall_ahead.abs() - clocks.wall_error;
@@ -347,16 +365,16 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
             Severity::Fail,
             "wall clock",
             address,
-            format!("{wall}: who is ahead is refused by the other"),
-            "set the clocks: let NTP or PTP do it",
+            format!("{wall}: the node that is ahead is rejected by the other"),
+            "synchronize the clocks with NTP or PTP",
         )
     } else if off > WALL_OFF {
         Finding::bad(
             Severity::Warn,
             "wall clock",
             address,
-            format!("{wall}: requests are served out of turn"),
-            "let NTP or PTP set the clocks",
+            format!("{wall}: requests are served out of order"),
+            "synchronize the clocks with NTP or PTP",
         )
     } else {
         Finding::ok("wall clock", address, wall)
@@ -367,14 +385,14 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
 fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
     let mut findings = Vec::new();
     let needed = u64::from(health.sessions_max) + FILES_BESIDE;
-    let files = format!("{} files open, {} possible", health.files, health.files_max);
+    let files = format!("{} files open, limit {}", health.files, health.files_max);
     findings.push(
         if health.files.saturating_mul(10) > for_clients(health.files_max).saturating_mul(9) {
             let advice = format!("raise the limit of the service: LimitNOFILE={needed}");
             Finding::bad(Severity::Fail, "files", address, files, advice)
         } else if health.files_max < needed {
             let text = format!(
-                "{files}: fewer than the {} sessions that it admits",
+                "{files}: fewer than the {} sessions that the server accepts",
                 health.sessions_max
             );
             let advice = format!("raise the limit of the service: LimitNOFILE={needed}");
@@ -392,7 +410,8 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
                 "data dir",
                 address,
                 format!("{} cannot be written: {}", dir.path, dir.error),
-                "repair the disk or make room: until then, the server may refuse new clients and transactions",
+                "repair the disk or free up space; until then, the server may refuse new \
+                 clients and transactions",
             )
         } else if dir.free_bytes < ROOM_BYTES {
             Finding::bad(
@@ -400,7 +419,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
                 "data dir",
                 address,
                 room,
-                "make room on that volume",
+                "free up space on that volume",
             )
         } else if dir.free_bytes < ROOM_BYTES_GOOD {
             Finding::bad(
@@ -408,7 +427,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
                 "data dir",
                 address,
                 room,
-                "make room on that volume",
+                "free up space on that volume",
             )
         } else {
             Finding::ok("data dir", address, room)
@@ -417,7 +436,7 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
     findings
 }
 
-/// All lead to one server, or to members of one cluster.
+/// Checks that all addresses lead to one standalone server or to cluster members.
 fn one_cluster(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
     let alone: BTreeSet<_> = seen
         .iter()
@@ -434,10 +453,10 @@ fn one_cluster(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
             "cluster",
             ALL,
             format!(
-                "{} stand alone: each would lend the same lock",
+                "{} are standalone: each would lend the same lock",
                 names.join(" and ")
             ),
-            "name one of them only, or make them members of one cluster by a coordinator",
+            "use only one of them, or join them into one cluster with a coordinator",
         )
     })
 }
@@ -461,27 +480,32 @@ fn versions(here: &MachineFacts, seen: &[(&str, &ServerFacts)]) -> Vec<Finding> 
         Finding::ok("version", ALL, format!("software {list} everywhere"))
     } else {
         let text = format!(
-            "servers have software {list}, and this is {}",
+            "the servers run version {list}, but this program is version {}",
             here.software
         );
         Finding::bad(Severity::Warn, "version", ALL, text, "finish the upgrade")
     };
     let wire = if wires.len() == 1 {
-        Finding::ok("version", ALL, format!("wire {WIRE_VERSION} everywhere"))
+        Finding::ok(
+            "version",
+            ALL,
+            format!("wire protocol {WIRE_VERSION} everywhere"),
+        )
     } else {
-        let text = format!("several versions of the wire are spoken: {wires:?}");
+        let text = format!("several wire protocol versions are in use: {wires:?}");
         Finding::bad(
             Severity::Fail,
             "version",
             ALL,
             text,
-            "they refuse each other: give all the same software",
+            "these versions reject each other; install the same version everywhere",
         )
     };
     vec![software, wire]
 }
 
-/// Returns whether all members go by one view, and it by one lease.
+/// Checks that all members have the same view, including its lease. Returns `None` if no member
+/// reported a view.
 fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
     let views: Vec<&View> = seen
         .iter()
@@ -491,7 +515,7 @@ fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
     let first = views.first()?;
     if views.iter().all(|view| view == first) {
         let text = format!(
-            "all go by view {} of {} members",
+            "all use view {} of {} members",
             first.epoch(),
             first.members().len()
         );
@@ -505,13 +529,16 @@ fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
             .any(|name| first.members().iter().any(|it| it.name == *name))
     };
     let (level, advice) = if !views.iter().all(shares_a_member) {
-        let advice = "these are different clusters, and each would lend the same lock: give all servers the same --cluster, or name those of one cluster only";
+        let advice = "these are different clusters, and each would lend the same lock; give all servers \
+         the same --cluster, or use the servers of only one cluster";
         (Severity::Fail, advice)
     } else if epochs.len() > 1 {
-        let advice = "look again in a few seconds: a view is just being adopted; if it stays so, a member cannot reach the coordinator";
+        let advice = "check again in a few seconds, since a new view may be propagating; if this \
+         persists, a member cannot reach the coordinator";
         (Severity::Warn, advice)
     } else {
-        let advice = "these are members of different clusters, or the coordinator was restored from a copy: stop all, and found the cluster anew";
+        let advice = "these are members of different clusters, or the coordinator was restored from a \
+         copy; stop all servers and recreate the cluster";
         (Severity::Fail, advice)
     };
     let members = seen
@@ -523,13 +550,16 @@ fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
     });
     let each = each.collect::<Vec<_>>().join(", ");
     let text = match epochs.len() {
-        1 => format!("members have different views with the same epoch but other members: {each}"),
+        1 => format!(
+            "members have different views with the same epoch but different members: {each}"
+        ),
         _ => format!("members have different views: {each}"),
     };
     Some(Finding::bad(level, "view", ALL, text, advice))
 }
 
-/// Returns whether at each member's address that member answers. That nobody answers has been said.
+/// Checks that each member's advertised address leads to that member. Unreachable addresses are
+/// reported by the `reach` check.
 fn advertised(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let views = seen
         .iter()
@@ -552,7 +582,7 @@ fn advertised(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
                     "the address of member {name} leads to {}",
                     other.members.node
                 ),
-                format!("give {name} an address that leads to it: --advertise"),
+                format!("set the correct address for {name} with --advertise"),
             ));
         }
     }

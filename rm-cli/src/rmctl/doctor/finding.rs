@@ -1,4 +1,4 @@
-//! A finding: one line of the result.
+//! The result of one `doctor` check.
 
 use std::fmt::Write as _;
 
@@ -12,26 +12,26 @@ use crate::io::output::{BAD, GOOD, PLAIN, tame};
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "Level")]
 pub(crate) enum Severity {
-    /// As it should be.
+    /// No problem was found.
     Ok,
-    /// It works, and may not for long, or not for everybody.
+    /// The system works, but may fail soon or for some clients.
     Warn,
-    /// Something does not work, or a promise rests on what is not so.
+    /// Something does not work, or an assumption behind a safety guarantee is violated.
     Fail,
 }
 
-/// A finding: what was looked at, and what was found.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
 pub(crate) struct Finding {
-    /// How bad it is.
+    /// The severity.
     pub(super) level: Severity,
-    /// What was looked at, such as `clock`.
+    /// The name of the check, such as `clock`.
     pub(super) check: &'static str,
-    /// Where: an address, or `this machine`, or `all`.
+    /// What was checked: a server address, `this machine` or `all`.
     pub(super) subject: String,
-    /// What was found, in words.
+    /// A human-readable description of the result.
     pub(super) text: String,
-    /// What to change; empty where nothing is wrong.
+    /// The suggested remedy. Empty if there is no problem.
     pub(super) advice: String,
 }
 
@@ -46,7 +46,7 @@ impl Finding {
         }
     }
 
-    /// Something is not as it should be, and that is to be changed.
+    /// Creates a finding for a problem, with a suggested remedy.
     pub(super) fn bad(
         level: Severity,
         check: &'static str,
@@ -61,7 +61,7 @@ impl Finding {
         }
     }
 
-    /// For people.
+    /// Formats the finding for a terminal.
     pub(super) fn in_words(&self) -> String {
         let (style, level) = match self.level {
             Severity::Ok => (GOOD, "ok  "),
@@ -71,7 +71,8 @@ impl Finding {
         let (check, subject, text) = (self.check, tame(&self.subject), tame(&self.text));
         let mut line = format!("{style}{level}{PLAIN}  {check:<11}  {subject}: {text}");
         if !self.advice.is_empty() {
-            write!(line, "\n      -> {}", tame(&self.advice)).expect("a string takes everything");
+            write!(line, "\n      -> {}", tame(&self.advice))
+                .expect("writing to a string cannot fail");
         }
         line
     }
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_says_what_to_change_and_a_server_cannot_drive_the_terminal() {
+    fn problem_shows_advice_and_escapes_control_characters() {
         let bad = Finding::bad(Severity::Fail, "reach", "h:1", "no \u{1b}[2J", "start it");
         let text = bad.in_words();
         assert!(text.contains("FAIL"), "{text}");

@@ -1,16 +1,18 @@
-//! `rmctl doctor`: looks for what is wrong with the servers, this machine and what is between them, and says what to
-//! change.
+//! `rmctl doctor`: diagnoses problems with the servers, this machine and the network between them,
+//! and suggests remedies.
 //!
 //! ```text
-//! probe    asks servers, and looks at their clocks twice
-//! checks   from what was seen to findings: a decision, without a clock or a network
-//! certificates  how long they are still good
-//! finding  one line of the result
+//! probe         queries the servers and samples their clocks twice
+//! checks        turns the collected facts into findings, without clocks or network access
+//! certificates  checks certificate expiry
+//! finding       the result of one check
 //! ```
 //!
-//! It asks each address that it is given, and each member that one of those names. It changes nothing.
+//! The command queries each given address and each member that those servers report. It changes
+//! nothing.
 //!
-//! JSON shape, stable: a [`Finding`](finding::Finding) a line. The exit code is 1 if one of them is a `fail`.
+//! The JSON output is one [`Finding`](finding::Finding) per line. Its format is stable. The exit
+//! code is 1 if any finding has the level `fail`.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +29,7 @@ mod probe;
 use self::finding::Severity;
 use self::probe::{MachineFacts, Probe};
 
-/// The most servers that are looked at: those given, and the members of a view.
+/// Maximum number of servers to check, counting both given addresses and discovered members.
 const SERVERS_MAX: usize = 128;
 
 pub(crate) async fn run(
@@ -50,7 +52,7 @@ pub(crate) async fn run(
     Ok(if is_sick { Exit::NOT_DONE } else { Exit::OK })
 }
 
-/// The addresses of members that nobody gave.
+/// Returns the addresses of discovered members that are not in `given`.
 fn members_beyond(probes: &[Probe], given: &[String]) -> Vec<String> {
     let seen = probes.iter().filter_map(|probe| probe.seen.as_ref().ok());
     let views = seen.filter_map(|seen| seen.members.view.as_deref());

@@ -1,7 +1,8 @@
-//! The probe: a look at all that can be seen of servers and of this machine.
+//! Collects facts about the servers and this machine.
 //!
-//! Clocks are looked at several times in a row, and of these looks the one with the shortest round trip counts: the
-//! server's clock was read somewhere within it, so half of it is the most that the comparison can be off.
+//! Each clock is sampled several times in a row, and the sample with the shortest round trip is
+//! used. The server read its clock at some point during that round trip, so the error is at most
+//! half of it.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -20,25 +21,25 @@ use super::certificates::{self, Certificate};
 use crate::remote::contact::{PATIENCE, not_understood};
 use crate::remote::endpoints::transport;
 
-/// So often a clock is looked at in a row.
+/// Number of consecutive samples per clock or round-trip measurement.
 const LOOKS: usize = 5;
 
-/// One address, and who answers there.
+/// The result of querying one address.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
     pub(super) address: String,
-    /// What it says; why it does not.
+    /// The server's responses, or the reason why they are unavailable.
     pub(super) seen: Result<ServerFacts, Unseen>,
 }
 
-/// The reason for which a server says nothing of itself.
+/// The reason why a server could not be queried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Unseen {
-    /// Nobody answers.
+    /// No server responded.
     Absent(String),
-    /// It is there, or may be, and this side is not let in.
+    /// The server may be running, but access was denied.
     NotAllowed(String),
-    /// It is there, and cannot or does not want to answer now.
+    /// The server is running, but cannot or will not answer now.
     Unwilling(String),
 }
 
@@ -72,48 +73,49 @@ impl From<InspectError> for Unseen {
     }
 }
 
-/// The answers of one server.
+/// The responses of one server.
 #[derive(Clone, Debug)]
 pub(super) struct ServerFacts {
     pub(super) status: StatusView,
     pub(super) members: MembersView,
-    /// `None`: it is too old to be asked.
+    /// `None` if the server is too old to support the health query.
     pub(super) health: Option<HealthView>,
-    /// The transactions that are under way there; `None`: it keeps no objects, or does not tell.
+    /// The object transactions in flight. `None` if the server stores no objects or does not report
+    /// them.
     pub(super) transactions: Option<PendingTransactions>,
-    /// What it showed in the handshake, where there was one.
+    /// The certificate that the server presented in the TLS handshake, if any.
     pub(super) certificate: Option<Certificate>,
-    /// The shortest, and the longest, of a few.
+    /// The shortest of several round trips. `round_trip_max` is the longest.
     pub(super) round_trip: Duration,
     pub(super) round_trip_max: Duration,
     pub(super) clocks: Option<ClockComparison>,
 }
 
-/// A server's clocks beside those of this machine.
+/// A comparison of a server's clocks with this machine's.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct ClockComparison {
-    /// By how much its wall clock is ahead, in seconds.
+    /// How far the server's wall clock is ahead, in seconds.
     pub(super) wall_ahead: f64,
-    /// The most by which that can be wrong.
+    /// The maximum error of `wall_ahead`.
     pub(super) wall_error: f64,
-    /// By how much faster its lease clock runs: 0.01 is one per cent.
+    /// How much faster the server's lease clock runs, as a fraction (0.01 is one percent).
     pub(super) rate: f64,
-    /// The most by which that can be wrong.
+    /// The maximum error of `rate`.
     pub(super) rate_error: f64,
 }
 
-/// The facts that matter of the machine on which this runs.
+/// Facts about the local machine.
 #[derive(Clone, Debug)]
 pub(super) struct MachineFacts {
     pub(super) clock: &'static str,
     pub(super) counts_suspend: bool,
     pub(super) files_max: u64,
     pub(super) software: &'static str,
-    /// By the clock of the wall, which certificates go by.
+    /// The wall-clock time, used to check certificate expiry.
     pub(super) now: SystemTime,
-    /// What this process was given.
+    /// The certificates configured for this process.
     pub(super) certificates: Vec<Certificate>,
-    /// The file of its key, where every user of the machine can read it.
+    /// The path of this process's private key, if the file is world-readable.
     pub(super) open_key: Option<PathBuf>,
 }
 
@@ -131,7 +133,8 @@ impl MachineFacts {
     }
 }
 
-/// One look at a server's clocks: in nanoseconds, ours in the middle of the round trip.
+/// One sample of a server's clocks, in nanoseconds. The local times are those at the midpoint of
+/// the round trip.
 #[derive(Clone, Copy, Debug)]
 struct ClockSample {
     trip: u64,
@@ -141,7 +144,7 @@ struct ClockSample {
     their_wall: u64,
 }
 
-/// Asks them all at once.
+/// Queries all addresses concurrently.
 pub(super) async fn ask_all(addresses: impl IntoIterator<Item = String>) -> Vec<Probe> {
     let mut asked = JoinSet::new();
     for address in addresses {
@@ -191,13 +194,13 @@ async fn ask(address: &str) -> Result<ServerFacts, Unseen> {
     })
 }
 
-/// Asks the server of that name for its transactions.
+/// Queries the server called `name` for its pending object transactions.
 async fn transactions(address: &str, name: &str) -> Option<PendingTransactions> {
     let admin = ObjectAdmin::new(transport().clone(), vec![address.into()]).ok()?;
     admin.pending_at(name).await.ok()
 }
 
-/// Looks at the clocks of all that answer, and after that time once more.
+/// Samples the clocks of all reachable servers twice, `between` apart, and stores the comparison.
 pub(super) async fn watch_clocks(probes: &mut [Probe], between: Duration) {
     let before = look_at_all(probes).await;
     tokio::time::sleep(between).await;
@@ -220,7 +223,7 @@ async fn look_at_all(probes: &[Probe]) -> Vec<Option<ClockSample>> {
     looks
 }
 
-/// The best of a few looks.
+/// Samples a server's clocks several times and returns the sample with the shortest round trip.
 async fn look(address: &str) -> Option<ClockSample> {
     let mut operator = Operator::connect_over(transport(), address, PATIENCE)
         .await
@@ -247,8 +250,9 @@ async fn look(address: &str) -> Option<ClockSample> {
     best
 }
 
-/// `None` where no time passed on one of the clocks.
-#[expect(clippy::cast_precision_loss, reason = "for people")]
+/// Computes clock offset and drift from two samples. Returns `None` if the local clock did not
+/// advance or either clock went backward.
+#[expect(clippy::cast_precision_loss, reason = "used only for diagnostics")]
 fn compare(before: ClockSample, after: ClockSample) -> Option<ClockComparison> {
     let ours = after.our_clock.checked_sub(before.our_clock)?;
     let theirs = after.their_clock.checked_sub(before.their_clock)?;
@@ -286,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_gains_three_per_cent_is_seen_with_what_the_round_trips_leave_open() {
+    fn three_percent_drift_is_measured_with_its_error_bound() {
         let before = look(0, 50 * SECOND, SECOND / 100);
         let after = look(10 * SECOND, 50 * SECOND + 103 * SECOND / 10, SECOND / 50);
         let clocks = compare(before, after).unwrap();
@@ -297,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_between_whose_looks_no_time_passed_are_not_compared() {
+    fn samples_without_elapsed_time_are_not_compared() {
         assert_eq!(compare(look(5, 5, 1), look(5, 6, 1)), None);
     }
 }

@@ -1,7 +1,7 @@
-//! The request for several locks, all or none, under one deadline.
+//! All-or-nothing acquisition of several locks under one deadline.
 //!
-//! The order of their names, and that nothing is held after a failure, comes with [`Client::lock_all`]; whoever takes
-//! locks one by one elsewhere must keep the same order.
+//! [`Client::lock_all`] acquires the locks in name order and releases them all on failure. Code
+//! that acquires locks one at a time must use the same order.
 
 use std::future::Future as _;
 use std::pin::pin;
@@ -25,11 +25,11 @@ use crate::args::ModeArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output};
 
-/// Locks that are held, in the order of their names.
+/// A set of held locks, sorted by name.
 #[derive(Debug)]
 pub(crate) struct Taken {
     guards: Guards,
-    /// It knows why something was taken away. Files have none.
+    /// Provides the reason for a forced release. `None` for file locks and operations.
     domain: Option<Domain>,
     /// The addresses of the lock service.
     issuer: Vec<String>,
@@ -43,30 +43,31 @@ enum Guards {
     Operation(Box<Working>),
 }
 
-/// An operation, as its command is told of it.
+/// A running operation, with the details that are exported to its command.
 #[derive(Debug)]
 pub(crate) struct Working {
     pub(crate) operation: Operation,
-    /// Each entity with its token.
+    /// The name and fencing token of each entity.
     pub(crate) tokens: Vec<(Vec<u8>, u64)>,
-    /// The home that keeps its journal.
+    /// The object server that stores the operation's journal.
     pub(crate) journal: Option<String>,
 }
 
-/// The names sorted, each once.
+/// Sorts and deduplicates the names. Fails if there are too many, or if one of several contains a
+/// newline.
 pub(crate) fn in_order(names: &[ResourceKey]) -> Result<Vec<ResourceKey>, Failure> {
     let mut names = names.to_vec();
     names.sort_unstable();
     names.dedup();
     let has_newline = |name: &ResourceKey| name.as_bytes().contains(&b'\n');
     if names.len() > 1 && names.iter().any(has_newline) {
-        let error = "a name with a line break in it can only be locked alone: \
-                     RM_LOCK has a line for each name";
+        let error = "a name that contains a line break must be locked on its own, because RM_LOCK has \
+         one line per name";
         return Err(Failure::new(Exit::USAGE, error));
     }
     if names.len() > LOCKS_MAX {
         let error = format_args!(
-            "{} locks at once: at most {LOCKS_MAX} can be taken",
+            "cannot acquire {} locks together: the limit is {LOCKS_MAX}",
             names.len()
         );
         return Err(Failure::new(Exit::USAGE, error));
@@ -74,7 +75,8 @@ pub(crate) fn in_order(names: &[ResourceKey]) -> Result<Vec<ResourceKey>, Failur
     Ok(names)
 }
 
-/// Takes them. Cancel safe: nothing is held after it was dropped.
+/// Acquires all the locks. This function is cancel safe: dropping the future releases any locks
+/// acquired so far.
 pub(crate) async fn take(
     client: &Client,
     endpoints: &[String],
@@ -94,7 +96,7 @@ pub(crate) async fn take(
             name: name.as_bytes().into(),
             why: AcquireError::Busy { holders: Vec::new() },
         }),
-        () = causes::tell(client, awaited, output) => unreachable!("it never completes"),
+        () = causes::tell(client, awaited, output) => unreachable!("this future never completes"),
     };
     let guards = match done {
         Ok(guards) => guards,
@@ -102,7 +104,7 @@ pub(crate) async fn take(
             let key = ResourceKey::new(&name).ok();
             let mut cause = None;
             if let AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. } = &mut why
-                // The server may know no more of a holder than its node.
+                // The server may know only the holder's node, so query for details.
                 && !holders.iter().any(|one| one.kind == BlockerKind::Holder && !one.mode.is_empty())
                 && let Some(key) = key
             {
@@ -119,7 +121,7 @@ pub(crate) async fn take(
                 Some(Cause::Closed(text)) => {
                     let error = format_args!("lock '{name}': {text}");
                     failure = Failure::new(Exit::UNAVAILABLE, error)
-                        .hint("nobody is known to have it: try again later");
+                        .hint("the lock has no known holder; try again later");
                 }
                 None => {}
             }
@@ -222,7 +224,7 @@ impl Taken {
         }
     }
 
-    /// The operation, if it is one.
+    /// Returns the operation, if the locks belong to one.
     pub(crate) fn operation(&self) -> Option<&Working> {
         match &self.guards {
             Guards::Operation(working) => Some(working),
@@ -230,7 +232,7 @@ impl Taken {
         }
     }
 
-    /// The operation, to be finished.
+    /// Returns the operation, if any, so that the caller can finish it.
     pub(crate) fn into_operation(self) -> Option<Operation> {
         match self.guards {
             Guards::Operation(working) => Some(working.operation),
@@ -238,7 +240,7 @@ impl Taken {
         }
     }
 
-    /// The mode, as the lock's type calls it.
+    /// Returns the lock type's name for the held mode.
     pub(crate) const fn mode(&self) -> &'static str {
         match &self.guards {
             Guards::ReadWrite(_, mode) => mode.name(),
@@ -248,7 +250,7 @@ impl Taken {
         }
     }
 
-    /// Each name with its fencing token; that of a file is 0.
+    /// Returns each lock name with its fencing token. The token of a file lock is 0.
     pub(crate) fn fences(&self) -> Vec<(&[u8], u64)> {
         match &self.guards {
             Guards::ReadWrite(guards, _) => {
@@ -264,12 +266,13 @@ impl Taken {
         }
     }
 
-    /// Returns whether they have fencing tokens. A file has none: a living process does not lose its lock.
+    /// Returns `true` if the locks have fencing tokens. File locks have none, because a live
+    /// process cannot lose them.
     pub(crate) const fn is_fenced(&self) -> bool {
         !matches!(self.guards, Guards::Files(_))
     }
 
-    /// Returns how long all of them may still be used; `None` where no lease bounds them.
+    /// Returns how much longer all the locks are valid, or `None` if no lease limits them.
     pub(crate) fn valid_for(&self) -> Option<Duration> {
         match &self.guards {
             Guards::ReadWrite(guards, _) => guards.valid_for(),
@@ -279,7 +282,7 @@ impl Taken {
         }
     }
 
-    /// Waits until one of them is lost, and says why, as a sentence.
+    /// Waits until any of the locks is lost, and returns a human-readable reason.
     pub(crate) async fn lost(&self) -> String {
         if let Guards::Operation(working) = &self.guards {
             working.operation.over().await;
@@ -297,7 +300,7 @@ impl Taken {
         }
     }
 
-    /// Returns why one of them was lost, if one was.
+    /// Returns the reason if any of the locks has been lost.
     pub(crate) fn why_lost(&self) -> Option<String> {
         if let Guards::Operation(working) = &self.guards {
             let is_over = !working.operation.is_valid();
@@ -339,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_sorted_and_each_is_taken_once() {
+    fn names_are_sorted_and_deduplicated() {
         let sorted = in_order(&keys(&["b", "a", "b"])).unwrap();
         assert_eq!(sorted, keys(&["a", "b"]));
     }

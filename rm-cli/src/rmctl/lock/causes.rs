@@ -1,5 +1,5 @@
-//! Causes of a wait for a lock: who has it; or trouble with the servers, of which one has just started and waits for the clients of
-//! the one before, is suspended, or does not answer.
+//! Diagnosis of why a lock is not granted. Either it has a holder, or its server is in its grace
+//! period, suspended or unreachable.
 
 use std::future::pending;
 use std::io::{IsTerminal as _, stderr};
@@ -12,18 +12,18 @@ use crate::io::output::{Output, readable};
 use crate::remote::servers::{Caveat, Servers};
 use crate::report::why::{self, render};
 
-/// A look takes no longer: it comes on top of the wait that was asked for.
+/// Timeout for one diagnosis. It is short because it adds to the wait that the user asked for.
 const LOOK_MAX: Duration = Duration::from_secs(1);
-/// A try that takes longer may never be answered.
+/// How long a try-lock may take before we check whether its server is available.
 const TRY_MAX: Duration = Duration::from_millis(250);
-/// Who waits for longer is told why.
+/// How long to wait before telling the user why the lock is not granted.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// How often it is looked whether the client has lost its servers.
+/// Interval for checking whether the client is still connected.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// So many names are looked at: most often there is one.
+/// Maximum number of lock names to diagnose. Usually there is only one.
 const NAMES_MAX: usize = 4;
 
-/// The locks that are waited for, and the servers that are asked.
+/// The locks being waited for, and the servers to query about them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Awaited<'a> {
     pub(crate) endpoints: &'a [String],
@@ -31,12 +31,12 @@ pub(crate) struct Awaited<'a> {
     pub(crate) names: &'a [ResourceKey],
 }
 
-/// A sentence on what is in the way.
+/// A human-readable reason why a lock is not granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Somebody has the lock, or may have it.
+    /// The lock is held or may be held.
     Busy(String),
-    /// Nobody lends it now.
+    /// No server can grant the lock at the moment.
     Closed(String),
 }
 
@@ -49,16 +49,16 @@ impl From<Caveat> for Cause {
     }
 }
 
-/// The aim of a look.
+/// Which causes a diagnosis should report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sought {
-    /// Whoever has the lock, else trouble with its server.
+    /// The lock's holder or, if there is none, a problem with its server.
     Anything,
-    /// Trouble with its server.
+    /// Only a problem with the lock's server.
     Trouble,
 }
 
-/// Returns what is in the way of one of these locks; `None` where that is not known.
+/// Returns what blocks one of the awaited locks, or `None` if the cause is unknown.
 pub(crate) async fn find(awaited: Awaited<'_>, sought: Sought) -> Option<Cause> {
     let look = look(awaited, sought);
     tokio::time::timeout(LOOK_MAX, look).await.ok().flatten()
@@ -90,8 +90,9 @@ async fn look(awaited: Awaited<'_>, sought: Sought) -> Option<Cause> {
     found
 }
 
-/// Waits until it is known that nobody lends one of these locks now, and returns its name: who only tries need not wait for an
-/// answer then.
+/// Checks once, after a short delay, whether one of the locks has no server that can grant it, and
+/// returns that lock's name. This lets a try-lock fail without waiting for a response. Otherwise
+/// the future never completes.
 pub(crate) async fn closed(awaited: Awaited<'_>) -> ResourceKey {
     tokio::time::sleep(TRY_MAX).await;
     for name in awaited.names.iter().take(NAMES_MAX) {
@@ -104,8 +105,9 @@ pub(crate) async fn closed(awaited: Awaited<'_>) -> ResourceKey {
     pending().await
 }
 
-/// Tells why the wait takes so long, once: people who sit before a terminal whatever it is; a log only of trouble with the
-/// servers, since others that have the lock are no news there. It never completes.
+/// Prints one notice that explains a long wait. On a terminal, any cause is reported. Otherwise
+/// only server problems are reported, because ordinary contention is not worth logging. The future
+/// never completes.
 pub(crate) async fn tell(client: &Client, awaited: Awaited<'_>, output: Output) {
     tokio::time::sleep(SILENCE_MAX).await;
     let sought = if stderr().is_terminal() {
@@ -128,7 +130,8 @@ pub(crate) async fn tell(client: &Client, awaited: Awaited<'_>, output: Output) 
     pending().await
 }
 
-/// Waits until the client has had no session for a while: it costs the servers nothing.
+/// Waits until the client has been disconnected for two consecutive checks. The checks are local
+/// and put no load on the servers.
 async fn lose_servers(client: &Client) {
     let mut looks_without = 0;
     while looks_without < 2 {

@@ -1,4 +1,5 @@
-//! The process of the command: it gets the signals that come, is ended when the lock is lost, and its own end is reported.
+//! Supervision of the command's process. Forwards signals to it, stops it if a lock is lost, and
+//! reports its exit status.
 
 use std::ffi::OsString;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -22,7 +23,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::io::signals::Signals;
 
-/// Runs the command while `taken` is held under a lease of that length, to its end.
+/// Runs the command to completion while `taken` is held. `lease` is the lease duration.
 pub(crate) async fn run(
     taken: &Taken,
     lease: Duration,
@@ -35,7 +36,7 @@ pub(crate) async fn run(
     supervise(taken, watch, command, signals, output, &mut false).await
 }
 
-/// Runs the command to its end under `watch`. Sets `has_started` unless it is certain that the
+/// Runs the command to completion under `watch`. Sets `has_started` unless it is certain that the
 /// command never ran.
 pub(crate) async fn supervise(
     taken: &Taken,
@@ -48,7 +49,7 @@ pub(crate) async fn supervise(
     let changes = signal(SignalKind::child());
     let mut changes =
         changes.map_err(|error| Failure::system("cannot listen for signals", &error))?;
-    let refused = |error| Failure::system("cannot start a process beside the command", &error);
+    let refused = |error| Failure::system("cannot start a helper process for the command", &error);
     let mut watchdog = Watchdog::start().map_err(refused)?;
     let report = StartReport::open().map_err(refused)?;
     let mut child = start(taken, command, &report, output)?;
@@ -56,7 +57,7 @@ pub(crate) async fn supervise(
     let mut report = pin!(report.has_started());
     let mut is_reported = false;
     let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    let group = group.expect("a child that was not waited for has an id");
+    let group = group.expect("a child that has not been reaped has an ID");
     watchdog.watch(group).map_err(refused)?;
     let mut terminal = Terminal::new(group);
     let mut guard = ChildGuard::new(taken, watch, group, output);
@@ -70,7 +71,7 @@ pub(crate) async fn supervise(
                 (*has_started, is_reported) = (started, true);
                 guard.started = Instant::now();
             }
-            // The next look finds them lost.
+            // The check in the next iteration handles the loss.
             _ = taken.lost(), if !guard.watch.is_over() => {}
             signal = signals.next() => match signal {
                 Signal::CONT => goes_on = true,
@@ -80,7 +81,8 @@ pub(crate) async fn supervise(
             () = tokio::time::sleep(guard.pause()) => {}
         }
         if goes_on {
-            // The lease ran on while we were stopped: the command goes on only if the lock is still good.
+            // The lease kept running while we were stopped, so check the locks before resuming the
+            // command.
             guard.check();
             terminal.on_continue();
         }
@@ -92,7 +94,7 @@ pub(crate) async fn supervise(
     }
     guard.check();
     if guard.watch.must_kill() {
-        // The command ended; what it started may not have.
+        // The command has exited, but its descendants may still be running.
         send(group, Signal::KILL);
     }
     if guard.end() {
@@ -102,7 +104,7 @@ pub(crate) async fn supervise(
     Ok(exit_of(status))
 }
 
-/// A guard that does to the command what the state of the locks demands.
+/// Warns or signals the command according to the state of its locks.
 struct ChildGuard<'a> {
     taken: &'a Taken,
     watch: LeaseWatch,
@@ -141,7 +143,8 @@ impl<'a> ChildGuard<'a> {
         if let Some(signal) = action.signal {
             send(self.group, signal);
         }
-        // On a thread of its own: perhaps nobody reads our standard error, and the next signal must not wait.
+        // Print on a separate thread, because standard error may block and must not delay the next
+        // signal.
         let output = self.output;
         let why = self.taken.why_lost();
         let why = why.map_or_else(String::new, |why| format!(" ({why})"));
@@ -155,17 +158,18 @@ impl<'a> ChildGuard<'a> {
         pause.min(self.watch.limit_pause(self.started.elapsed()))
     }
 
-    /// The command has ended: now there is time to be heard. Tells whether the locks were lost.
+    /// Waits for pending notices after the command has exited. Returns `true` if the locks were
+    /// lost.
     fn end(self) -> bool {
         for notice in self.notices {
-            // One that failed has nothing to tell.
+            // Ignore a panic in a notice thread.
             drop(notice.join());
         }
         self.watch.is_lost()
     }
 }
 
-/// Starts the command in a process group of its own. Only the main thread may call it: see [`exec`].
+/// Starts the command in its own process group. Must be called from the main thread (see [`exec`]).
 fn start(
     taken: &Taken,
     command: &[OsString],
@@ -181,11 +185,11 @@ fn start(
 }
 
 fn send(group: Pid, signal: Signal) {
-    // The group may just have ended: then it needs no signal.
+    // Ignore errors, because the group may have just exited.
     let _ = kill_process_group(group, signal);
 }
 
-/// The command's own code, or 128 + n where signal n ended it.
+/// Returns the command's exit code, or 128 + n if it was killed by signal n.
 fn exit_of(status: ExitStatus) -> Exit {
     match (status.code(), status.signal()) {
         (Some(code), _) => Exit(code as u8),
@@ -199,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_commands_code_is_passed_on_and_a_signal_becomes_128_and_n() {
+    fn exit_code_is_passed_on_and_signal_becomes_128_plus_n() {
         assert_eq!(exit_of(ExitStatus::from_raw(7 << 8)), Exit(7));
         assert_eq!(exit_of(ExitStatus::from_raw(255 << 8)), Exit(255));
         assert_eq!(exit_of(ExitStatus::from_raw(9)), Exit(137));

@@ -1,4 +1,4 @@
-//! The variables by which a command learns which locks are held for it.
+//! The environment variables that describe the held locks to the command.
 //!
 //! `RM_LOCK`, `RM_MODE` and `RM_FENCE` describe only the innermost call. `RM_HOLDS` has one line
 //! for each enclosing call that holds fencing tokens, outermost first:
@@ -25,9 +25,11 @@ use crate::io::exit::{Exit, Failure};
 use crate::remote::endpoints::addresses;
 
 const HOLDS: &str = "RM_HOLDS";
-/// Maximum length of `RM_HOLDS`. Linux starts no process with a variable of 128 KiB.
+/// Maximum length of `RM_HOLDS`. Linux refuses to start a process with a variable of 128 KiB or
+/// more.
 const HOLDS_BYTES_MAX: usize = 120 * 1_024;
-/// Replaces a value that is too long, so that the command runs but cannot omit a lock from a fence.
+/// Placeholder for a value that is too long. The command still runs, but cannot fence a write with
+/// an incomplete list of locks.
 const OVERFLOW: &str = "overflow";
 const EMPTY_FIELD: &str = "-";
 /// The null mode. It conflicts with no other mode, so it cannot fence a write.
@@ -36,7 +38,7 @@ const NULL_MODE: &str = "nl";
 /// Lock names with their fencing tokens.
 pub(crate) type NamedTokens = Vec<(Vec<u8>, u64)>;
 
-/// The locks of one `rmctl lock` or `rmctl op run`: a line of `RM_HOLDS`.
+/// The locks of one `rmctl lock` or `rmctl op run` invocation, stored as one line of `RM_HOLDS`.
 #[derive(Debug)]
 pub(crate) struct CallHolds {
     pub(crate) type_id: TypeId,
@@ -145,8 +147,7 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
     command.env(HOLDS, if fits { &holds } else { OsStr::new(OVERFLOW) });
 }
 
-/// Returns the addresses that `endpoints` stands for, in a form that survives a change of the
-/// working directory.
+/// Resolves `endpoints` to addresses that remain valid if the working directory changes.
 pub(crate) fn portable_addresses(endpoints: &[String]) -> Vec<String> {
     let absolute = |text: &str| {
         let Ok(Address::Unix(path)) = text.parse() else {
@@ -160,10 +161,11 @@ pub(crate) fn portable_addresses(endpoints: &[String]) -> Vec<String> {
     given.map(|text| absolute(&text).unwrap_or(text)).collect()
 }
 
-/// Returns the type of the locks in `RM_LOCK`, or `None` if they fence nothing.
+/// Returns the resource type of the locks in `RM_LOCK`, or `None` if they cannot fence a write.
 ///
-/// An earlier version of `rmctl lock` sets no `RM_HOLDS`, so `RM_MODE` tells the type. Next to
-/// `RM_HOLDS`, a lock that is not listed there is one that a script has named, and an RW lock.
+/// Older versions of `rmctl lock` do not set `RM_HOLDS`, so the type is inferred from `RM_MODE`. If
+/// `RM_HOLDS` is set, any lock missing from it was added by a script and is treated as a read-write
+/// lock.
 pub(crate) fn innermost_type(calls: &[CallHolds]) -> Option<TypeId> {
     let mode = env::var("RM_MODE").unwrap_or_default();
     let is_mode = |name: &str| mode.eq_ignore_ascii_case(name);
@@ -195,7 +197,7 @@ pub(crate) fn innermost_locks() -> Result<NamedTokens, Failure> {
         )
     })?;
     let names = names.as_bytes();
-    // A name with a newline is only ever locked alone, and then RM_HOLDS has it too.
+    // A name that contains a newline is always locked on its own, and also appears in `RM_HOLDS`.
     if let [token] = tokens[..] {
         let mut held = CallHolds::inherited()?
             .into_iter()
@@ -211,8 +213,9 @@ pub(crate) fn innermost_locks() -> Result<NamedTokens, Failure> {
         .collect();
     if names.len() != tokens.len() {
         let error = "RM_LOCK and RM_FENCE must have the same number of lines";
-        return Err(Failure::new(Exit::USAGE, error)
-            .hint("a name with a line break works only as 'rmctl lock' passes it on"));
+        return Err(Failure::new(Exit::USAGE, error).hint(
+            "a name that contains a line break must be passed on exactly as 'rmctl lock' sets it",
+        ));
     }
     Ok(names.into_iter().zip(tokens).collect())
 }

@@ -1,19 +1,21 @@
-//! The start of the command, such that it dies when `rmctl` does.
+//! Starts the command so that it dies when `rmctl` does.
 //!
-//! A command that runs under a lock must not go on when nobody renews the lease for it any more. If `rmctl` is
-//! killed it cannot do anything about that, so the system must: a process can ask for a signal at the
-//! death of its parent (Linux, Android, FreeBSD). Only the process itself can ask, so `rmctl` starts itself once
-//! more, asks, and becomes the command. There is no moment in which the command runs without it: where the parent died
-//! before the wish was made, the process finds a stranger as its parent, and ends.
+//! A command must not keep running once its lease is no longer being renewed. `rmctl` cannot act
+//! after it has been killed, so it relies on the kernel's parent-death signal (Linux, Android,
+//! FreeBSD). A process can request that signal only for itself. `rmctl` therefore starts a copy of
+//! itself, which requests the signal and then calls `exec`. The command never runs unprotected: if
+//! the parent died before the request, the intermediate process sees a different parent PID and
+//! exits.
 //!
-//! The wish does not outlive a change of user (`runuser`, `setpriv`, a set-user-ID command), and does not reach what the
-//! command starts. Both are left to the [watchdog](super::watchdog), which is told of the command once it runs.
+//! The parent-death signal is cleared by a change of user (`runuser`, `setpriv`, a set-user-ID
+//! command), and the command's children do not inherit it. The [watchdog](super::watchdog) covers
+//! both cases. It receives the command's process group once the command has been spawned.
 //!
-//! The intermediate process also tells `rmctl`, over a pipe that closes on `exec`, whether it became
-//! the command. The exit code cannot tell, because a command may exit with 126 or 127 itself.
+//! The intermediate process also reports whether `exec` succeeded, over a close-on-exec pipe. The
+//! exit code is not enough, because the command itself may exit with 126 or 127.
 //!
-//! On Linux the wish is tied to the *thread* that started the process. `rmctl` starts it from its main thread,
-//! which lives as long as `rmctl` itself.
+//! On Linux, the parent-death signal is tied to the *thread* that spawned the process. `rmctl`
+//! spawns it from the main thread, which lives as long as `rmctl` itself.
 
 use std::env;
 use std::ffi::OsString;
@@ -32,8 +34,8 @@ use tokio::net::unix::pipe;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, readable};
 
-/// The first argument of a process that is to become a command. Behind it: `text` or `json`, the number of the process that
-/// must be its parent, the descriptor of the report pipe, and the command.
+/// The first argument of the intermediate process. It is followed by `text` or `json`, the expected
+/// parent PID, the descriptor of the report pipe, and the command.
 pub(crate) const EXEC: &str = "__exec";
 
 /// Written to the report pipe just before `exec`.
@@ -41,7 +43,7 @@ const ATTEMPT: &[u8] = b"+";
 /// Written after [`ATTEMPT`] if `exec` failed.
 const FAILED: &[u8] = b"-";
 
-/// Whether the system tells a process of its parent's death.
+/// Whether the platform supports a parent-death signal.
 const IS_TIED: bool = cfg!(any(
     target_os = "android",
     target_os = "freebsd",
@@ -56,7 +58,7 @@ pub(crate) struct StartReport {
 }
 
 impl StartReport {
-    /// Opens the pipe. The next process that is spawned inherits its writing end.
+    /// Opens the pipe. The next process that is spawned inherits its write end.
     pub(crate) fn open() -> io::Result<Self> {
         let (writer, reader) = pipe::pipe()?;
         let writer = writer.into_blocking_fd()?;
@@ -66,8 +68,8 @@ impl StartReport {
         Ok(Self { reader, writer })
     }
 
-    /// Waits until the spawned process has become the command (`true`) or has ended without doing
-    /// so (`false`). If that cannot be determined, the command counts as started.
+    /// Waits until the spawned process has executed the command (`true`) or has exited without
+    /// doing so (`false`). Returns `true` if the outcome cannot be determined.
     pub(crate) async fn has_started(mut self) -> bool {
         drop(self.writer);
         let mut report = Vec::new();
@@ -75,7 +77,8 @@ impl StartReport {
     }
 }
 
-/// The command line that ends up as `command`: to be started from the main thread.
+/// Builds a `Command` that runs `command` with a parent-death signal, where supported. It must be
+/// spawned from the main thread.
 pub(crate) fn tied(command: &[OsString], report: &StartReport, output: Output) -> Command {
     if !IS_TIED {
         let mut direct = Command::new(&command[0]);
@@ -90,8 +93,8 @@ pub(crate) fn tied(command: &[OsString], report: &StartReport, output: Output) -
     tied
 }
 
-/// This very program, even if its file was replaced or deleted meanwhile; without `/proc`, the one by the name under which it
-/// was started.
+/// Returns a `Command` for the running executable, even if its file has been replaced or deleted.
+/// Without `/proc`, falls back to the executable's path or the name that it was invoked by.
 pub(crate) fn own_program() -> Command {
     let running = Path::new("/proc/self/exe");
     let path = if running.exists() {
@@ -106,7 +109,7 @@ pub(crate) fn own_program() -> Command {
     program
 }
 
-/// Becomes the command; returns only where it cannot.
+/// Replaces this process with the command. Returns only on failure.
 pub(crate) fn run(parent: i32, report: RawFd, command: &[OsString]) -> Failure {
     if let Err(failure) = tie(parent) {
         return failure;
@@ -123,7 +126,7 @@ pub(crate) fn run(parent: i32, report: RawFd, command: &[OsString]) -> Failure {
         Err(error) => return Failure::system("cannot report the start of the command", &error),
     };
     let error = Command::new(program).args(args).exec();
-    // If this write fails, `rmctl` has ended.
+    // If this write fails, `rmctl` has exited.
     let _ = report.write_all(FAILED);
     cannot_run(program, &error)
 }
@@ -144,11 +147,11 @@ fn inherited_pipe(number: RawFd) -> io::Result<File> {
     Ok(pipe)
 }
 
-/// The failure of a command that was not run, with the exit codes of shells.
+/// Returns the failure for a command that could not be run, using the exit codes of a shell.
 pub(crate) fn cannot_run(program: &OsString, error: &io::Error) -> Failure {
     let exit = match error.kind() {
         ErrorKind::NotFound => Exit::NOT_FOUND,
-        // No process could be started: that is no fault of the command.
+        // The system could not start a process, which is not the command's fault.
         ErrorKind::WouldBlock | ErrorKind::OutOfMemory => Exit::SYSTEM,
         _ => Exit::NOT_EXECUTABLE,
     };
@@ -161,16 +164,19 @@ fn tie(parent: i32) -> Result<(), Failure> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
     set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| {
-        Failure::system("cannot tie the command to the life of rmctl", &error.into())
+        Failure::system(
+            "cannot set the parent-death signal for the command",
+            &error.into(),
+        )
     })?;
-    // Died before the wish was made: then no signal comes.
+    // If the parent died before the signal was requested, the signal never arrives.
     let is_ours = getppid().is_some_and(|now| now.as_raw_pid() == parent);
     if is_ours {
         Ok(())
     } else {
         Err(Failure::new(
             Exit::LOST,
-            "rmctl ended before the command began",
+            "rmctl exited before the command started",
         ))
     }
 }

@@ -1,4 +1,5 @@
-//! Locks on files (`--file`), several at once: taken in the order of their paths, under one deadline, without a server.
+//! File locks (`--file`), which need no server. Several files are locked in path order under one
+//! deadline.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -12,7 +13,7 @@ use rm_file::{FileGuard, FileLock, FileLockError, Mode};
 use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
 
-/// Files that are locked.
+/// A set of locked files.
 #[derive(Debug)]
 pub(crate) struct FileGuards {
     held: Vec<(ResourceKey, FileGuard)>,
@@ -20,7 +21,8 @@ pub(crate) struct FileGuards {
 }
 
 impl FileGuards {
-    /// Locks the files of these names. Cancel safe: nothing is held after it was dropped.
+    /// Locks the named files. This function is cancel safe: dropping the future releases any locks
+    /// acquired so far.
     pub(crate) async fn take(names: &[ResourceKey], args: &LockArgs) -> Result<Self, Failure> {
         let mode = if args.wanted.shared {
             Mode::Read
@@ -43,7 +45,9 @@ impl FileGuards {
             let guard = request.await.map_err(|error| failure(&error, args))?;
             if !args.close {
                 let inherited = guard.inherit();
-                inherited.map_err(|error| Failure::system("cannot pass the file on", &error))?;
+                inherited.map_err(|error| {
+                    Failure::system("cannot pass the file descriptor to the command", &error)
+                })?;
             }
             held.push((name.clone(), guard));
         }
@@ -63,18 +67,19 @@ impl FileGuards {
     }
 }
 
-/// Each file once, in an order that is the same for all, whatever the folder from which they name it.
+/// Deduplicates the names and sorts them by canonical path, so that all processes use the same
+/// order regardless of their working directory.
 fn in_order(names: &[ResourceKey]) -> impl Iterator<Item = &ResourceKey> {
     let files: BTreeMap<_, _> = names.iter().rev().map(|name| (place(name), name)).collect();
     files.into_values()
 }
 
-/// The path of a file without links, which need not be there.
+/// Returns the canonical path of a file, which need not exist.
 fn place(name: &ResourceKey) -> PathBuf {
     let path = Path::new(".").join(OsStr::from_bytes(name.as_bytes()));
     let made_there = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     let place = path.canonicalize().ok().or_else(made_there);
-    // Where there is no folder, locking it says so.
+    // If the directory does not exist, locking the file reports the error.
     place.unwrap_or(path)
 }
 

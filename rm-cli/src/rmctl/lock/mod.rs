@@ -1,17 +1,16 @@
-//! `rmctl lock`: a command under locks, with the flags and the manners of `flock`.
+//! `rmctl lock`: runs a command while holding locks, with the options and behavior of `flock`.
 //!
 //! ```text
-//! target    which locks, and which command: the arguments in the forms of flock
-//! take      several locks, all or none
-//! six_modes those of `--mode`
-//! files     those of `--file`, which need no server
-//! causes    why they are not had
-//! exec      starts the command so that it dies when rmctl does
-//! watchdog  kills what is left of the command when rmctl is gone
-//! watch     when to warn, end or kill the command: a decision, without a clock
-//! terminal  who has the terminal, so that Ctrl-C and Ctrl-Z mean the command
-//! environment  the variables of the command
-//! child     runs the command: signals, the lease, the exit code
+//! target       parses the lock names and the command, in the forms that flock accepts
+//! acquire      acquires several locks, all or none
+//! six_modes    six-mode locks, for `--mode`
+//! files        file locks, for `--file`, which need no server
+//! causes       explains why a lock is not granted
+//! exec         starts the command so that it dies when rmctl does
+//! watchdog     kills the command's remaining processes when rmctl is gone
+//! terminal     hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
+//! environment  sets the command's environment variables
+//! child        supervises the command: signals, the lease and the exit code
 //! ```
 
 use std::env;
@@ -43,13 +42,15 @@ use self::acquire::Taken;
 pub(crate) use self::exec::cannot_run;
 use self::target::LockTarget;
 
-/// What is passed on to the command, beside the signals that end.
+/// Signals that are forwarded to the command, in addition to the termination signals.
 pub(crate) const PASSED_ON: [Signal; 2] = [Signal::USR1, Signal::USR2];
 
-/// Does what `rmctl lock` started this process for, if it did.
+/// Runs this process as a helper of `rmctl lock`, if it was started as one. Returns `None`
+/// otherwise.
 ///
-/// Such a process is known by its first argument, and reads no flags, variables or files of `rmctl`: all of that was good
-/// when the lock was asked for, and what has changed since must not keep the command from running.
+/// A helper is recognized by its first argument. It reads none of `rmctl`'s flags, environment
+/// variables or files. Those were valid when the lock was requested, and later changes must not
+/// prevent the command from running.
 pub(crate) fn started_anew() -> Option<ExitCode> {
     let args: Vec<OsString> = env::args_os().skip(1).collect();
     let (is_json, done) = match args.first().and_then(|first| first.to_str())? {
@@ -97,7 +98,7 @@ pub(crate) async fn run(
         signal = until_ending(&mut signals) => return Ok(Exit::signalled(signal.as_raw())),
     };
     let done = run_over(&client, endpoints, &target, args, &mut signals, output).await;
-    // The locks go back at once, also where the command failed.
+    // Return the locks immediately, even if the command failed.
     client.close().await;
     done
 }
@@ -114,7 +115,7 @@ async fn run_over(
         taken = acquire::take(client, endpoints, &target.names, &args.wanted, output) => taken?,
         signal = until_ending(signals) => return Ok(Exit::signalled(signal.as_raw())),
     };
-    // Where the connection just broke, what is left of the lease is all that is known of it.
+    // If the connection has just broken, only the remaining lease time is known.
     let lease = client.lease().or(taken.valid_for()).unwrap_or_default();
     child::run(
         &taken,
@@ -127,7 +128,7 @@ async fn run_over(
     .await
 }
 
-/// The next signal that ends the wait for the locks.
+/// Waits for a signal that aborts the wait for the locks. Ignores `SIGCONT`.
 pub(crate) async fn until_ending(signals: &mut Signals) -> Signal {
     loop {
         let signal = signals.next().await;

@@ -1,4 +1,4 @@
-//! Locks of six modes (`--mode`), several at once: taken in the order of their names, under one deadline.
+//! Six-mode locks (`--mode`). Several locks are acquired in name order under one deadline.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -13,14 +13,15 @@ use rm_rwlock::all::{LockAllError, LostLock};
 
 use crate::args::ModeArgs;
 
-/// Locks that are held, each with its name.
+/// The held locks and their names.
 #[derive(Debug)]
 pub(crate) struct SixModeGuards {
     held: Vec<(Vec<u8>, OwnedGuard)>,
 }
 
 impl SixModeGuards {
-    /// Takes them. Cancel safe: nothing is held after it was dropped, or after one was not had.
+    /// Acquires all the locks. If one fails or the future is dropped, any locks acquired so far are
+    /// released.
     pub(crate) async fn take(
         client: &Client,
         names: &[ResourceKey],
@@ -43,19 +44,19 @@ impl SixModeGuards {
         Ok(Self { held })
     }
 
-    /// Each name with its fencing token.
+    /// Returns each lock name with its fencing token.
     pub(crate) fn fences(&self) -> impl Iterator<Item = (&[u8], u64)> {
         let held = self.held.iter();
         held.map(|(name, guard)| (&name[..], guard.fence()))
     }
 
-    /// Returns how long all of them may still be used; `None` where no lease bounds them.
+    /// Returns how much longer all the locks are valid, or `None` if no lease limits them.
     pub(crate) fn valid_for(&self) -> Option<Duration> {
         let held = self.held.iter();
         held.filter_map(|(_, guard)| guard.valid_for()).min()
     }
 
-    /// Waits until one of them is lost.
+    /// Waits until any of the locks is lost.
     pub(crate) async fn lost(&self) -> LostLock {
         let losses = self
             .held

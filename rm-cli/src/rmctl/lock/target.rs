@@ -1,9 +1,9 @@
-//! Locks and command of `rmctl lock`: its arguments, in the forms that people know from `flock`.
+//! Parses the lock names and the command of `rmctl lock`, in the forms that `flock` accepts.
 //!
 //! ```text
-//! NAME.. -- CMD..        the command itself
-//! -- NAME.. -- CMD..     where a name begins with a dash
-//! NAME.. -c TEXT         a shell runs the text; also behind the two dashes
+//! NAME.. -- CMD..        runs the command directly
+//! -- NAME.. -- CMD..     the same, for names that begin with a dash
+//! NAME.. -c TEXT         runs the text in a shell; `-c` may also follow `--`
 //! ```
 
 use std::ffi::{OsStr, OsString};
@@ -14,26 +14,29 @@ use super::acquire;
 use crate::args::{LockArgs, name_of};
 use crate::io::exit::{Exit, Failure};
 
-/// The shell where SHELL names none.
+/// The shell to use if `SHELL` is unset or empty.
 const SHELL: &str = "/bin/sh";
 
-/// Linux takes no longer argument or variable, its name and a zero at the end included.
+/// Linux's size limit for one argument or environment variable, including its name and terminating
+/// NUL.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
 
-/// The locks to take, and the command to run.
+/// The locks to acquire and the command to run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LockTarget {
-    /// In the order in which they are taken.
+    /// The lock names, in acquisition order.
     pub(crate) names: Vec<ResourceKey>,
-    /// Not empty.
+    /// The program and its arguments. Never empty.
     pub(crate) command: Vec<OsString>,
 }
 
 impl LockTarget {
-    /// Reads the arguments; `shell` runs texts.
+    /// Parses the arguments. `shell` is the shell that runs the text of `-c`.
     ///
     /// # Errors
-    /// Where a name or the command is missing, or the names do not fit into one variable.
+    ///
+    /// Fails if the names or the command are missing, or if the names do not fit in one environment
+    /// variable.
     pub(crate) fn of(args: &LockArgs, shell: Option<&OsStr>) -> Result<Self, Failure> {
         let (mut names, mut command) = (args.names.clone(), args.command.clone());
         if names.is_empty()
@@ -46,9 +49,10 @@ impl LockTarget {
         if names.is_empty() || (command.is_empty() && args.text.is_none()) {
             return Err(Failure::new(
                 Exit::USAGE,
-                "the name of a lock and a command are needed",
+                "a lock name and a command are required",
             )
-            .hint("write: rmctl lock NAME -- COMMAND; where the name begins with a dash: rmctl lock -- NAME -- COMMAND"));
+            .hint("use: rmctl lock NAME -- COMMAND; if the name begins with a dash: rmctl lock -- \
+             NAME -- COMMAND"));
         }
         let text = args.text.clone().or_else(|| match &command[..] {
             [flag, text] if flag == "-c" => Some(text.clone()),
@@ -62,12 +66,13 @@ impl LockTarget {
         let together: usize = names.iter().map(|name| name.as_bytes().len() + 1).sum();
         if "RM_LOCK=".len() + together > VARIABLE_BYTES_MAX {
             let error = format_args!(
-                "the names of the {} locks are too long together: the command gets them in RM_LOCK, which takes {} KiB",
+                "the names of the {} locks are too long in total: they are passed to the \
+                 command in RM_LOCK, which is limited to {} KiB",
                 names.len(),
                 VARIABLE_BYTES_MAX >> 10
             );
             return Err(Failure::new(Exit::USAGE, error)
-                .hint("take fewer at once, or one lock that stands for several"));
+                .hint("use fewer locks, or one lock that covers several resources"));
         }
         Ok(Self { names, command })
     }
@@ -101,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_begin_with_a_dash_stand_between_two_dashes() {
+    fn names_with_a_leading_dash_go_between_two_separators() {
         assert_eq!(
             target(&["--", "-id", "a", "--", "cmd", "--", "x"]),
             expected(&["-id", "a"], &["cmd", "--", "x"])
@@ -113,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_for_the_shell_as_with_flock() {
+    fn command_text_runs_in_a_shell_as_with_flock() {
         let shell = expected(&["job"], &["/bin/zsh", "-c", "exit 0"]);
         assert_eq!(target(&["-n", "job", "-c", "exit 0"]), shell);
         assert_eq!(target(&["-n", "job", "--", "-c", "exit 0"]), shell);
@@ -124,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_name_nothing_is_run() {
+    fn missing_name_or_command_is_a_usage_error() {
         assert_eq!(target(&["--", "cmd"]), Err(Exit::USAGE));
         assert_eq!(target(&["-c", "cmd"]), Err(Exit::USAGE));
         assert_eq!(target(&["--", "a", "--"]), Err(Exit::USAGE));

@@ -1,34 +1,37 @@
-//! The owner of the terminal: `rmctl`'s process group, or the command's.
+//! Job control: passes the terminal between `rmctl`'s process group and the command's.
 //!
-//! The command has a process group of its own, so that all of it can be killed when the lock is lost. A terminal
-//! talks to one group only. So where people sit before it, the command's group gets it, and Ctrl-C and
-//! Ctrl-Z mean the command; when the command stops, `rmctl` takes the terminal back and stops too, as a shell
-//! expects of a job.
+//! The command runs in its own process group, so that all its processes can be killed if a lock is
+//! lost. A terminal has only one foreground group. In an interactive session, `rmctl` therefore
+//! gives the terminal to the command, which then receives Ctrl-C and Ctrl-Z. When the command
+//! stops, `rmctl` takes the terminal back and stops as well, as a shell expects of a job.
 //!
-//! In a pipeline (`rmctl lock .. | less`) others of the same job read from the terminal, so there it changes hands
-//! only when the command turns out to need it: the system stops a command that reads without having it.
+//! In a pipeline (`rmctl lock .. | less`), other processes of the same job read from the terminal.
+//! There, `rmctl` hands the terminal over only when the command needs it, which it detects when the
+//! kernel stops the command for accessing the terminal from the background.
 
 use std::io::{self, IsTerminal as _};
 
 use nix::sys::signal::{SigSet, Signal as NixSignal};
-// Not that of rustix, which takes it for granted that a group has a number here.
+// The rustix version assumes that the process group has an ID in this PID namespace.
 use nix::unistd::getpgrp;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, kill_process_group, waitid,
 };
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
-/// The terminal, as far as there is one.
+/// The controlling terminal, if there is one.
 #[derive(Debug)]
 pub(crate) struct Terminal {
     command: Pid,
-    /// `None`: a group of outside, as that of the first process of a container may be. The terminal is not ours there.
+    /// Our process group. `None` if it is outside our PID namespace, as it may be for a container's
+    /// first process. In that case we do not own the terminal.
     own: Option<Pid>,
     is_lent: bool,
 }
 
 impl Terminal {
-    /// Gives the terminal to the command's group where both its input and its output are there.
+    /// Gives the terminal to the command's group if both standard input and standard output are
+    /// terminals.
     pub(crate) fn new(command: Pid) -> Self {
         let mut terminal = Self {
             command,
@@ -41,10 +44,10 @@ impl Terminal {
         terminal
     }
 
-    /// Looks whether the command has stopped, and if so stops the job, as a shell expects.
+    /// Checks whether the command has stopped, and if so stops the whole job, as a shell expects.
     ///
-    /// Tells whether the job has stopped and goes on now: then look at the lock, and call
-    /// [`on_continue`](Self::on_continue).
+    /// Returns `true` if the job was stopped and has now resumed. The caller must then check the
+    /// locks and call [`on_continue`](Self::on_continue).
     pub(crate) fn on_child_change(&mut self) -> bool {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
         let Ok(Some(status)) = waitid(WaitId::Pid(self.command), options) else {
@@ -58,39 +61,41 @@ impl Terminal {
         let stops = self.is_lent || needs_terminal;
         if stops {
             self.take_back();
-            // The whole job stops here, as with Ctrl-Z, until somebody lets it go on. Where nobody could, the
-            // system does not stop it, and the command must not stay stopped either.
+            // The whole job stops here, as with Ctrl-Z, until it is continued. The kernel does not
+            // stop an orphaned process group, and in that case the command must not stay stopped
+            // either.
             ignore_errors(kill_current_process_group(Signal::TSTP));
         }
         stops
     }
 
-    /// The job goes on, in front or in the background.
+    /// Resumes the command after the job was continued in the foreground or background.
     pub(crate) fn on_continue(&mut self) {
         if !(io::stdin().is_terminal() && self.lend()) {
             ignore_errors(kill_process_group(self.command, Signal::CONT));
         }
     }
 
-    /// Gives the terminal to the command, if it is ours to give, and wakes the command.
+    /// Gives the terminal to the command and resumes the command. Returns `false` if we do not own
+    /// the terminal or the handover fails.
     fn lend(&mut self) -> bool {
         let is_ours = tcgetpgrp(io::stdin()).is_ok_and(|group| Some(group) == self.own);
         if !is_ours || tcsetpgrp(io::stdin(), self.command).is_err() {
             return false;
         }
         self.is_lent = true;
-        // It may have asked for the terminal before it had it, and been stopped.
+        // The command may have been stopped for accessing the terminal before the handover.
         ignore_errors(kill_process_group(self.command, Signal::CONT));
         true
     }
 
-    /// Takes the terminal back, unless somebody else has it by now.
+    /// Takes the terminal back, unless another process group now has it.
     fn take_back(&mut self) {
         if !std::mem::take(&mut self.is_lent) {
             return;
         }
         let is_theirs = tcgetpgrp(io::stdin()).is_ok_and(|group| group == self.command);
-        // A group in the background is stopped when it reaches for the terminal, unless it blocks the signal.
+        // A background group that calls `tcsetpgrp` is stopped unless it blocks `SIGTTOU`.
         let mut reaching = SigSet::empty();
         reaching.add(NixSignal::SIGTTOU);
         if is_theirs
@@ -109,7 +114,8 @@ impl Drop for Terminal {
     }
 }
 
-/// The terminal or the process may be gone at any moment: then there is nothing left to do for it.
+/// Ignores an error. The terminal or the process can disappear at any time, and then there is
+/// nothing left to do.
 fn ignore_errors(done: rustix::io::Result<()>) {
     let _ = done;
 }

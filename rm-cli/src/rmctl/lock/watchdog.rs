@@ -1,8 +1,9 @@
 //! The watchdog: a process that kills the command's process group when `rmctl` is gone.
 //!
-//! It holds one end of a pipe, whose other end `rmctl` alone has: when that closes, however `rmctl` ended, the group is
-//! killed. It is in a group of its own, so that whoever ends those of `rmctl` and of the command does not end the watchdog,
-//! and takes no signals but the one that cannot be refused.
+//! The watchdog reads from a pipe whose write end only `rmctl` has. When the pipe closes, however
+//! `rmctl` exited, the watchdog kills the group. It runs in its own process group, so that signals
+//! to the groups of `rmctl` or the command do not reach it, and it blocks all signals that can be
+//! blocked.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -14,15 +15,16 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use super::exec::own_program;
 use crate::io::exit::{Exit, Failure};
 
-/// The only argument of such a process. It reads the number of the group from its standard input.
+/// The only argument of the watchdog process, which reads the process group ID from its standard
+/// input.
 pub(crate) const WATCHDOG: &str = "__watchdog";
 
-/// The watchdog of one command, as `rmctl` has it. Dropped, it kills the command's group.
+/// A handle to the watchdog of one command. Dropping the handle kills the command's process group.
 #[derive(Debug)]
 pub(crate) struct Watchdog(Child);
 
 impl Watchdog {
-    /// Starts it, before there is a command.
+    /// Starts the watchdog. Call this before spawning the command.
     pub(crate) fn start() -> io::Result<Self> {
         let child = own_program()
             .arg(WATCHDOG)
@@ -35,31 +37,32 @@ impl Watchdog {
         Ok(Self(child))
     }
 
-    /// Tells it which group that is.
+    /// Sends the command's process group ID to the watchdog.
     pub(crate) fn watch(&mut self, group: Pid) -> io::Result<()> {
-        let pipe = self.0.stdin.as_mut().expect("it was piped");
+        let pipe = self.0.stdin.as_mut().expect("stdin is piped");
         pipe.write_all(group.as_raw_pid().to_string().as_bytes())
     }
 
-    /// The command has ended by itself.
+    /// Stops the watchdog after the command has exited.
     pub(crate) fn dismiss(mut self) {
-        // First the end, then the pipe: else it would kill what the command left on purpose.
+        // Kill the watchdog before closing the pipe. Otherwise it would kill processes that the
+        // command left running on purpose.
         let ended = self.0.kill().and_then(|()| self.0.wait());
-        debug_assert!(ended.is_ok(), "a child can be killed: {ended:?}");
+        debug_assert!(ended.is_ok(), "cannot kill the watchdog: {ended:?}");
     }
 }
 
-/// Waits until `rmctl` is gone, and kills the group that it named.
+/// Waits until `rmctl` is gone, then kills the process group whose ID `rmctl` sent.
 pub(crate) fn run() -> Result<Exit, Failure> {
-    let refused = |error: io::Error| Failure::system("cannot watch over the command", &error);
+    let refused = |error: io::Error| Failure::system("cannot monitor the command", &error);
     SigSet::all()
         .thread_block()
         .map_err(|error| refused(error.into()))?;
     let mut told = String::new();
     io::stdin().read_to_string(&mut told).map_err(refused)?;
-    // Where nothing was said, no command was started.
+    // Empty input means that no command was started.
     if let Some(group) = told.parse().ok().and_then(Pid::from_raw) {
-        // The group may have ended too: then it needs no signal.
+        // Ignore errors, because the group may have exited already.
         let _ = kill_process_group(group, Signal::KILL);
     }
     Ok(Exit::OK)

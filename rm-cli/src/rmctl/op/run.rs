@@ -1,7 +1,7 @@
-//! `rmctl op run`: a command that runs as an operation.
+//! `rmctl op run`: runs a command as an operation.
 //!
-//! The command's fate decides what happens to the journal entries. They are removed if it succeeds,
-//! kept if it fails, and retracted if it never starts.
+//! The command's outcome determines what happens to the journal entries. They are removed if the
+//! command succeeds, kept if it fails, and retracted if it never starts.
 
 use rm_node::Client;
 use rm_node::internal::host_name;
@@ -30,7 +30,8 @@ impl From<BeginError> for Failure {
             BeginError::Busy { .. } => Self::new(Exit::NOT_DONE, text).hint(wait),
             BeginError::Unavailable { .. } => Self::new(Exit::UNAVAILABLE, text).hint(wait),
             BeginError::LeftBehind { id, .. } => Self::new(Exit::NOT_DONE, text).hint(format!(
-                "then say --after {id}, or remove its journal with 'rmctl op end {id} --force --reason TEXT'"
+                "then pass --after {id}, or remove its journal with 'rmctl op end {id} \
+                 --force --reason TEXT'"
             )),
             BeginError::Lock { entity, why } => Self::acquire(&tame(&entity), &why, Exit::NOT_DONE),
             BeginError::Journal(error) => error.into(),
@@ -140,7 +141,7 @@ impl OperationRun<'_> {
             journal: self.args.journal.clone(),
         })
         .issued_by(self.endpoints, self.client);
-        // If the connection has just broken, only the rest of the lease is known.
+        // If the connection has just broken, only the remaining lease time is known.
         let lease = self.client.lease().or(taken.valid_for());
         let watch = LeaseWatch::for_operation(lease.unwrap_or_default(), self.args.limit);
         let (command, signals) = (&self.args.command, &mut self.signals);
@@ -154,7 +155,9 @@ impl OperationRun<'_> {
             &mut has_started,
         );
         let done = done.await;
-        let operation = taken.into_operation().expect("it was made of an operation");
+        let operation = taken
+            .into_operation()
+            .expect("`taken` was created from an operation");
         if !has_started {
             self.retract(operation).await;
         } else if done == Ok(Exit::OK) {

@@ -1,7 +1,8 @@
-//! The terminal of `rmctl top`: it is put back as it was at the end, on an error, on a signal and on a panic.
+//! The interactive mode of `rmctl top`. The terminal is restored on exit, including after an error,
+//! a signal or a panic.
 //!
-//! A task asks the servers, a thread reads keys, and the main task draws and waits for no server: so a server that hangs
-//! does not keep anybody from quitting.
+//! One task queries the servers, a thread reads keys, and the main task draws the screen. The main
+//! task never waits for a server, so the user can quit even if a server hangs.
 
 use std::io;
 use std::sync::Arc;
@@ -21,28 +22,28 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::signals::{ENDING, Signals};
 use crate::report::why::{self, render};
 
-/// How long the thread that reads keys goes without looking whether it should end.
+/// How often the keyboard thread checks whether it should exit.
 const KEY_PATIENCE: Duration = Duration::from_millis(100);
-/// Keys, and news, that wait to be looked at.
+/// Capacity of the channels for keys, commands and updates.
 const QUEUE_MAX: usize = 64;
 
-/// An order of the main task to the one that asks.
+/// A command from the main task to the sampler task.
 enum SamplerOrder {
     Choose(Sort, String),
     Why(String),
 }
 
-/// An answer of the task that asks.
+/// An update from the sampler task.
 enum News {
     Sample(Result<TopLine, Failure>),
     Why(String),
 }
 
-/// The terminal, put back when it is dropped.
+/// A guard that restores the terminal when dropped.
 struct TerminalGuard(DefaultTerminal);
 
 impl TerminalGuard {
-    /// Also makes a panic put it back first.
+    /// Sets up the terminal, and installs a panic hook that restores it.
     fn set() -> Result<Self, Failure> {
         let terminal = ratatui::try_init();
         terminal
@@ -84,13 +85,13 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
                     Some(News::Sample(Ok(line))) => screen.show(line),
                     Some(News::Sample(Err(failure))) => screen.trouble(&failure.error),
                     Some(News::Why(text)) => screen.explain(text),
-                    None => break Err(Failure::new(Exit::SYSTEM, "the task that asks has ended")),
+                    None => break Err(Failure::new(Exit::SYSTEM, "the sampler task has exited")),
                 }
                 KeyAction::Nothing
             }
             signal = signals.next() => break Ok(Exit::signalled(signal.as_raw())),
         };
-        // Where too much was ordered already, a key is lost, as with any busy program.
+        // If the command queue is full, the key press is dropped.
         let _ = match act {
             KeyAction::Nothing => Ok(()),
             KeyAction::Quit => break Ok(Exit::OK),
@@ -104,7 +105,7 @@ pub(super) async fn run(sampler: Sampler, span: Duration) -> Result<Exit, Failur
     done
 }
 
-/// Asks the servers, again and again and when it is told to.
+/// Runs the sampler task, which queries the servers periodically and on command.
 async fn ask(
     mut sampler: Sampler,
     span: Duration,
@@ -132,7 +133,7 @@ async fn ask(
     }
 }
 
-/// Returns what `rmctl why` says of the lock with that name, in hexadecimal.
+/// Returns the `rmctl why` report for a lock. `name` is in hexadecimal.
 async fn explain(sampler: &mut Sampler, name: &str) -> String {
     match explained(sampler, name).await {
         Ok(text) => text,
@@ -146,8 +147,12 @@ async fn explained(sampler: &mut Sampler, name: &str) -> Result<String, Failure>
         .map(|at| u8::from_str_radix(name.get(at..at + 2)?, 16).ok())
         .collect();
     let key = bytes.and_then(|bytes| ResourceKey::new(&bytes).ok());
-    let key =
-        key.ok_or_else(|| Failure::new(Exit::PROTOCOL, "the server told a name that is none"))?;
+    let key = key.ok_or_else(|| {
+        Failure::new(
+            Exit::PROTOCOL,
+            "the server returned an invalid resource name",
+        )
+    })?;
     let mut servers = sampler.servers().await?;
     let mut texts = Vec::new();
     for graph in why::graphs(&mut servers, &key).await? {
@@ -157,12 +162,12 @@ async fn explained(sampler: &mut Sampler, name: &str) -> Result<String, Failure>
     }
     sampler.keep(servers);
     if texts.is_empty() {
-        return Ok("nothing is told of it any more".into());
+        return Ok("the server no longer reports this lock".into());
     }
     Ok(texts.join("\n\n"))
 }
 
-/// Keys, as a thread reads them; it ends with this.
+/// Key events from a reader thread, which exits when this value is dropped.
 struct Keyboard {
     events: mpsc::Receiver<io::Result<Event>>,
     is_over: Arc<AtomicBool>,
@@ -174,7 +179,8 @@ impl Keyboard {
         let is_over = Arc::new(AtomicBool::new(false));
         let ends = Arc::clone(&is_over);
         std::thread::spawn(move || {
-            // Relaxed: it ends a moment earlier or later.
+            // Relaxed is enough, because the flag guards no data and a slightly late exit is
+            // harmless.
             while !ends.load(Ordering::Relaxed) {
                 let event = match event::poll(KEY_PATIENCE) {
                     Ok(false) => continue,
@@ -190,7 +196,8 @@ impl Keyboard {
         Self { events, is_over }
     }
 
-    /// The next key; `None`: something else happened, such as that the window has another size. Cancel safe.
+    /// Returns the next key press, or `None` for another event such as a resize. This method is
+    /// cancel safe.
     async fn next(&mut self) -> io::Result<Option<KeyEvent>> {
         match self.events.recv().await {
             Some(Ok(Event::Key(key))) if key.kind == KeyEventKind::Press => Ok(Some(key)),

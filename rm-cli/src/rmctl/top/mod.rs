@@ -1,12 +1,13 @@
-//! `rmctl top`: where credit moves, and who waits, live on a terminal; or one snapshot for scripts.
+//! `rmctl top`: shows the busiest locks and the longest waits, as a live view or as one snapshot
+//! for scripts.
 //!
 //! ```text
-//! sample   what is shown: servers, locks, requests, with rates between two looks
-//! screen   how it is drawn, and what keys do: a state and a picture of it, without a terminal
-//! live     the terminal itself, which is put back as it was whatever happens
+//! sample   collects servers, locks and requests, and computes rates between two samples
+//! screen   holds the view state, draws it and handles keys, independently of the terminal
+//! live     runs the interactive loop and always restores the terminal
 //! ```
 //!
-//! JSON shape, stable: one [`sample::TopLine`].
+//! The JSON output is one [`sample::TopLine`]. Its format is stable.
 
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -34,7 +35,7 @@ pub(crate) async fn run(
         return live(sampler, args.interval).await;
     }
     let mut sampler = sampler;
-    // Rates need two looks.
+    // Rates need two samples.
     sampler.sample().await?;
     tokio::time::sleep(args.interval).await;
     let line = sampler.sample().await?;
@@ -49,8 +50,10 @@ async fn live(sampler: Sampler, interval: std::time::Duration) -> Result<Exit, F
 
     if !stdin().is_terminal() || !stdout().is_terminal() {
         let error = "a live view needs a terminal for input and output";
-        return Err(Failure::new(Exit::USAGE, error)
-            .hint("'rmctl top --once' prints a snapshot, 'rmctl --json top' one for programs"));
+        return Err(Failure::new(Exit::USAGE, error).hint(
+            "use 'rmctl top --once' for a snapshot, or 'rmctl --json top' for \
+             machine-readable output",
+        ));
     }
     live::run(sampler.quiet(), interval).await
 }
@@ -61,7 +64,7 @@ async fn live(_sampler: Sampler, _interval: std::time::Duration) -> Result<Exit,
     Err(Failure::new(Exit::USAGE, error).hint("'rmctl top --once' prints a snapshot"))
 }
 
-/// A snapshot as tables.
+/// Formats a snapshot as text tables.
 fn in_words(line: &TopLine) -> String {
     let strings = |row: &[&str]| -> Vec<String> { row.iter().map(|cell| (*cell).into()).collect() };
     let mut servers = vec![strings(&SERVERS)];
@@ -77,13 +80,13 @@ fn in_words(line: &TopLine) -> String {
         output::table(&waits)
     );
     if line.omitted > 0 {
-        text.push_str(&format!("\nand {} more wait", line.omitted));
+        text.push_str(&format!("\nand {} more waiting", line.omitted));
     }
     text
 }
 
 const SERVERS: [&str; 7] = [
-    "SERVER", "STANDING", "SESSIONS", "LOCKS", "WAITING", "MOVES/S", "HITS",
+    "SERVER", "STATE", "SESSIONS", "LOCKS", "WAITING", "MOVES/S", "HITS",
 ];
 const LOCKS: [&str; 5] = ["LOCK", "GRANTS/S", "RECALLS/S", "GRANTS", "RECALLS"];
 const WAITS: [&str; 5] = ["WAITED", "LOCK", "FOR", "NODE", "LABEL"];

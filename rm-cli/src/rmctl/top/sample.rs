@@ -1,7 +1,8 @@
-//! The contents of `rmctl top`: the servers, the locks of which credit moves most, the requests that have waited longest.
+//! The data shown by `rmctl top`: the servers, the locks with the most grants and recalls, and the
+//! longest-waiting requests.
 //!
-//! Servers count since their start; the rates are differences between two looks. A lock that came into a server's sketch
-//! between the two has no rate yet.
+//! Servers report cumulative counts, so rates are computed from the difference between two samples.
+//! A lock that entered a server's top-k sketch between the two samples has no rate yet.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -18,64 +19,66 @@ use crate::remote::servers::Servers;
 use crate::report::long_wait::TopWaitLine;
 use crate::report::status::standing;
 
-/// The result of `top`.
+/// The output of `top`.
 #[derive(Clone, Debug, Default, JsonSchema, Serialize)]
 pub(crate) struct TopLine {
-    /// The time that rates are of.
+    /// The interval over which the rates were measured, in milliseconds.
     pub(super) interval_ms: u64,
-    /// Each server.
+    /// One entry per server.
     pub(super) servers: Vec<ServerLine>,
-    /// The locks of which credit moved most, in the order that was asked for.
+    /// The locks with the most grants and recalls, in the requested sort order.
     pub(super) locks: Vec<HotLine>,
-    /// The requests that have waited longest.
+    /// The longest-waiting requests.
     pub(super) waits: Vec<TopWaitLine>,
-    /// How many more wait.
+    /// The number of waiting requests that the servers omitted.
     pub(super) omitted: u64,
 }
 
-/// One server.
+/// Statistics for one server.
 #[derive(Clone, Debug, JsonSchema, Serialize)]
 pub(super) struct ServerLine {
-    /// The server, by its name.
+    /// The server name.
     pub(super) node: String,
-    /// `active`, `gathering`, `suspended`, `leaving` or `outside`.
+    /// The server's state: `active`, `gathering` (recovering), `suspended`, `leaving` or `outside`
+    /// (not a member).
     pub(super) standing: &'static str,
-    /// Sessions with clients and other members.
+    /// The number of sessions with clients and other members.
     pub(super) sessions: u32,
-    /// Resources with any state.
+    /// The number of resources for which the server has state.
     pub(super) resources: u64,
-    /// Requests that wait there.
+    /// The number of requests waiting at the server.
     pub(super) waiting: u64,
-    /// Grants and recalls a second.
+    /// Grants plus recalls per second.
     pub(super) moves_per_s: f64,
-    /// Of the requests of the server's own process, how many in a hundred its cache served; null: it makes none.
+    /// The cache hit rate of requests from the server's own process, in percent. Null if there were
+    /// no such requests.
     pub(super) hit_percent: Option<u64>,
 }
 
-/// One lock.
+/// Statistics for one lock.
 #[derive(Clone, Debug, JsonSchema, Serialize)]
 pub(super) struct HotLine {
-    /// The name, readable: bytes that are no text as `\xNN`.
+    /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
     pub(super) name: String,
-    /// The name exactly: its bytes in hexadecimal.
+    /// The exact name, as hexadecimal bytes.
     pub(super) name_hex: String,
-    /// The type, such as `rw-lock`.
+    /// The resource type, such as `rw-lock`.
     pub(super) r#type: String,
-    /// The server that lends it.
+    /// The server that lends the lock.
     pub(super) server: String,
-    /// Grants to nodes since the server counts it.
+    /// The number of grants to nodes since the server started tracking this lock.
     pub(super) grants: u64,
-    /// Recalls since then.
+    /// The number of recalls since the server started tracking this lock.
     pub(super) recalls: u64,
-    /// How many of both there may have been before.
+    /// An upper bound on the grants and recalls that happened before tracking started.
     pub(super) uncertain: u64,
-    /// Grants a second.
+    /// Grants per second.
     pub(super) grants_per_s: f64,
-    /// Recalls a second.
+    /// Recalls per second.
     pub(super) recalls_per_s: f64,
 }
 
-/// A sampler, which looks again and again.
+/// Takes repeated samples of the servers' statistics.
 #[derive(Debug)]
 pub(super) struct Sampler {
     endpoints: Vec<String>,
@@ -88,7 +91,7 @@ pub(super) struct Sampler {
 
 type Counted = (String, TypeId, ResourceKey);
 
-/// The counts at the last look.
+/// The counts from the previous sample.
 #[derive(Debug)]
 struct Before {
     at: Instant,
@@ -113,7 +116,7 @@ impl Sampler {
         }
     }
 
-    /// The same without notices.
+    /// Returns the sampler with notices disabled.
     #[cfg(feature = "top")]
     pub(super) fn quiet(self) -> Self {
         Self {
@@ -122,11 +125,12 @@ impl Sampler {
         }
     }
 
-    /// Takes a sample of this moment, with rates since the last look.
+    /// Takes a sample, with rates computed since the previous one.
     pub(super) async fn sample(&mut self) -> Result<TopLine, Failure> {
         let mut servers = self.servers().await?;
         let statuses = servers.statuses().await?;
-        // All names, so that what servers count in all is known; the prefix is for the view.
+        // Query all names, so that the per-server totals are complete. The prefix filters only the
+        // display.
         let views = servers.top(b"", TOP_MAX).await?;
         self.servers = Some(servers);
         if views.is_empty() {
@@ -135,7 +139,8 @@ impl Sampler {
         Ok(self.line(&statuses, views))
     }
 
-    /// Connections to all servers: those of before, if they are still the right ones.
+    /// Returns connections to all servers, reusing the previous ones if the server list is
+    /// unchanged.
     pub(super) async fn servers(&mut self) -> Result<Servers, Failure> {
         if let Some(mut servers) = self.servers.take()
             && servers.is_stale().await.is_ok_and(|is_stale| !is_stale)
@@ -145,7 +150,7 @@ impl Sampler {
         Servers::open(&self.endpoints, self.output).await
     }
 
-    /// Keeps the connections to the servers, which are still good.
+    /// Stores working connections for reuse.
     #[cfg(feature = "top")]
     pub(super) fn keep(&mut self, servers: Servers) {
         self.servers = Some(servers);
@@ -172,7 +177,7 @@ impl Sampler {
             ..TopLine::default()
         };
         for view in views {
-            // What servers say is added up without overflow, whatever it is.
+            // Use saturating addition, because a server may report arbitrary values.
             let moves = view.hot.iter().fold(0_u64, |sum, hot| {
                 let of = [hot.grants, hot.recalls, hot.uncertain];
                 of.into_iter().fold(sum, u64::saturating_add)
@@ -208,9 +213,9 @@ impl Sampler {
 }
 
 impl TopLine {
-    /// Puts the locks in that order.
+    /// Sorts the locks.
     pub(super) fn sort(&mut self, sort: Sort) {
-        // What moved lately first; then what moved ever.
+        // Sort by rate, then by total count, both descending.
         let by = |a: (f64, u64), b: (f64, u64)| b.0.total_cmp(&a.0).then(b.1.cmp(&a.1));
         self.locks.sort_by(|a, b| match sort {
             Sort::Moves => by(
@@ -229,14 +234,15 @@ impl TopLine {
     }
 }
 
-/// Counts as rates.
+/// Converts cumulative counts into rates.
 #[derive(Clone, Copy)]
 struct Rates {
     span: Option<Duration>,
 }
 
 impl Rates {
-    /// In tenths; 0 where it was not counted before, or is counted anew.
+    /// Returns the rate per second, rounded to one decimal. Returns 0 if there is no previous count
+    /// or the counter was reset.
     fn of(self, was: Option<u64>, is: u64) -> f64 {
         match (self.span, was) {
             (Some(span), Some(was)) if !span.is_zero() && is >= was => {
@@ -329,7 +335,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn locks_stand_in_the_order_that_was_asked_for() {
+    fn locks_are_sorted_as_requested() {
         let mut top = line();
         let first = |top: &TopLine| top.locks[0].name.clone();
         top.sort(Sort::Moves);
@@ -342,11 +348,11 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn whatever_servers_count_is_added_up() {
+    fn huge_server_counts_do_not_overflow() {
         let hot = HotResource {
             type_id: TypeId(1),
             type_name: "rw-lock".into(),
-            key: ResourceKey::new(b"x").expect("a name"),
+            key: ResourceKey::new(b"x").expect("valid name"),
             grants: u64::MAX,
             recalls: u64::MAX,
             uncertain: u64::MAX,
@@ -372,7 +378,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_counted_anew_has_no_rate() {
+    fn reset_or_new_counter_has_no_rate() {
         let rates = Rates {
             span: Some(Duration::from_secs(2)),
         };

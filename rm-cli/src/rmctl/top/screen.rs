@@ -1,6 +1,7 @@
-//! The picture of `rmctl top`, and what keys do to it: a state, and a function that draws it.
+//! The screen of `rmctl top`: its state, key handling and drawing.
 //!
-//! It is legible on 80 columns by 24 lines and without colour: what is selected is reversed, what matters is bold.
+//! The screen is legible at 80 by 24 characters and without color. The selection uses reverse
+//! video, and headings are bold.
 
 use ratatui::Frame;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
@@ -13,16 +14,16 @@ use super::sample::TopLine;
 use super::{LOCKS, SERVERS, WAITS, lock_row, server_row, wait_row};
 use crate::args::Sort;
 
-/// Servers that are shown at most, so that the locks have room.
+/// Maximum number of servers shown, to leave space for the locks.
 const SERVERS_SHOWN: u16 = 5;
-/// The longest filter: a name is no longer.
+/// Maximum filter length, which equals the maximum length of a name.
 const FILTER_MAX: usize = 255;
 
 /// The state of the screen.
 #[derive(Debug)]
 pub(super) struct Screen {
     line: TopLine,
-    /// What is wrong at the moment; empty: nothing.
+    /// The current status or error message. Empty if there is none.
     trouble: String,
     pub(super) sort: Sort,
     pub(super) filter: String,
@@ -31,25 +32,25 @@ pub(super) struct Screen {
     list: Pane,
     locks: TableState,
     waits: TableState,
-    /// The answer to why, and how far it is scrolled.
+    /// The text of the open `why` report and its scroll offset.
     why: Option<(String, u16)>,
 }
 
-/// The list in which something is selected.
+/// The list that has the keyboard focus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pane {
     Locks,
     Waits,
 }
 
-/// The action that follows a key.
+/// The action that a key press triggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum KeyAction {
     Nothing,
     Quit,
-    /// Other locks are to be shown, or in another order.
+    /// The filter or the sort order has changed.
     Choose,
-    /// Somebody wants to know about the lock with this name, in hexadecimal.
+    /// Show the `why` report for the lock with this hexadecimal name.
     Why(String),
 }
 
@@ -58,7 +59,7 @@ impl Screen {
         let selected = || TableState::new().with_selected(0);
         Self {
             line: TopLine::default(),
-            trouble: "asking".into(),
+            trouble: "loading".into(),
             sort,
             filter: filter.into(),
             is_typing: false,
@@ -70,7 +71,7 @@ impl Screen {
         }
     }
 
-    /// There is news.
+    /// Shows a new sample, unless paused, and clears the error message.
     pub(super) fn show(&mut self, line: TopLine) {
         self.trouble.clear();
         if !self.is_paused {
@@ -78,12 +79,12 @@ impl Screen {
         }
     }
 
-    /// There is none, and why.
+    /// Shows an error message after a failed sample.
     pub(super) fn trouble(&mut self, text: &str) {
         self.trouble = text.into();
     }
 
-    /// The answer to why.
+    /// Opens a `why` report.
     pub(super) fn explain(&mut self, text: String) {
         self.why = Some((text, 0));
     }
@@ -153,7 +154,7 @@ impl Screen {
         }
     }
 
-    /// The name of what is selected, in hexadecimal.
+    /// Returns the name of the selected lock, in hexadecimal.
     fn name(&self) -> Option<String> {
         match self.list {
             Pane::Locks => {
@@ -168,7 +169,7 @@ impl Screen {
     }
 
     pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
-        // A list that was empty has lost its selection.
+        // A list loses its selection while it is empty.
         let select_first = |state: &mut TableState, rows: usize| {
             if state.selected().is_none() && rows > 0 {
                 state.select_first();
@@ -197,7 +198,7 @@ impl Screen {
             let page = Paragraph::new(text.as_str())
                 .wrap(Wrap { trim: false })
                 .scroll((*scrolled, 0))
-                .block(Block::bordered().title("why (any key goes back)"));
+                .block(Block::bordered().title("why (press any key to go back)"));
             frame.render_widget(page, area);
         }
     }
@@ -269,7 +270,7 @@ fn header(names: &[&'static str]) -> Row<'static> {
     Row::new(names.to_vec()).style(style)
 }
 
-/// Shows reversed what is selected in the list that keys go to.
+/// Highlights the selected row in reverse video if the table has the focus.
 fn mark(table: Table<'_>, is_chosen: bool) -> Table<'_> {
     if is_chosen {
         table.row_highlight_style(Style::new().add_modifier(Modifier::REVERSED))
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn on_80_columns_and_24_lines_all_of_it_can_be_read() {
+    fn everything_is_visible_at_80_by_24() {
         let text = picture(&mut shown(), 80, 24);
         for part in [
             "SERVER",
@@ -321,14 +322,14 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_that_is_much_too_small_is_no_reason_to_fail() {
+    fn tiny_terminal_does_not_panic() {
         for (columns, lines) in [(1, 1), (10, 3), (200, 2)] {
             picture(&mut shown(), columns, lines);
         }
     }
 
     #[test]
-    fn enter_asks_why_about_what_is_selected() {
+    fn enter_requests_the_why_report_for_the_selection() {
         let mut screen = Screen::new(Sort::Moves, "");
         picture(&mut screen, 80, 24);
         screen.show(line());
@@ -351,14 +352,14 @@ mod tests {
             press(&mut screen, KeyCode::Enter),
             KeyAction::Why("w".into())
         );
-        screen.explain("nobody waits".into());
-        assert!(picture(&mut screen, 80, 24).contains("nobody waits"));
+        screen.explain("no waiters".into());
+        assert!(picture(&mut screen, 80, 24).contains("no waiters"));
         assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Nothing);
         assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Quit);
     }
 
     #[test]
-    fn while_a_filter_is_typed_letters_are_letters() {
+    fn shortcuts_are_disabled_while_typing_a_filter() {
         let mut screen = shown();
         press(&mut screen, KeyCode::Char('/'));
         assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Choose);
@@ -369,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_paused_stays_as_it_is() {
+    fn paused_screen_ignores_new_samples() {
         let mut screen = shown();
         press(&mut screen, KeyCode::Char('p'));
         screen.show(TopLine::default());

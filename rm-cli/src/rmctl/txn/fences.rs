@@ -1,4 +1,4 @@
-//! The holds that fence a transaction of `rmctl`, with the clients that confirm them.
+//! The holds that fence an `rmctl` object transaction, and the clients that verify them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,22 +13,22 @@ use crate::io::exit::{Exit, Failure};
 use crate::remote::connect::connect_as;
 use crate::rmctl::lock::environment::{CallHolds, NamedTokens, innermost_locks, innermost_type};
 
-/// Minimum time for which a lock service is awaited.
+/// Minimum time to wait for a lock service to respond.
 const CHECK_WAIT: Duration = Duration::from_secs(1);
 
-/// The holds in the environment of this process.
+/// The holds that this process inherited through its environment.
 #[derive(Default)]
 pub(crate) struct InheritedFences {
     pub(crate) holds: Vec<Hold>,
-    /// One client for each lock service, by its endpoints.
+    /// One client for each lock service, keyed by its endpoints.
     issuers: BTreeMap<Vec<String>, Client>,
 }
 
 impl InheritedFences {
     /// Reads the holds and connects to their lock services.
     ///
-    /// All holds of `RM_HOLDS` count. So do locks that a script has put into `RM_LOCK` and
-    /// `RM_FENCE` itself, for which the service at `endpoints` is asked.
+    /// This includes all holds in `RM_HOLDS`. It also includes locks that a script has added to
+    /// `RM_LOCK` and `RM_FENCE`, which are verified with the service at `endpoints`.
     pub(crate) async fn connect(endpoints: &[String]) -> Result<Self, Failure> {
         let calls = CallHolds::inherited()?;
         let held: BTreeSet<_> = calls.iter().flat_map(|call| &call.locks).collect();
@@ -62,7 +62,8 @@ impl InheritedFences {
         Ok(fences)
     }
 
-    /// Like [`connect`](Self::connect), but gives up after `wait`, or one second if that is longer.
+    /// Like [`connect`](Self::connect), but times out after `wait` or one second, whichever is
+    /// longer.
     pub(crate) async fn connect_within(
         endpoints: &[String],
         wait: Duration,
@@ -74,7 +75,8 @@ impl InheritedFences {
         })
     }
 
-    /// Fails if a lock service reports that an inherited lock is lost. Silence is not a failure.
+    /// Fails if a lock service reports that an inherited lock is lost. Succeeds if the service does
+    /// not respond.
     pub(crate) async fn refuse_if_lost(endpoints: &[String]) -> Result<(), Failure> {
         let until = Instant::now() + CHECK_WAIT;
         let Ok(Ok(fences)) = timeout_at(until, Self::connect(endpoints)).await else {
@@ -127,7 +129,7 @@ pub(crate) fn locks_of_environment() -> Result<NamedTokens, Failure> {
         .ok_or_else(|| {
             Failure::new(
                 Exit::USAGE,
-                "the environment has no entities of an operation",
+                "the environment does not list an operation's entities",
             )
             .hint("run the command under 'rmctl op run'")
         })

@@ -1,6 +1,6 @@
-//! `rmctl txn get`: a consistent snapshot of objects.
+//! `rmctl txn get`: reads a consistent snapshot of objects.
 //!
-//! Exit code 1 means that an object does not exist, and nothing else.
+//! Exit code 1 is used only when an object does not exist.
 
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::io::output::{self, Output, hex, readable, span, table, tame};
 
 /// The line that `--raw --escaped` prints for an absent object. No value is encoded like this.
 const ABSENT: &str = r"\N";
-/// The pause before a read that has timed out is repeated.
+/// The delay before retrying a read that timed out.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// An object.
+/// A snapshot of one object.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct ObjectLine {
-    /// The object's name, with backslash escapes as `--escaped` reads them.
+    /// The object's name, with backslash escapes in the syntax of `--escaped`.
     name: String,
     /// The server that stores the object.
     node: String,
@@ -77,7 +77,7 @@ pub(super) async fn run(
     } else {
         let mut rows = vec![["OBJECT", "VERSION", "VALUE"].map(String::from).to_vec()];
         rows.extend(lines.map(|line| {
-            let value = line.value.unwrap_or_else(|| "(there is none)".into());
+            let value = line.value.unwrap_or_else(|| "(does not exist)".into());
             vec![line.name, line.version.to_string(), value]
         }));
         output::line(&table(&rows))?;
@@ -86,7 +86,7 @@ pub(super) async fn run(
     Ok(if all_exist { Exit::OK } else { Exit::NOT_DONE })
 }
 
-/// Reads the objects. With `wait`, that timeout replaces the default one.
+/// Reads the objects. `wait`, if set, replaces the default timeout.
 async fn read(
     admin: ObjectAdmin,
     objects: Vec<Object>,
@@ -111,7 +111,8 @@ async fn read(
     })
 }
 
-/// Converts the error of a read, so that it looks neither like an absent object nor like a write.
+/// Converts a read error into a failure whose exit code cannot be mistaken for a missing object or
+/// an unknown write outcome.
 fn not_read(error: CommitError) -> Failure {
     let failure = Failure::from(error);
     if ![Exit::NOT_DONE, Exit::UNKNOWN].contains(&failure.exit) {
@@ -122,7 +123,7 @@ fn not_read(error: CommitError) -> Failure {
         .hint("try again later; 'rmctl txn ls' shows the transactions that may block them")
 }
 
-/// Returns the output of `--raw`: the exact bytes of a single value, or else a line per object.
+/// Returns the output of `--raw`: the exact bytes of a single value, or one line per object.
 fn raw_values(objects: &[Seen], is_escaped: bool) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     for seen in objects {
@@ -134,7 +135,9 @@ fn raw_values(objects: &[Seen], is_escaped: bool) -> Result<Vec<u8>, Failure> {
             return Ok(value.unwrap_or_default().to_vec());
         } else if value.is_some_and(|value| value.contains(&b'\n')) {
             let name = tame(&display(&seen.object));
-            let error = format_args!("the value of {name} has a newline, which separates values");
+            let error = format_args!(
+                "the value of {name} contains a newline, which is the separator between values"
+            );
             return Err(Failure::new(Exit::USAGE, error).hint("add --escaped, or use --json"));
         } else {
             bytes.extend_from_slice(value.unwrap_or_default());

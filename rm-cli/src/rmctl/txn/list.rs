@@ -1,4 +1,4 @@
-//! `rmctl txn ls`: the transactions that are in flight at each object server.
+//! `rmctl txn ls`: lists the transactions in flight on each object server.
 
 use rm_node::internal::objects::{ListingError, PendingByServer, PendingState, PendingTransaction};
 use rm_txn::TransactionId;
@@ -8,27 +8,29 @@ use serde::Serialize;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, readable, span, table, tame};
 
-/// A transaction as one server knows it.
+/// The state of a transaction on one server.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct TransactionLine {
-    /// Its identity.
+    /// The transaction ID.
     id: String,
-    /// The server that tells.
+    /// The server that reported this entry.
     node: String,
-    /// `collecting` locks, `committed` and not done everywhere, `waiting` for locks here, `prepared` and not decided as far as this
-    /// server knows, or `applying` changes.
+    /// The state on this server: `collecting` (acquiring locks), `committed` (not yet applied
+    /// everywhere), `waiting` (for locks on this server), `prepared` (outcome not yet known here)
+    /// or `applying` (writing the changes).
     state: &'static str,
-    /// The server that decides.
+    /// The transaction coordinator, which decides the outcome.
     coordinator: String,
-    /// Its objects at this server, readable.
+    /// The human-readable keys of the transaction's objects on this server.
     keys: Vec<String>,
-    /// The servers that owe an answer.
+    /// The servers whose responses are still outstanding.
     waits_for: Vec<String>,
-    /// The transaction that was in its way last, if one was.
+    /// The ID of the transaction that most recently blocked this one. Null if there is none.
     behind: Option<String>,
-    /// What it is for, as its client says.
+    /// The label that the client gave the transaction.
     label: String,
-    /// For how long it has been there, in milliseconds, by the clocks of client and server.
+    /// The transaction's age in milliseconds, measured with the clocks of the client and the
+    /// server.
     age_ms: u64,
 }
 
@@ -50,7 +52,8 @@ pub(super) fn print(
         .map(String::from)
         .to_vec(),
     ];
-    // Of what is missing, a refusal counts most: to try again does not help there.
+    // A refusal takes precedence over other errors in the exit code, because retrying does not
+    // help.
     let mut exit = Exit::OK;
     for (node, answer) in answers {
         let list = match answer {
@@ -89,7 +92,7 @@ pub(super) fn print(
     if !output.is_json() && rows.len() > 1 {
         output::line(&table(&rows))?;
     } else if !output.is_json() && of.is_none() && exit == Exit::OK {
-        output.notice("rmctl", "no transaction is under way");
+        output.notice("rmctl", "no transaction is in flight");
     }
     Ok(exit)
 }
@@ -130,7 +133,7 @@ pub(super) fn entries_of(
         .collect()
 }
 
-/// Returns the row of a transaction in the table.
+/// Returns the table row for a transaction.
 fn row_of(line: TransactionLine) -> Vec<String> {
     let behind = line.behind.map(|behind| format!("transaction {behind}"));
     // A prepared participant waits for the coordinator.

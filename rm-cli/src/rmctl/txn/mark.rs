@@ -1,4 +1,4 @@
-//! `rmctl txn mark`: lists, resets and raises the fencing marks of object servers.
+//! `rmctl txn mark`: lists, resets and raises the fencing high-water marks of object servers.
 //!
 //! Each server is handled separately, so that one unavailable server does not block the others.
 
@@ -22,16 +22,16 @@ use crate::remote::servers::past_agent;
 pub(crate) struct MarkLine {
     /// The object server.
     node: String,
-    /// The lock's resource type, as `--type` reads it.
+    /// The lock's resource type, in the syntax of `--type`.
     #[serde(rename = "type")]
     type_name: String,
     /// The lock's name, with backslash escapes for unprintable bytes.
     name: String,
     /// The lock's name in hexadecimal.
     name_hex: String,
-    /// The token. The server refuses transactions with a lower one.
+    /// The fencing token. The server rejects transactions with a lower token.
     fence: u64,
-    /// The same token as a string, for readers whose numbers have only 53 bits.
+    /// The token as a string, for parsers that lose precision above 2^53.
     fence_text: String,
 }
 
@@ -97,7 +97,7 @@ impl MarkRun {
             Ok(value) => return Some(value),
             Err(error) => Failure::from(error),
         };
-        // A lost lock matters most: the caller must stop, not retry.
+        // A lost lock takes precedence, because the caller must stop instead of retrying.
         if self.exit == Exit::OK || failure.exit == Exit::LOST {
             self.exit = failure.exit;
         }
@@ -139,7 +139,8 @@ impl MarkRun {
     }
 
     async fn reset(&mut self, node: &str, type_id: TypeId, name: &[u8], reason: &str) {
-        // The listing only improves the message, and the caller may lack the right to it.
+        // The listing only improves the message, so ignore errors. The caller may not be allowed to
+        // list marks.
         let before = self.client.marks(node).await;
         let reset = self.client.reset_mark(node, type_id, name, reason).await;
         if self.check(node, reset).is_none() {

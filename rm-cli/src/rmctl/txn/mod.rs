@@ -1,4 +1,5 @@
-//! `rmctl txn`: objects, and the transactions that change them. Each subcommand has a module.
+//! `rmctl txn`: reads objects and manages the transactions that change them. Each subcommand has
+//! its own module.
 
 pub(super) use self::fences::{InheritedFences, locks_of_environment};
 pub(super) use self::get::ObjectLine;
@@ -39,7 +40,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns a client for the object servers at `endpoints` and for the servers that those know.
+/// Returns a client for the object servers at `endpoints` and for the servers that they know about.
 pub(crate) async fn object_admin(endpoints: &[String]) -> Result<ObjectAdmin, Failure> {
     let addresses = past_agent(endpoints).await?;
     let admin = ObjectAdmin::new(transport().clone(), addresses);
@@ -57,7 +58,8 @@ impl From<CommitError> for Failure {
             CommitError::NotAllowed { .. } => Exit::DENIED,
             CommitError::Unavailable { .. } => Exit::UNAVAILABLE,
             CommitError::Inherited | CommitError::Invalid { .. } => Exit::USAGE,
-            // `Unknown`. For any other error, too, a script must not assume that nothing was done.
+            // This covers `Unknown` and any future error. A script must not assume that nothing
+            // changed.
             _ => Exit::UNKNOWN,
         };
         Self::new(exit, tame(&error.to_string()))

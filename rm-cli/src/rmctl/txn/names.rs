@@ -18,7 +18,7 @@ use crate::io::output::{readable, tame};
 /// The syntax of keys and values in arguments.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ArgumentSyntax {
-    /// Backslashes start escapes.
+    /// Whether backslashes start escape sequences.
     pub(super) is_escaped: bool,
 }
 
@@ -30,26 +30,26 @@ impl ArgumentSyntax {
 
     /// Parses `NODE:KEY=VALUE`.
     pub(super) fn value(self, argument: &OsStr) -> Result<(Object, Vec<u8>), Failure> {
-        let (object, value) = self.assignment(argument, "say NODE:KEY=VALUE")?;
+        let (object, value) = self.assignment(argument, "expected NODE:KEY=VALUE")?;
         Ok((object, self.decode(argument, value)?))
     }
 
     /// Parses `NODE:KEY=FILE`. The path is never unescaped.
     pub(super) fn file(self, argument: &OsStr) -> Result<(Object, PathBuf), Failure> {
-        let (object, path) = self.assignment(argument, "say NODE:KEY=FILE")?;
+        let (object, path) = self.assignment(argument, "expected NODE:KEY=FILE")?;
         Ok((object, OsStr::from_bytes(path).into()))
     }
 
     /// Parses `NODE:KEY@VERSION`.
     pub(super) fn version(self, argument: &OsStr) -> Result<(Object, u64), Failure> {
-        let why = "is no version: 'rmctl txn get' tells it";
-        self.number(argument, b'@', "say NODE:KEY@VERSION", why)
+        let why = "is not a version; 'rmctl txn get' shows the current one";
+        self.number(argument, b'@', "expected NODE:KEY@VERSION", why)
     }
 
     /// Parses `NODE:KEY=N`.
     pub(super) fn amount(self, argument: &OsStr) -> Result<(Object, i64), Failure> {
         let why = "is not a signed 64-bit integer";
-        self.number(argument, b'=', "say NODE:KEY=N", why)
+        self.number(argument, b'=', "expected NODE:KEY=N", why)
     }
 
     /// Splits at the first `=` after the node's name.
@@ -84,7 +84,7 @@ impl ArgumentSyntax {
     }
 
     fn object_in(self, argument: &OsStr, name: &[u8]) -> Result<Object, Failure> {
-        let usage = || invalid(argument, "say NODE:KEY, such as n1:accounts/ann");
+        let usage = || invalid(argument, "expected NODE:KEY, such as n1:accounts/ann");
         let colon = name
             .iter()
             .position(|byte| *byte == b':')
@@ -103,13 +103,13 @@ impl ArgumentSyntax {
     }
 }
 
-/// Returns the name of `object` in a form that `--escaped` reads.
+/// Returns the name of `object` in the syntax of `--escaped`.
 pub(super) fn display(object: &Object) -> String {
     format!("{}:{}", object.node(), readable(object.key()))
 }
 
 fn invalid(argument: &OsStr, why: impl Display) -> Failure {
-    /// A longer argument is abbreviated, because it may contain a large value.
+    /// Maximum number of characters to echo. An argument may contain a large value.
     const SHOWN_CHARS_MAX: usize = 300;
     let shown: String = argument
         .to_string_lossy()

@@ -1,7 +1,7 @@
-//! `rmctl txn put`: one object transaction.
+//! `rmctl txn put`: commits one object transaction.
 //!
-//! Once the transaction may have been sent, every way to end says what is known of its outcome.
-//! An exit code other than 0 and 114 always means that nothing was changed.
+//! Once the transaction may have been sent, every exit path reports what is known about its
+//! outcome. An exit code other than 0 and 114 always means that nothing was changed.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -28,7 +28,8 @@ use crate::io::signals::{ENDING, Signals};
 
 /// How long an interrupted command waits for the coordinator to report the outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval at which a withdrawal is repeated, because it may overtake its transaction.
+/// Interval for repeating a withdrawal. Repeating is necessary because a withdrawal may arrive
+/// before its transaction.
 const WITHDRAWAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A committed transaction.
@@ -45,11 +46,11 @@ pub(crate) struct CommittedLine {
 /// The result of one `--add`.
 #[derive(JsonSchema, Serialize)]
 struct SumEntry {
-    /// The object's name, with backslash escapes as `--escaped` reads them.
+    /// The object's name, with backslash escapes in the syntax of `--escaped`.
     name: String,
     /// The object's new value.
     value: i64,
-    /// The same value as a string, for readers whose numbers have only 53 bits.
+    /// The value as a string, for parsers that lose precision above 2^53.
     value_text: String,
 }
 
@@ -91,7 +92,7 @@ impl PutSteps {
             .count()
             > 1
         {
-            let error = "standard input goes into one object: it can be read once";
+            let error = "standard input can be used for only one object";
             return Err(Failure::new(Exit::USAGE, error).hint("save the input in a file first"));
         }
         let mut seen = BTreeSet::new();
@@ -100,7 +101,7 @@ impl PutSteps {
             .chain(files.iter().map(|(object, _)| object));
         if let Some(twice) = changed.find(|object| !seen.insert(*object)) {
             let name = tame(&display(twice));
-            let error = format_args!("{name} is to be changed twice: name each object once");
+            let error = format_args!("{name} would be changed twice: name each object once");
             return Err(Failure::new(Exit::USAGE, error));
         }
         drop(changed);
@@ -155,7 +156,8 @@ pub(super) async fn run(
     if let Ok(line) = &result
         && let Err(failure) = output.print(line, || line.text())
     {
-        // An error code would make a script repeat the transaction.
+        // Exit successfully anyway, because an error code would make a script repeat the
+        // transaction.
         let (id, text) = (&line.id, line.text().replace('\n', ", "));
         let notice = format!(
             "{}, but transaction {id} is committed ({text})",
@@ -250,10 +252,11 @@ async fn interruptible<T>(
     })
 }
 
-/// Asks the coordinator to abort the transaction unless it is decided, until dropped.
+/// Repeatedly asks the transaction coordinator to abort the transaction if it is still undecided.
+/// Runs until dropped.
 async fn withdraw(admin: &ObjectAdmin, coordinator: &str, id: TransactionId) -> Infallible {
     loop {
-        // The outcome arrives as the answer to the transaction itself.
+        // The outcome arrives in the response to the commit request.
         admin.withdraw(coordinator, id).await;
         tokio::time::sleep(WITHDRAWAL_INTERVAL).await;
     }
@@ -272,7 +275,7 @@ fn read_value(path: &Path) -> Result<Vec<u8>, Failure> {
     read.map_err(|error| Failure::new(Exit::USAGE, format_args!("cannot read {name}: {error}")))?;
     if bytes.len() > VALUE_BYTES_MAX {
         let error =
-            format_args!("{name} is too large: a value has {VALUE_BYTES_MAX} bytes at most");
+            format_args!("{name} is too large: a value is limited to {VALUE_BYTES_MAX} bytes");
         return Err(Failure::new(Exit::USAGE, error));
     }
     Ok(bytes)

@@ -1,4 +1,4 @@
-//! `rmctl txn settle`: ends a transaction whose coordinator or participant is lost permanently.
+//! `rmctl txn settle`: resolves a transaction whose coordinator or participant is permanently lost.
 
 use rm_node::internal::objects::{
     ListingError, ObjectAdmin, PendingByServer, PendingState, PendingTransaction, SettleAction,
@@ -10,7 +10,7 @@ use crate::args::SettleArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, readable, tame};
 
-/// Maximum number of blocked objects that an error message names.
+/// Maximum number of blocked objects to list in an error message.
 const NAMES_MAX: usize = 8;
 
 pub(super) async fn run(
@@ -27,7 +27,7 @@ pub(super) async fn run(
         if !args.force {
             return Err(Failure::new(
                 Exit::USAGE,
-                "--gone needs --force: what that server has not done is never done there",
+                "--gone needs --force, because that server's unapplied changes will never be applied",
             ));
         }
         SettleAction::StopWaiting(awaited_database(&entries, gone)?)
@@ -35,8 +35,8 @@ pub(super) async fn run(
         match admin.outcome(args.id, &entries).await? {
             Fate::Committed(version) => SettleAction::Commit(Some(version)),
             Fate::Running => {
-                let error = "its coordinator answers, and is at work on it";
-                return Err(Failure::new(Exit::NOT_DONE, error).hint("wait for its end"));
+                let error = "the transaction's coordinator is reachable and still processing it";
+                return Err(Failure::new(Exit::NOT_DONE, error).hint("wait for it to finish"));
             }
             Fate::NotDone => SettleAction::Abort,
             Fate::Unknown { .. } if args.commit => SettleAction::Commit(None),
@@ -46,9 +46,14 @@ pub(super) async fn run(
         }
     };
     let (state, what) = match action {
-        SettleAction::StopWaiting(_) => (PendingState::Committed, "waited for it no longer"),
-        SettleAction::Commit(_) => (PendingState::Prepared, "carried it out"),
-        SettleAction::Abort => (PendingState::Prepared, "let its objects go"),
+        SettleAction::StopWaiting(_) => {
+            (PendingState::Committed, "stopped waiting for that server")
+        }
+        SettleAction::Commit(_) => (PendingState::Prepared, "committed the transaction"),
+        SettleAction::Abort => (
+            PendingState::Prepared,
+            "aborted the transaction and released its objects",
+        ),
     };
     let mut settled = Vec::new();
     for (node, _) in entries.iter().filter(|(_, entry)| entry.state == state) {
@@ -74,7 +79,8 @@ fn undecided(silent: &[String], entries: &[(String, PendingTransaction)]) -> Fai
     let label = labels.find(|label| !label.is_empty());
     let label = label.map_or_else(String::new, |label| format!(" (label '{label}')"));
     let error = format!(
-        "no server that answers knows the outcome; {} may. The transaction{label} blocks {names}",
+        "no reachable server knows the outcome, but {} may know it. The transaction{label} \
+         blocks {names}",
         silent.join(", ")
     );
     Failure::new(Exit::NOT_DONE, tame(&error)).hint(
@@ -83,7 +89,7 @@ fn undecided(silent: &[String], entries: &[(String, PendingTransaction)]) -> Fai
     )
 }
 
-/// Succeeds only if every server has answered with a complete list.
+/// Reports that there is nothing to settle. Fails unless every server returned a complete list.
 fn nothing_to_settle(pending: PendingByServer, output: Output) -> Result<Exit, Failure> {
     for (node, answer) in pending {
         match answer {
@@ -96,18 +102,18 @@ fn nothing_to_settle(pending: PendingByServer, output: Output) -> Result<Exit, F
             }
             Err(ListingError::Refused { error, .. }) => return Err(error.into()),
             Err(ListingError::NoAnswer) => {
-                let error = "no server that answers waits to hear how it ended";
+                let error = "no reachable server is waiting for the transaction's outcome";
                 let hint = format!("try again when '{}' answers", tame(&node));
                 return Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint));
             }
         }
     }
-    let text = "no server waits to hear how it ended: there is nothing to settle";
+    let text = "no server is waiting for the transaction's outcome: there is nothing to settle";
     output.notice("rmctl", text);
     Ok(Exit::OK)
 }
 
-/// Returns the database identity of the server `gone`, for which one of `entries` waits.
+/// Returns the database ID of the server `gone`, which one of `entries` is waiting for.
 fn awaited_database(
     entries: &[(String, PendingTransaction)],
     gone: &str,
@@ -116,10 +122,10 @@ fn awaited_database(
     let database = entries.find_map(|(_, entry)| entry.awaited_database(gone));
     database.ok_or_else(|| {
         let error = format_args!(
-            "no server waits for '{}' to end that transaction",
+            "no server is waiting for '{}' to finish that transaction",
             tame(gone)
         );
         Failure::new(Exit::NOT_DONE, error)
-            .hint("'rmctl txn show' with its identity tells who waits for whom")
+            .hint("run 'rmctl txn show' with the transaction ID to see which servers are waiting")
     })
 }

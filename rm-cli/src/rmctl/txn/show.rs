@@ -1,4 +1,4 @@
-//! `rmctl txn show`: the outcome of one transaction.
+//! `rmctl txn show`: shows the outcome of one transaction.
 
 use rm_node::internal::objects::ObjectAdmin;
 use rm_node::objects::Fate;
@@ -10,20 +10,21 @@ use super::list;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, tame};
 
-/// The fate of a transaction.
+/// The outcome of a transaction.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct FateLine {
-    /// Its identity.
+    /// The transaction ID.
     id: String,
-    /// `committed`, `running`, `not done`, or `unknown`.
+    /// The outcome: `committed`, `running`, `not done` or `unknown`.
     fate: &'static str,
-    /// The version that it gave its objects, if it is committed.
+    /// The version that the transaction gave its objects. Null unless it is committed.
     version: Option<u64>,
-    /// The servers that do not answer, or have forgotten it.
+    /// The servers that are unresponsive or no longer remember the transaction.
     silent: Vec<String>,
 }
 
-/// Prints the outcome according to the coordinator `at`, or else according to all servers.
+/// Prints the outcome as reported by the transaction coordinator `at`, or by all servers if `at` is
+/// `None`.
 pub(super) async fn run(
     admin: &ObjectAdmin,
     id: TransactionId,
@@ -55,7 +56,7 @@ fn fate_line(id: TransactionId, fate: &Fate) -> (FateLine, String) {
             Some(*version),
             format!("committed: version {version}"),
         ),
-        Fate::Running => ("running", None, "under way".into()),
+        Fate::Running => ("running", None, "in flight".into()),
         Fate::NotDone => ("not done", None, "nothing was done".into()),
         Fate::Unknown { silent } => {
             let silent = silent
@@ -66,7 +67,7 @@ fn fate_line(id: TransactionId, fate: &Fate) -> (FateLine, String) {
             (
                 "unknown",
                 None,
-                format!("not known: ask again when these answer: {silent}"),
+                format!("not known: try again when these servers respond: {silent}"),
             )
         }
         _ => ("unknown", None, "not known".into()),

@@ -1,4 +1,4 @@
-//! Tests of the diagnosis: what is found wrong, and what is not.
+//! Tests of which conditions `doctor` reports and which it accepts.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -37,7 +37,7 @@ fn view(epoch: u32, names: &[&str]) -> View {
     View::new(epoch, LEASE, members).unwrap()
 }
 
-/// A server with which all is well.
+/// Returns the facts of a healthy server.
 fn well(name: &str) -> ServerFacts {
     ServerFacts {
         status: StatusView {
@@ -93,7 +93,8 @@ fn probe(address: &str, seen: ServerFacts) -> Probe {
     }
 }
 
-/// Returns what is found wrong with one server on this machine: the check, and how bad it is.
+/// Applies `change` to a healthy local server, and returns the check name and severity of each
+/// problem found.
 fn wrong(change: impl FnOnce(&mut ServerFacts)) -> Vec<(&'static str, Severity)> {
     let mut seen = well("solo");
     change(&mut seen);
@@ -121,12 +122,12 @@ fn health(change: impl FnOnce(&mut HealthView)) -> Vec<(&'static str, Severity)>
 }
 
 #[test]
-fn with_a_server_that_is_well_nothing_is_wrong() {
+fn healthy_server_has_no_problems() {
     assert_eq!(wrong(|_| {}), []);
 }
 
 #[test]
-fn a_server_that_does_not_answer_fails_and_the_advice_is_to_start_it() {
+fn unreachable_server_fails_with_advice_to_start_it() {
     let dead = Probe {
         address: "127.0.0.1:1".into(),
         seen: Err(Unseen::Absent("connection refused".into())),
@@ -139,7 +140,7 @@ fn a_server_that_does_not_answer_fails_and_the_advice_is_to_start_it() {
 }
 
 #[test]
-fn a_server_that_does_not_let_one_in_is_told_from_one_that_is_not_there() {
+fn access_denied_is_distinguished_from_unreachable() {
     let (endpoint, text) = (String::from("unix:/run/rm/rmd.sock"), String::from("t"));
     let refused = |code| ConnectError::Refused {
         endpoint: endpoint.clone(),
@@ -151,13 +152,13 @@ fn a_server_that_does_not_let_one_in_is_told_from_one_that_is_not_there() {
         why: text.clone(),
     };
     for (unseen, advice) in [
-        (Unseen::from(socket), "need not be started"),
-        (refused(RefuseCode::Denied).into(), "need not be started"),
+        (Unseen::from(socket), "access was denied"),
+        (refused(RefuseCode::Denied).into(), "access was denied"),
         (
             InspectError::NotAllowed { text: text.clone() }.into(),
-            "need not be started",
+            "access was denied",
         ),
-        (refused(RefuseCode::Version).into(), "it is there"),
+        (refused(RefuseCode::Version).into(), "the server is running"),
         (ConnectError::Closed.into(), "start the server"),
     ] {
         let probe = Probe {
@@ -171,20 +172,20 @@ fn a_server_that_does_not_let_one_in_is_told_from_one_that_is_not_there() {
 }
 
 #[test]
-fn a_key_that_all_can_read_is_warned_of() {
+fn world_readable_key_causes_a_warning() {
     let machine = MachineFacts {
         open_key: Some("/etc/rm/web-1.key".into()),
         ..here()
     };
     let findings = all(&machine, &[]);
     let key = findings.iter().find(|finding| finding.check == "tls");
-    let key = key.expect("a line");
+    let key = key.expect("a finding");
     assert_eq!(key.level, Severity::Warn);
     assert_eq!(key.advice, "chmod 600 /etc/rm/web-1.key");
 }
 
 #[test]
-fn a_clock_whose_rate_breaks_the_assumption_fails_and_one_that_may_not_does_not() {
+fn clock_drift_fails_only_beyond_the_bound_and_measurement_error() {
     assert_eq!(clocks(|c| c.rate = 0.05), [("clock", Severity::Fail)]);
     assert_eq!(clocks(|c| c.rate = -0.05), [("clock", Severity::Fail)]);
     assert_eq!(clocks(|c| c.rate = 0.03), [("clock", Severity::Warn)]);
@@ -193,14 +194,14 @@ fn a_clock_whose_rate_breaks_the_assumption_fails_and_one_that_may_not_does_not(
 }
 
 #[test]
-fn a_coordinator_that_is_full_is_not_said_to_be_out_of_reach() {
+fn full_coordinator_is_not_reported_as_unreachable() {
     for is_connected in [false, true] {
         let mut seen = well("a");
         seen.members.coordinator.is_connected = is_connected;
         seen.members.coordinator.last_error = "etcd at h:1 is full".into();
         let findings = all(&here(), &[probe("h:2", seen)]);
         let mut bad = findings.iter().filter(|one| one.level == Severity::Fail);
-        let finding = bad.next().expect("it takes no writes");
+        let finding = bad.next().expect("the coordinator rejects writes");
         assert_eq!(
             (finding.check, &*finding.text),
             ("coordinator", "etcd at h:1 is full")
@@ -210,7 +211,7 @@ fn a_coordinator_that_is_full_is_not_said_to_be_out_of_reach() {
 }
 
 #[test]
-fn a_wall_clock_matters_from_a_second_on_and_fails_at_what_is_refused() {
+fn wall_clock_offset_warns_above_a_second_and_fails_at_the_rejection_limit() {
     assert_eq!(
         clocks(|c| c.wall_ahead = -5.0),
         [("wall clock", Severity::Warn)]
@@ -223,7 +224,7 @@ fn a_wall_clock_matters_from_a_second_on_and_fails_at_what_is_refused() {
 }
 
 #[test]
-fn a_clock_that_stands_still_in_suspend_is_warned_of() {
+fn clock_that_stops_during_suspend_causes_a_warning() {
     assert_eq!(
         health(|h| h.counts_suspend = false),
         [("clock", Severity::Warn)]
@@ -239,14 +240,14 @@ fn round_trips_are_compared_with_the_lease() {
 }
 
 #[test]
-fn a_plain_connection_is_warned_of_only_where_others_can_reach_it() {
+fn unencrypted_remote_connection_causes_a_warning() {
     let far = [probe("10.0.0.1:7600", well("solo"))];
     let findings = wrong_with(&far);
     assert!(findings.contains(&("tls", Severity::Warn)), "{findings:?}");
 }
 
 #[test]
-fn rules_that_let_strangers_do_much_are_warned_of_where_strangers_can_come() {
+fn permissive_rules_cause_a_warning_if_untrusted_peers_can_connect() {
     let with = |address: &str, count, anonymous: &str, role| {
         let mut seen = well("solo");
         let health = seen.health.as_mut().unwrap();
@@ -265,7 +266,7 @@ fn rules_that_let_strangers_do_much_are_warned_of_where_strangers_can_come() {
 }
 
 #[test]
-fn too_few_files_and_a_full_or_read_only_disk_are_found() {
+fn low_file_limit_and_full_or_read_only_disk_are_detected() {
     assert_eq!(health(|h| h.files_max = 1_024), [("files", Severity::Warn)]);
     let used_up = health(|h| (h.files, h.files_max) = (1_000, 1_024));
     assert_eq!(used_up, [("files", Severity::Fail)]);
@@ -277,7 +278,7 @@ fn too_few_files_and_a_full_or_read_only_disk_are_found() {
 }
 
 #[test]
-fn two_servers_that_stand_alone_fail_and_one_at_two_addresses_does_not() {
+fn two_standalone_servers_fail_but_one_with_two_addresses_passes() {
     let two = [
         probe("127.0.0.1:1", well("a")),
         probe("127.0.0.1:2", well("b")),
@@ -288,7 +289,7 @@ fn two_servers_that_stand_alone_fail_and_one_at_two_addresses_does_not() {
 }
 
 #[test]
-fn an_older_server_is_warned_of_and_another_wire_fails() {
+fn older_server_warns_and_different_wire_version_fails() {
     let older = wrong(|seen| seen.status.software = "0.9.0".into());
     assert_eq!(older, [("version", Severity::Warn)]);
     assert_eq!(
@@ -313,7 +314,7 @@ fn standing(standing: Standing) -> Vec<(&'static str, Severity)> {
 }
 
 #[test]
-fn a_member_that_cannot_lend_fails_and_one_that_soon_can_is_warned_of() {
+fn suspended_or_outside_member_fails_and_transient_states_warn() {
     assert_eq!(
         standing(Standing::Suspended),
         [("standing", Severity::Fail)]
@@ -329,7 +330,7 @@ fn a_member_that_cannot_lend_fails_and_one_that_soon_can_is_warned_of() {
 }
 
 #[test]
-fn a_coordinator_that_is_away_slow_or_known_to_be_faulty_is_found() {
+fn unreachable_slow_or_faulty_coordinator_is_detected() {
     let coordinator = |change: fn(&mut CoordinatorView)| {
         wrong(|seen| {
             seen.members.role = NodeRole::Member;
@@ -338,7 +339,7 @@ fn a_coordinator_that_is_away_slow_or_known_to_be_faulty_is_found() {
     };
     let away = coordinator(|it| it.is_connected = false);
     assert_eq!(away, [("coordinator", Severity::Fail)]);
-    // M is 4 s, so it is asked every second.
+    // The member lease is 4 s, so the coordinator is contacted every second.
     let slow = coordinator(|it| it.latency = Duration::from_millis(600));
     assert_eq!(slow, [("coordinator", Severity::Warn)]);
     assert_eq!(
@@ -350,7 +351,7 @@ fn a_coordinator_that_is_away_slow_or_known_to_be_faulty_is_found() {
 }
 
 #[test]
-fn what_several_servers_say_of_their_coordinator_is_said_once() {
+fn coordinator_warnings_from_several_servers_are_deduplicated() {
     let mut one = member("a", view(7, &["a", "b"]));
     one.members.coordinator.warnings = vec!["too old".into()];
     let mut two = one.clone();
@@ -360,7 +361,7 @@ fn what_several_servers_say_of_their_coordinator_is_said_once() {
 }
 
 #[test]
-fn members_of_different_views_are_warned_of_and_of_two_views_of_one_epoch_fail() {
+fn different_epochs_warn_and_conflicting_views_fail() {
     let at = |address: &str, name: &str, view: View| {
         let mut probe = probe(address, member(name, view));
         let seen = probe.seen.as_mut().unwrap();

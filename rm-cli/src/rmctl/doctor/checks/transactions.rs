@@ -1,4 +1,4 @@
-//! The checks of an object server: its database, and transactions that keep objects locked.
+//! Checks of an object server's database and of transactions that keep objects locked.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::io::output::span;
 use crate::report::status::is_set;
 
 const CHECK: &str = "objects";
-/// Whatever takes longer waits for somebody who is away.
+/// A transaction older than this is assumed to be waiting for an unreachable server.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Returns a finding if the server keeps objects and cannot serve them.
+/// Returns a finding if the server stores objects but cannot serve them.
 pub(super) fn unusable(address: &str, seen: &ServerFacts) -> Option<Finding> {
     let fail =
         |text: &str, advice: &str| Finding::bad(Severity::Fail, CHECK, address, text, advice);
@@ -24,7 +24,8 @@ pub(super) fn unusable(address: &str, seen: &ServerFacts) -> Option<Finding> {
              with 'rmctl objects accept {}'",
             seen.status.name
         );
-        let text = "the objects are suspended: the database is blank, outdated or another one";
+        let text =
+            "the objects are suspended: the database is blank, outdated or not this server's";
         return Some(fail(text, &advice));
     }
     let dir = seen.health.as_ref()?.data_dir.as_ref()?;
@@ -33,13 +34,13 @@ pub(super) fn unusable(address: &str, seen: &ServerFacts) -> Option<Finding> {
     (is_set(&seen.status, KEEPS_OBJECTS) && !dir.error.is_empty()).then(|| fail(&text, advice))
 }
 
-/// Returns what of the transactions at one server is worth a word.
+/// Returns the finding for one server's pending transactions.
 pub(super) fn all(address: &str, pending: &PendingTransactions) -> Finding {
     let long: Vec<_> = (pending.entries.iter())
         .filter(|entry| entry.age >= LONG)
         .collect();
     let Some(oldest) = long.iter().max_by_key(|entry| entry.age) else {
-        let text = "no transaction has been under way for a minute";
+        let text = "no transaction has been in flight for a minute or more";
         return Finding::ok(CHECK, address, text);
     };
     let id = oldest.id.map(|id| id.to_string()).unwrap_or_default();
@@ -54,13 +55,14 @@ pub(super) fn all(address: &str, pending: &PendingTransactions) -> Finding {
     };
     let more = match long.len() - 1 {
         0 => String::new(),
-        more => format!("; {more} more have been for a minute"),
+        more => format!("; {more} more have been in flight for at least a minute"),
     };
     let text = format!(
-        "transaction {id} has been under way for {}, and waits for {waits_for}{more}",
+        "transaction {id} has been in flight for {}, and waits for {waits_for}{more}",
         span(oldest.age)
     );
-    let advice = "start the server that it waits for; where its disk is lost, 'rmctl txn settle'";
+    let advice =
+        "start the server that it waits for; if that server's disk is lost, use 'rmctl txn settle'";
     Finding::bad(Severity::Warn, CHECK, address, text, advice)
 }
 
@@ -89,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_takes_a_minute_is_a_warning_with_whom_it_waits_for() {
+    fn minute_old_transaction_warns_and_names_the_awaited_server() {
         let young = entry(59, PendingState::Prepared, &[]);
         assert_eq!(of(std::slice::from_ref(&young)).level, Severity::Ok);
         let prepared = of(&[young.clone(), entry(60, PendingState::Prepared, &[])]);
