@@ -40,10 +40,13 @@ pub(crate) mod agent;
 mod counter;
 #[cfg(target_os = "linux")]
 mod dlm;
+mod help;
 mod inspect;
 mod objects;
 mod op;
 mod parse;
+#[cfg(test)]
+pub(crate) mod reference;
 mod rmd;
 mod tls;
 mod txn;

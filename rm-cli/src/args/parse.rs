@@ -16,6 +16,7 @@ use rm_dlm::DlmType;
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, SemaphoreType};
 
+use super::help::group_commands;
 use crate::io::exit::Exit;
 use crate::io::output;
 
@@ -27,7 +28,7 @@ const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration
 /// Parses the arguments of this process. Returns the exit code as the error after printing help,
 /// the version or a usage error.
 pub(crate) fn parse<P: Parser>() -> Result<P, Exit> {
-    let matches = without_empty(P::command()).try_get_matches();
+    let matches = without_empty(group_commands(P::command())).try_get_matches();
     matches
         .and_then(|matches| P::from_arg_matches(&matches))
         .map_err(|error| refuse(&error))

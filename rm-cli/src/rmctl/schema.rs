@@ -1,4 +1,5 @@
-//! `rmctl schema`: prints the schema of the `--json` output. Its Markdown form is `docs/JSON.md`.
+//! `rmctl schema`: prints the schema of the `--json` output. Its Markdown form is
+//! `docs/reference/json.md`.
 //!
 //! Both forms are generated from the structs that the commands serialize, so they cannot diverge
 //! from the code. One test compares the generated page with the file, and another validates each
@@ -251,14 +252,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_reference_is_up_to_date() {
-        let file = include_str!("../../../docs/JSON.md");
-        let page = page(&shapes());
-        assert!(
-            file.trim_end() == page.trim_end(),
-            "docs/JSON.md is out of date; regenerate it with `rmctl schema --format markdown \
-             > docs/JSON.md`"
-        );
+    fn json_reference_is_current() {
+        crate::args::reference::check_page("json.md", &page(&shapes()));
     }
 
     #[test]

@@ -18,7 +18,8 @@ fn named(text: &str) -> Vec<(String, String)> {
 
 #[test]
 fn each_attack_has_the_test_that_the_list_names() {
-    let text = fs::read_to_string(Path::new(ROOT).join("docs/SECURITY.md")).expect("it is there");
+    let text = fs::read_to_string(Path::new(ROOT).join("docs/internals/threat-model.md"))
+        .expect("it is there");
     let named = named(&text);
     assert!(named.len() >= 40, "only {} tests are named", named.len());
     let missing: Vec<_> = named
@@ -33,10 +34,11 @@ fn each_attack_has_the_test_that_the_list_names() {
 
 #[test]
 fn every_row_about_an_attack_names_one() {
-    let text = fs::read_to_string(Path::new(ROOT).join("docs/SECURITY.md")).expect("it is there");
+    let text = fs::read_to_string(Path::new(ROOT).join("docs/internals/threat-model.md"))
+        .expect("it is there");
     let attacks = text.split("## Attacks").nth(1).expect("the list");
     let attacks = attacks.split("\n## ").next().expect("its end");
     let rows = attacks.lines().filter(|line| line.starts_with("| "));
-    let rows = rows.filter(|row| !row.starts_with("| attack |")).count();
+    let rows = rows.filter(|row| !row.starts_with("| Attack |")).count();
     assert_eq!(rows, named(attacks).len(), "a row without a test");
 }

@@ -574,11 +574,14 @@ mod tests {
 
     #[test]
     fn operations_guide_lists_every_metric() {
-        let guide = include_str!("../../../../docs/OPERATIONS.md");
+        let guide = include_str!("../../../../docs/reference/metrics.md");
         for metric in ALL {
             let kind = metric.kind.name();
             let start = format!("| `{}` | {kind} | {} |", metric.name, metric.help);
-            assert!(guide.contains(&start), "docs/OPERATIONS.md lacks: {start}");
+            assert!(
+                guide.contains(&start),
+                "docs/reference/metrics.md lacks: {start}"
+            );
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tempfile::NamedTempFile;
 
 use super::*;
+use crate::args::reference;
 
 /// The example configuration file for users, in which every key is commented out.
 const EXAMPLE: &str = include_str!("../../../../packaging/rmd.toml");
@@ -219,7 +220,7 @@ fn example_file_is_valid_and_shows_the_defaults() {
 #[cfg(all(feature = "etcd", feature = "http"))]
 #[test]
 fn examples_in_the_operations_guide_are_valid() {
-    let guide = include_str!("../../../../docs/OPERATIONS.md");
+    let guide = include_str!("../../../../docs/operations/single-server.md");
     let blocks = guide.split("```toml\n").skip(1);
     let texts: Vec<_> = blocks
         .filter_map(|block| block.split("```").next())
@@ -227,5 +228,25 @@ fn examples_in_the_operations_guide_are_valid() {
     assert!(!texts.is_empty());
     for text in texts {
         load(text, &[]).unwrap();
+    }
+}
+
+#[test]
+fn settings_reference_is_current() {
+    let page = reference::settings_page(|flag: &str| {
+        if ONCE.contains(&flag) {
+            return None;
+        }
+        Some(match flag.split_once('-') {
+            Some((section, key)) if file::SECTIONS.contains(&section) => {
+                format!("`{key}` in `[{section}]`")
+            }
+            _ => format!("`{flag}`"),
+        })
+    });
+    let rows = page.lines().filter(|line| line.starts_with("| `--"));
+    assert_eq!(rows.count(), keys(&Rmd::command()).count());
+    if reference::HAS_ALL_FLAGS {
+        reference::check_page("settings.md", &page);
     }
 }

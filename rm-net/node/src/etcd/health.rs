@@ -188,11 +188,11 @@ mod tests {
 
     #[test]
     fn operations_guide_recommends_the_fixed_versions() {
-        let guide = include_str!("../../../../docs/OPERATIONS.md");
+        let guide = include_str!("../../../../docs/operations/cluster.md");
         let wanted = format!("{} and later", MENDED.replace(", ", " or "));
         assert!(
             guide.contains(&wanted),
-            "docs/OPERATIONS.md lacks: {wanted}"
+            "docs/operations/cluster.md lacks: {wanted}"
         );
     }
 
