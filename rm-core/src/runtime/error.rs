@@ -1,4 +1,4 @@
-//! Errors of requests in words for people: why one failed, and who was in the way.
+//! Request errors, with human-readable descriptions of the cause and the blockers.
 
 use core::fmt;
 use core::time::Duration;
@@ -14,23 +14,40 @@ use crate::message::{Blocker, BlockerKind};
 use crate::trace::TraceContext;
 use crate::value::Value;
 
-/// The error of a request that failed.
+/// The error returned when a request fails.
+///
+/// # Examples
+///
+/// ```
+/// use rm_core::runtime::AcquireError;
+///
+/// fn report(error: &AcquireError) {
+///     match error {
+///         AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. } => {
+///             for holder in holders {
+///                 println!("blocked by node {}", holder.node);
+///             }
+///         }
+///         other => println!("request failed: {other}"),
+///     }
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// Not a name a resource can have.
+    /// The resource name is invalid.
     #[error(transparent)]
     BadName(#[from] BadName),
-    /// Nothing that this kind of resource can be asked for; nobody was asked.
-    #[error("cannot be asked for: {why}")]
+    /// The request is not valid for this resource type. It was not sent to any node.
+    #[error("invalid request: {why}")]
     BadRequest {
-        /// The fault of the request, and what to do.
+        /// What is wrong with the request and how to fix it.
         why: &'static str,
     },
-    /// A `try`, and somebody has it or asked for it earlier.
+    /// A `try` request failed because of a conflicting holder or an older request.
     #[error("busy{}", list(holders))]
     Busy {
-        /// The parties in the way, as far as they are known.
+        /// The known blockers.
         holders: Vec<Holder>,
     },
     /// The client or node was inherited through `fork` and belongs to the parent process.
@@ -40,62 +57,73 @@ pub enum AcquireError {
         "the lock was inherited through fork and belongs to the parent process: create a new client or node in this process, and get the lock from it"
     )]
     Inherited,
-    /// A rule of the server, or of one above it, forbids it. Asking again does not help before the rules change.
+    /// An access rule on the server, or on a server upstream of it, forbids the request. Retrying
+    /// does not help until the rules change.
     #[error("not allowed: {why}")]
     NotAllowed {
-        /// The rule that forbids it, whom it took this node for, and what it forbids.
+        /// A description of the rule, the identity that it was applied to, and the forbidden
+        /// access.
         why: String,
     },
-    /// The server does not know the type of the resource, or takes its capital for another one. Asking again does not help
-    /// before both register the same.
-    #[error("the server lends none of it: {why}")]
+    /// The server does not know the resource type, or has a different capital for it. Retrying does
+    /// not help until both sides register the same type.
+    #[error("resource type mismatch with the server: {why}")]
     Mismatch {
-        /// The difference, and what to do.
+        /// A description of the mismatch and how to fix it.
         why: String,
     },
     /// The creditor refused without giving a reason: a limit is reached, the request exceeds the
     /// capital, or the creditor is too old to know the resource type.
     #[error(
-        "refused by the server: a limit is reached, more was asked than there is, or the server is too old for this type of lock"
+        "refused by the server: a limit was reached, the request exceeds the resource's \
+         capacity, or the server is too old for this type of lock"
     )]
     Refused,
-    /// The grant came, and was lost before the caller looked.
-    #[error("lost again before it could be used: {0}")]
+    /// The request was granted, but the hold was lost before the caller received it.
+    #[error("granted but lost before it could be used: {0}")]
     SessionLost(LostReason),
-    /// This node, or the server, is stopping or winding up, or the resource was [closed](super::Resource::close).
+    /// This node or the server is shutting down, or the resource was
+    /// [closed](super::Resource::close).
     #[error(
-        "this node or its server is shutting down, or has closed this: ask again when it is back"
+        "this node or its server is shutting down, or has closed this resource; retry when \
+         it is available again"
     )]
     ShuttingDown,
-    /// It waited as long as it was told to.
+    /// The request was not granted before its timeout.
     #[error(
         "not granted within {waited:.1?}{}{}",
         older(*ahead),
         list(holders)
     )]
     Timeout {
-        /// The time that it waited.
+        /// How long the request waited.
         waited: Duration,
-        /// The parties in the way, as far as they are known.
+        /// The known blockers.
         holders: Vec<Holder>,
-        /// The number of older requests that waited at this node.
+        /// The number of older requests that were waiting at this node.
         ahead: u32,
     },
-    /// There is no session with the server, and none came in the time that the request had.
+    /// There is no session with the server, and none was established within the request's time
+    /// limit.
     #[error("no connection to the server: is it running, and is the address right?")]
     Unavailable,
-    /// Two holders that ask for more wait for each other, and this is the younger.
-    /// Or transactions wait for each other in a circle, and this is the youngest of them: let go of everything that it holds, then
-    /// try again ([`Transaction::retry`](super::Transaction::retry)).
+    /// The request was chosen as the victim of a deadlock, in one of two situations:
+    ///
+    /// * Two holders are converting and each waits for the other. The younger conversion fails.
+    /// * Lock transactions wait for each other in a cycle. The request of the youngest transaction
+    ///   fails. Release everything that the transaction holds, then try again with
+    ///   [`Transaction::retry`](super::Transaction::retry).
     #[error("deadlock: {}", deadlock(holders))]
     WouldDeadlock {
-        /// The parties in the way, as far as they are known; in a circle, all others in it, each in the way of the one before.
+        /// The known blockers. For a cycle of transactions, these are all its other members, and
+        /// each one blocks the preceding one.
         holders: Vec<Holder>,
     },
 }
 
 impl AcquireError {
-    /// The holders in the way, as far as they are known and have anything to do with it.
+    /// Returns the known blockers of the request. The list is empty for errors that are not caused
+    /// by blockers.
     #[must_use]
     pub fn holders(&self) -> &[Holder] {
         match self {
@@ -115,7 +143,8 @@ impl AcquireError {
     }
 }
 
-/// For functions that fail as files do. The error that it was is its [source](std::io::Error::into_inner).
+/// Converts the error for functions that return an I/O error. The original error is available as
+/// the [inner error](std::io::Error::into_inner).
 impl From<AcquireError> for io::Error {
     fn from(error: AcquireError) -> Self {
         let kind = match &error {
@@ -133,25 +162,27 @@ impl From<AcquireError> for io::Error {
     }
 }
 
-/// A party in the way of a request.
+/// A holder, older request or access rule that blocks a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
-    /// The name of its node; empty where it is not known.
+    /// The name of the node that made the request. Empty if unknown.
     pub node: String,
-    /// The label of its request; empty if it has none.
+    /// The label of the request. Empty if it has none.
     pub label: String,
-    /// Its mode, such as `read`; empty where it is not known.
+    /// The blocker's mode, such as `read`. Empty if unknown.
     pub mode: String,
-    /// Whether it holds, waits, has not answered, or is a rule.
+    /// Whether the blocker is a holder, an older request, an unresponsive node or an access rule.
     pub kind: BlockerKind,
-    /// The place of its request in a distributed trace, if it said so.
+    /// The request's distributed trace context, if it has one.
     pub trace: Option<TraceContext>,
-    /// The value as it stands there, of a holder that may write it, where the type lets others read beside one.
+    /// The resource's value on the holder's node. Present only if the holder may write the value
+    /// and the resource type lets others read it concurrently.
     pub value: Option<Arc<Value>>,
-    /// Of one in a circle of transactions: the resource at which it is in the way, such as `rw-lock accounts/7`. Else empty.
+    /// For a member of a transaction cycle, the resource on which it blocks another member, such as
+    /// `rw-lock accounts/7`. Otherwise empty.
     pub at: String,
-    /// Of one in a circle of transactions: the resource that it waits for. Else empty.
+    /// For a member of a transaction cycle, the resource that it is waiting for. Otherwise empty.
     pub waits_for: String,
 }
 
@@ -167,7 +198,7 @@ impl Holder {
             trace: note.trace(),
             node: note.node,
             label: note.label,
-            // What it asks for is no mode of what it holds.
+            // The note gives the mode that the member is requesting, not the mode that it holds.
             mode: String::new(),
             kind,
             value: None,
@@ -198,7 +229,7 @@ impl fmt::Display for Holder {
         let does = match self.kind {
             BlockerKind::Holder => "held",
             BlockerKind::Older => "asked for earlier",
-            BlockerKind::Silent => "perhaps held",
+            BlockerKind::Silent => "possibly held",
             BlockerKind::Rule => return f.write_str(&in_words(self)),
         };
         let node = if self.node.is_empty() {
@@ -217,7 +248,7 @@ impl fmt::Display for Holder {
     }
 }
 
-/// A rule that forbids something.
+/// Describes an access rule that forbids a request.
 fn in_words(rule: &Holder) -> String {
     let Holder {
         node, label, mode, ..
@@ -229,29 +260,29 @@ fn in_words(rule: &Holder) -> String {
     }
 }
 
-/// The parties that wait for each other.
+/// Describes a deadlock and its participants.
 fn deadlock(holders: &[Holder]) -> String {
     let is_circle = |holder: &Holder| !holder.waits_for.is_empty();
     match holders {
         [only] if is_circle(only) && only.at == only.waits_for => format!(
-            "this transaction waits for {}, which it has itself: let go of that first",
+            "this transaction waits for {}, which it already holds; release it first",
             only.at
         ),
         [first, ..] if is_circle(first) => {
             let others: Vec<_> = holders.iter().map(in_the_circle).collect();
             format!(
-                "{}, which this transaction has: let go of everything it holds, and try again",
+                "{}, which this transaction holds; release all of its locks and try again",
                 others.join("; ")
             )
         }
         _ => format!(
-            "another holder asks for more too, and each waits for the other{}",
+            "another holder is also upgrading, and each waits for the other{}",
             list(holders)
         ),
     }
 }
 
-/// One of a circle: what it is in the way of, and what it waits for.
+/// Describes one member of a cycle: the resource that it blocks and the resource that it waits for.
 fn in_the_circle(holder: &Holder) -> String {
     let Holder {
         node,
@@ -267,22 +298,22 @@ fn in_the_circle(holder: &Holder) -> String {
         format!(" \"{label}\"")
     };
     let does = match holder.kind {
-        BlockerKind::Older => "asked earlier for",
+        BlockerKind::Older => "is queued first for",
         BlockerKind::Holder | BlockerKind::Rule | BlockerKind::Silent => "holds",
     };
     format!("{node}{label} {does} {at} and waits for {waits_for}")
 }
 
-/// Says how many older requests wait, where any do.
+/// Describes the number of older waiting requests. Returns an empty string if there are none.
 fn older(ahead: u32) -> String {
     match ahead {
         0 => String::new(),
-        1 => "; an older request waits here too".into(),
-        _ => format!("; {ahead} older requests wait here too"),
+        1 => "; 1 older request is also waiting on this node".into(),
+        _ => format!("; {ahead} older requests are also waiting on this node"),
     }
 }
 
-/// The holders as the end of a sentence.
+/// Formats the holders as a list to append to an error message.
 fn list(holders: &[Holder]) -> String {
     let mut text = String::new();
     for (index, holder) in holders.iter().enumerate() {

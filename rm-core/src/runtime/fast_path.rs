@@ -1,35 +1,55 @@
-//! The gate, a fast path: callers take what is cached, and give it back, without the resource's lock.
+//! The lock-free fast path, on which callers acquire and release cached credit without taking the
+//! resource's mutex.
 //!
-//! It is a word beside the lock. It is *open* while the owner has nothing to decide and has in its cache what may pass; then
-//! a shared holder enters by one `fetch_add` and leaves by one `fetch_sub`, and a sole holder (of everything) by one
-//! exchange each. Whoever locks the resource *closes* it first and learns who is inside; so under the lock nobody
-//! enters, and the owner's book is exact ([`resource::passing`](super::resource)). Nobody waits here: those inside a
-//! closed gate have a hold in the book, and whoever finds the gate shut goes to the lock.
+//! The fast path is an atomic word stored next to the mutex. It is *open* while the owner has
+//! nothing to decide and has cached the credit that the fast path grants. A shared holder then
+//! enters with one `fetch_add` and leaves with one `fetch_sub`. An exclusive holder, which takes
+//! the entire capital, needs one read-modify-write (RMW) operation for each.
 //!
-//! **Invariants.** Only who has the lock changes [`CLOSED`], [`SOLE`] and [`SHARDED`]. While it is open nobody waits for the
-//! resource, and nothing of it is recalled. While one is inside alone, nobody else enters. Whoever is the last to leave
-//! a closed gate tells the owner: the exchange that makes the count zero is one, and sees `CLOSED`.
+//! A thread that locks the mutex first *closes* the fast path and learns which holders are using
+//! it. No caller can enter while the mutex is held, so the owner's ledger is exact (see `fast_path`
+//! in [`resource`](super::resource)). Callers never wait on the fast path. Its remaining holders
+//! get a hold in the ledger when it closes, and a caller that finds it closed falls back to the
+//! mutex.
 //!
-//! **Order.** Each hand-shake is on one location, so the coherence of its exchanges is enough, and no fence is needed. An
-//! entry acquires what the opening released, and by way of the opening what every earlier holder did. A leave releases
-//! what the holder did; closing, and the look whether all have left, acquire it. A chain of exchanges continues a
-//! release, whoever made them.
+//! **Invariants.**
 //!
-//! **Lease.** Under a lease each entry looks at a clock *after* it was let in, and whether the session has ended
-//! ([`EndedSessions`](super::routing::lease_deadline::EndedSessions)). A process that slept in between finds out before it has a guard. The deadline is
-//! the one that was known when the gate was opened; who comes later goes to the lock, which opens it with the present one.
+//! - Only the thread that holds the mutex changes [`CLOSED`], [`SOLE`] and [`SHARDED`].
+//! - While the fast path is open, the resource has no waiters and none of its credit is being
+//!   recalled.
+//! - While there is an exclusive holder, no other caller enters.
+//! - The last holder to leave a closed fast path notifies the owner. A single RMW brings the count
+//!   to zero, and that RMW also observes `CLOSED`.
 //!
-//! **Fork.** A gate without a lease stores its process in place of a deadline. The comparison that
-//! skips the clock therefore also refuses a forked child.
+//! **Memory ordering.** Each handshake uses a single atomic location, so coherence of the RMWs on
+//! that location is sufficient and no fence is needed. Opening is a release and entering is an
+//! acquire. An entering caller therefore sees everything that preceded the opening, which includes
+//! the writes of every earlier holder. Leaving is a release of the holder's writes. Closing the
+//! fast path and checking that all holders have left both acquire those writes. RMWs continue a
+//! release sequence, whichever thread performs them.
 //!
-//! **Shards.** A word that several threads hammer moves between their caches. After [`DUE`] entries the next one goes to the
-//! lock, which looks how fast that was and who was there: a hot gate opens with words of their own for the
-//! threads, and one that has cooled down with the single word again. A holder remembers its word, since it may leave on
-//! another thread, and long after the gate has cooled down: so whoever closes the gate looks at all words. They stay until
-//! the resource is freed.
+//! **Leases.** Under a lease, each caller reads the clock *after* it has entered, and also checks
+//! whether the session has ended
+//! ([`EndedSessions`](super::routing::lease_deadline::EndedSessions)). A process that was suspended
+//! in the meantime thus detects the expiry before it gets a guard. The check uses the deadline that
+//! was known when the fast path was opened. A caller that arrives after that deadline falls back to
+//! the mutex and reopens the fast path with the current one.
 //!
-//! **Fairness.** It has none to give: it is shut from the moment somebody must wait. **Cancellation.** Entering takes no time
-//! that could be cancelled.
+//! **Fork.** Without a lease, the fast path stores its process number in place of a deadline. The
+//! comparison that skips the clock read therefore also rejects a forked child.
+//!
+//! **Sharding.** A word that several threads update frequently bounces between their CPU caches.
+//! After [`DUE`] entries, the next caller takes the mutex, and the resource checks how quickly
+//! those entries arrived and which threads reached the limit. A contended fast path reopens with
+//! per-thread words (shards), and goes back to the single main word when contention subsides. Each
+//! holder remembers the word that it entered through, because it may leave on another thread and
+//! long after sharding has been turned off. Closing the fast path therefore checks all words. The
+//! shards stay allocated until the resource is freed.
+//!
+//! **Fairness.** The fast path needs no fairness policy, because it is closed as soon as any
+//! request has to wait.
+//!
+//! **Cancellation.** Entering is synchronous, so there is nothing to cancel.
 
 use std::sync::OnceLock;
 
@@ -39,127 +59,139 @@ use rm_process::Process;
 use crate::sync::{AtomicU64, IS_MODELLED, Ordering, thread_number};
 use crate::time::Time;
 
-/// The lock's side has it: nobody enters.
+/// Set while the fast path is closed. No caller may enter, and requests must take the mutex.
 const CLOSED: u64 = 1;
-/// One is inside, alone.
+/// Set while an exclusive holder is using the fast path.
 const INSIDE_ALONE: u64 = 1 << 1;
-/// Shared holders enter by the shards. Of the single word only.
+/// Set if shared holders enter through the shards. Used only in the main word.
 const SHARDED: u64 = 1 << 2;
-/// A sole holder may enter, if nobody is inside.
+/// Set if an exclusive holder may enter when there are no other holders.
 const SOLE: u64 = 1 << 3;
-/// One shared holder inside.
+/// The increment of the holder count for one shared holder.
 const ONE: u64 = 1 << 8;
-/// The count of shared holders inside.
+/// Mask for the number of shared holders.
 const COUNT: u64 = FULL | (FULL - ONE);
-/// More than that many are not let in, by the lock's side neither: half of what the count can count.
+/// The holder count at which no more shared holders are admitted, even under the mutex. It is half
+/// of the counter's range.
 const FULL: u64 = 1 << 31;
-/// More than that many do not come by sharing either. The rest is for threads that are about to find that out.
+/// The holder count at which `share` refuses too. The remaining range is headroom for threads that
+/// have incremented the count and are about to undo that.
 const SHARERS_MAX: u64 = FULL + FULL / 2;
-/// One entry since the gate was opened.
+/// The increment of the entry count, which counts entries since the fast path was opened.
 const ENTRY: u64 = 1 << 32;
-/// So many entries came that the lock should have a look. Whoever passes it goes there, so it is not passed by much.
+/// The entry count at which contention is re-evaluated. Callers that reach it fall back to the
+/// mutex, so the count never exceeds it by much.
 const DUE: u64 = if IS_MODELLED { ENTRY << 2 } else { ENTRY << 16 };
-/// All entries, those beyond `DUE` included.
+/// Mask for the entry count, including entries beyond `DUE`.
 const ENTRIES: u64 = !(ENTRY - 1);
-/// Entries of which one more goes to the lock.
+/// Mask for the bits that are set once the entry count has reached `DUE`, which sends the next
+/// caller to the mutex.
 const OVERDUE: u64 = !(DUE - 1);
 
-/// Of so many that enter one after the other, one asks whether its task may go on.
+/// The number of consecutive entries per check of whether the task should yield.
 pub(super) const STRETCH: u64 = 16;
 
-/// What bars a shared holder.
+/// The bits that prevent a shared holder from entering.
 const BARS: u64 = CLOSED | INSIDE_ALONE | SHARDED | FULL | OVERDUE;
-/// What bars a sole one.
+/// The bits that prevent an exclusive holder from entering.
 const BARS_ALONE: u64 = BARS | COUNT;
 
-/// The latest deadline. Larger values are the numbers of processes.
+/// The largest deadline that can be stored. Larger values are process numbers.
 pub(super) const DEADLINE_MAX: u64 = Process::NUMBER_MIN - 1;
 
-/// The most words of one gate.
+/// Maximum number of shards per fast path.
 const SHARDS_MAX: usize = if IS_MODELLED { 2 } else { 16 };
 
-/// The pass of a holder that came in by the gate: the way by which it leaves.
+/// A record of how a holder entered the fast path, which determines how it leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Pass {
     Alone,
-    /// By the word of that number: 0 is the single one.
+    /// A shared holder that entered through the word with this index. Index 0 is the main word.
     Shared(u8),
 }
 
-/// The fast path by which a request may be granted without a lock, as its type names it.
+/// The kind of lock-free fast path that may grant a request. The resource type defines the level
+/// that each kind grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "alone or with others")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a hold is either exclusive or shared"
+)]
 pub enum FastPath {
-    /// Beside any number of its kind: [`ResourceType::shared`](crate::resource::ResourceType::shared).
+    /// Shared with any number of holders of the same kind. See
+    /// [`ResourceType::shared`](crate::resource::ResourceType::shared).
     Shared,
-    /// Alone: [`ResourceType::sole`](crate::resource::ResourceType::sole).
+    /// Exclusive. See [`ResourceType::sole`](crate::resource::ResourceType::sole).
     Sole,
 }
 
-/// The reason why a caller was not let in.
+/// What a caller must do after failing to enter the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GateRefusal {
-    /// To the lock.
+    /// Fall back to the mutex.
     Shut,
-    /// To the lock, and tell the owner that all have left: this was counted for a moment, and left last.
+    /// Fall back to the mutex, and notify the owner that all holders have left. The caller was
+    /// briefly counted as a holder and was the last to leave.
     Last,
 }
 
-/// The lease that bounds an entry by the gate.
+/// The lease state that limits entry to the fast path.
 pub(super) trait Lease {
-    /// The lease's clock.
+    /// Returns the current time on the lease clock.
     fn now(&self) -> Time;
-    /// Returns whether that session has ended.
+    /// Returns `true` if the given session has ended.
     fn has_ended(&self, session: u64) -> bool;
-    /// Returns `true` if the gate belongs to a process that this one was forked from.
+    /// Returns `true` if the fast path belongs to a process that this one was forked from.
     fn is_inherited(&self) -> bool;
 }
 
-/// The terms on which a gate is opened.
+/// The parameters with which the fast path is opened.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GateTerms {
-    /// Whether a sole holder may enter as well.
+    /// Whether an exclusive holder may also enter.
     pub(super) sole: bool,
-    /// Whether by the shards.
+    /// Whether shared holders enter through the shards.
     pub(super) sharded: bool,
-    /// The fencing clock, and where the numbers end that may be taken without asking.
+    /// The fencing clock. `clock_end` is the end of the range of tokens that may be issued without
+    /// consulting the owner.
     pub(super) clock: u64,
     pub(super) clock_end: u64,
-    /// The session on which it rests, and its deadline. Without a lease, `until` is the number of
-    /// the process.
+    /// The session that the cached credit depends on. `until` is the session's lease deadline, or
+    /// the process number if there is no lease.
     pub(super) session: u64,
     pub(super) until: u64,
 }
 
-/// The state of a gate when it was closed: who was inside, and the numbers they were given.
+/// The state of the fast path when it was closed: its holders and the fencing tokens it had issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Inside {
     pub(super) alone: bool,
     pub(super) shared: bool,
-    /// A word counts so many that nobody else is to be let in.
+    /// Whether any word's holder count has reached `FULL`, so that no more holders may be admitted.
     pub(super) is_full: bool,
-    /// How often it was entered since it was opened.
+    /// The number of entries since the fast path was opened.
     pub(super) entries: u64,
-    /// What the sole holders made of the fencing clock.
+    /// The fencing clock, as advanced by exclusive holders.
     pub(super) clock: u64,
 }
 
-/// One gate.
+/// The fast path of one resource.
 #[derive(Debug)]
 pub(super) struct Gate {
     word: AtomicU64,
-    /// The fencing clock. Of the sole holder that is inside, of the lock's side while it is closed.
+    /// The fencing clock. Only the current exclusive holder writes it, or the mutex holder while
+    /// the fast path is closed.
     clock: AtomicU64,
     clock_end: AtomicU64,
     session: AtomicU64,
-    /// The deadline in nanoseconds of the lease's clock, or the process's number without a lease.
+    /// The deadline in nanoseconds on the lease clock, or the process number if there is no lease.
     until: AtomicU64,
     shards: OnceLock<Box<[CachePadded<AtomicU64>]>>,
 }
 
 impl Gate {
-    /// A closed one.
+    /// Creates a closed fast path.
     pub(super) fn new() -> Self {
         Self {
             word: AtomicU64::new(CLOSED),
@@ -171,20 +203,22 @@ impl Gate {
         }
     }
 
-    /// Returns whether whoever enters next is the one of its [`STRETCH`] that asks first. Of an open gate.
+    /// Returns `true` if the fast path is open and the next caller is the one in every [`STRETCH`]
+    /// that must first check whether to yield.
     #[inline(always)]
     pub(super) fn ends_stretch(&self) -> bool {
-        // Relaxed, both: a hint. That of the shards stands still, so there all ask.
+        // Relaxed: this is only a hint. While sharded, the main word's entry count does not
+        // advance, so every caller checks.
         self.word.load(Ordering::Relaxed) & (CLOSED | ((STRETCH - 1) * ENTRY)) == 0
     }
 
-    /// Returns whether the way is by the lock.
+    /// Returns `true` if the fast path is closed and callers must take the mutex.
     pub(super) fn is_closed(&self) -> bool {
-        // Relaxed: a hint.
+        // Relaxed: this is only a hint.
         self.word.load(Ordering::Relaxed) & CLOSED != 0
     }
 
-    /// Enters, and takes a fencing token.
+    /// Tries to enter the fast path. On success, returns the holder's `Pass` and fencing token.
     #[inline]
     pub(super) fn enter(
         &self,
@@ -199,7 +233,8 @@ impl Gate {
 
     #[inline]
     fn enter_shared(&self, lease: &impl Lease) -> Result<(Pass, u64), GateRefusal> {
-        // A look first, so that those whom it does not let in do not disturb those inside. Relaxed: a hint.
+        // Load first, so that callers that will be refused do not write to the word that holders
+        // are using. Relaxed: this is only a hint.
         let seen = self.word.load(Ordering::Relaxed);
         let (number, word) = if seen & BARS == 0 {
             (0, &self.word)
@@ -213,13 +248,13 @@ impl Gate {
         if former & BARS != 0 || self.is_over(lease) {
             return Err(refused(self.leave(pass)));
         }
-        // Relaxed: the entry has acquired it.
+        // Relaxed: the acquiring RMW above has already made the clock visible.
         Ok((pass, self.clock.load(Ordering::Relaxed)))
     }
 
     #[inline]
     fn enter_alone(&self, lease: &impl Lease) -> Result<(Pass, u64), GateRefusal> {
-        // Relaxed: the exchange compares it.
+        // Relaxed: the compare-exchange below validates this value.
         let seen = self.word.load(Ordering::Relaxed);
         if seen & (BARS_ALONE | SOLE) != SOLE {
             return Err(GateRefusal::Shut);
@@ -231,7 +266,8 @@ impl Gate {
         if swap.is_err() {
             return Err(GateRefusal::Shut);
         }
-        // Relaxed: the entry has acquired it, and nobody else is here.
+        // Relaxed: the acquiring compare-exchange has made the clock visible, and there is no other
+        // holder.
         let clock = self.clock.load(Ordering::Relaxed);
         if clock >= self.clock_end.load(Ordering::Relaxed) || self.is_over(lease) {
             return Err(refused(self.leave_alone()));
@@ -239,10 +275,12 @@ impl Gate {
         Ok((Pass::Alone, clock + 1))
     }
 
-    /// Returns whether the gate rests on a lease that is over, or was inherited through `fork`.
+    /// Returns `true` if the fast path's lease has ended, or if the fast path was inherited through
+    /// `fork`.
     #[inline]
     fn is_over(&self, lease: &impl Lease) -> bool {
-        // Relaxed: the entry has acquired them. What was written since bounds this one as well.
+        // Relaxed: the acquire on entry has made `until` and `session` visible. Any values stored
+        // since then are valid limits for this holder too.
         let until = self.until.load(Ordering::Relaxed);
         !Process::is_current_number(until)
             && (lease.now().as_nanos() >= until
@@ -250,14 +288,15 @@ impl Gate {
                 || lease.is_inherited())
     }
 
-    /// Leaves. Returns whether the owner is to be told, because the gate is closed and nobody is left inside.
+    /// Leaves the fast path. Returns `true` if the owner must be notified because the fast path is
+    /// closed and no holder remains in this word.
     #[inline]
     #[must_use]
     pub(super) fn leave(&self, pass: Pass) -> bool {
         match pass {
             Pass::Alone => {
-                // As late as can be: whoever closes the gate takes it that this is still to be done. Relaxed: nobody
-                // else is here.
+                // Advance the clock as late as possible, because `close` assumes that an exclusive
+                // holder has not done so yet. Relaxed: there is no other holder.
                 let clock = self.clock.load(Ordering::Relaxed);
                 self.clock.store(clock + 2, Ordering::Relaxed);
                 self.leave_alone()
@@ -275,39 +314,46 @@ impl Gate {
         former & CLOSED != 0
     }
 
-    /// One more that shares the hold of one inside: also where the gate is closed.
+    /// Adds a guard that shares the hold of a current fast-path holder. This works even if the fast
+    /// path is closed.
     ///
     /// # Panics
-    /// If more than twelve million share it.
+    ///
+    /// Panics if the hold is exclusive, or if more than about twelve million guards share it.
     pub(super) fn share(&self, pass: Pass) {
         let Pass::Shared(number) = pass else {
-            panic!("who is inside alone shares with nobody");
+            panic!("an exclusive fast-path hold cannot be shared");
         };
         let word = self.word_of(number);
-        // Relaxed: it is inside already, by the one with whom it shares.
+        // Relaxed: the guard being shared has already entered, so no synchronization is needed.
         let former = word.fetch_add(ONE, Ordering::Relaxed);
         if former & COUNT >= SHARERS_MAX {
-            // Not as the last: the one with whom it was to share is inside.
+            // This cannot be the last holder, because the guard being shared still exists.
             word.fetch_sub(ONE, Ordering::Relaxed);
-            panic!("too many guards of one hold");
+            panic!("too many guards share one hold");
         }
     }
 
-    /// Returns whether the gate is open, and its lease good: then nothing that came by it is lost.
+    /// Returns `true` if the fast path is open and its lease is valid. In that case, no fast-path
+    /// hold has been lost.
     #[inline]
     pub(super) fn is_good(&self, lease: &impl Lease) -> bool {
-        // Relaxed: whoever was told of a loss was told after the closing, and a later look at one word sees no earlier value.
+        // Relaxed: a thread can learn of a loss only after the fast path was closed. By coherence,
+        // its later load of this word cannot return a value from before the closing.
         self.word.load(Ordering::Relaxed) & CLOSED == 0 && !self.is_over(lease)
     }
 
-    /// Closes it. By who has the lock, of an open one.
+    /// Closes the fast path and returns its state. The caller must hold the mutex, and the fast
+    /// path must be open.
     pub(super) fn close(&self) -> Inside {
-        // Acquire: what those did who have left comes before whatever is decided now.
+        // Acquire: the writes of holders that have left happen before any decision made from here
+        // on.
         let former = self.word.fetch_or(CLOSED, Ordering::Acquire);
         let mut shared = former & COUNT;
         let mut entries = (former & ENTRIES) / ENTRY;
         for shard in self.shards() {
-            // Also those that are closed: who entered by them while it was hot may still be inside.
+            // Include shards that are already closed, because holders that entered while sharding
+            // was on may remain.
             let former = shard.fetch_or(CLOSED, Ordering::Acquire);
             shared |= former & COUNT;
             if former & CLOSED == 0 {
@@ -315,12 +361,13 @@ impl Gate {
             }
         }
         let alone = former & INSIDE_ALONE != 0;
-        // Who is inside alone has taken the next number. If it is about to leave, it may have moved the clock already, and
-        // then one number is skipped.
+        // A current exclusive holder has taken the next token. If it is about to leave, it may have
+        // advanced the clock already, in which case one token is skipped.
         let clock = self.clock.load(Ordering::Relaxed) + if alone { 2 } else { 0 };
         Inside {
             alone,
-            // Beside one who is alone, only those are counted who are about to turn back.
+            // While there is an exclusive holder, the shared count includes only callers that are
+            // about to back out.
             shared: shared != 0 && !alone,
             is_full: shared & FULL != 0,
             entries,
@@ -328,27 +375,30 @@ impl Gate {
         }
     }
 
-    /// The number of shared holders inside. Of a closed one.
+    /// Returns the number of shared holders. The fast path must be closed.
     pub(super) fn count(&self) -> u32 {
-        // Relaxed: for people.
+        // Relaxed: the count is only for diagnostics.
         let count = |word: &AtomicU64| ((word.load(Ordering::Relaxed) & COUNT) / ONE) as u32;
         let shards = self.shards().iter().map(|shard| count(shard));
         count(&self.word) + shards.sum::<u32>()
     }
 
-    /// Returns whether all have left. Of a closed one.
+    /// Returns `true` if all holders have left. The fast path must be closed.
     pub(super) fn is_empty(&self) -> bool {
-        // Acquire: what they did comes before whatever is decided now.
+        // Acquire: the holders' writes happen before any decision made from here on.
         let is_left = |word: &AtomicU64| word.load(Ordering::Acquire) & COUNT == 0;
         let word = self.word.load(Ordering::Acquire);
         word & (COUNT | INSIDE_ALONE) == 0 && self.shards().iter().all(|shard| is_left(shard))
     }
 
-    /// Opens it, with `entrant` inside. By who has the lock, of a closed one that nobody is inside of alone. Returns what
-    /// the entrant has.
+    /// Opens the fast path. If `entrant` is given, admits it as a holder and returns its `Pass` and
+    /// fencing token.
+    ///
+    /// The caller must hold the mutex. The fast path must be closed and have no exclusive holder.
     ///
     /// # Panics
-    /// If the entrant comes alone, and may not.
+    ///
+    /// Panics if the entrant is exclusive and `opening` does not allow exclusive entry.
     pub(super) fn open(
         &self,
         opening: GateTerms,
@@ -363,11 +413,14 @@ impl Gate {
             until,
         } = opening;
         let mut pass = None;
-        // Who is let in now is counted like any other.
+        // The entrant is counted like any other holder.
         let (mut single, mut shard) = (0, None);
         match entrant {
             Some(FastPath::Sole) => {
-                assert!(sole && !sharded, "it may enter alone");
+                assert!(
+                    sole && !sharded,
+                    "exclusive entry requires `sole` and no sharding"
+                );
                 single = INSIDE_ALONE + ENTRY;
                 pass = Some((Pass::Alone, clock + 1));
             }
@@ -382,7 +435,7 @@ impl Gate {
             }
             None => {}
         }
-        // Relaxed: released by the opening below.
+        // Relaxed: the release in `open_word` below publishes these stores.
         self.clock.store(clock, Ordering::Relaxed);
         self.clock_end.store(clock_end, Ordering::Relaxed);
         self.session.store(session, Ordering::Relaxed);
@@ -402,9 +455,10 @@ impl Gate {
         pass
     }
 
-    /// Forgets the exclusive entrant of a closed gate: it has a hold of its own now, and does not leave by the gate.
+    /// Removes the exclusive holder from a closed fast path. The holder now has its own slot and
+    /// will not call `leave`.
     pub(super) fn forget_alone(&self) {
-        // Relaxed: it has not left, so there is nothing of it to see.
+        // Relaxed: the holder has not left, so there are no writes to synchronize with.
         self.word.fetch_and(!INSIDE_ALONE, Ordering::Relaxed);
     }
 
@@ -427,7 +481,7 @@ impl Gate {
         })
     }
 
-    /// The shard of the calling thread.
+    /// Returns the calling thread's shard and its word index.
     fn own_shard(&self) -> Option<(u8, &AtomicU64)> {
         let shards = self.shards();
         let number = thread_number().checked_rem(shards.len())?;
@@ -443,7 +497,8 @@ impl Gate {
     }
 }
 
-/// Somebody who was counted has left again, and that was the last one or not.
+/// Returns the refusal for a caller that was counted and has backed out, depending on whether it
+/// was the last to leave.
 #[cold]
 const fn refused(is_last: bool) -> GateRefusal {
     if is_last {
@@ -453,34 +508,37 @@ const fn refused(is_last: bool) -> GateRefusal {
     }
 }
 
-/// Opens a word, with `plus` in it beside the count of those who are still inside.
+/// Opens a word and adds `plus` to it, preserving the count of remaining holders.
 fn open_word(word: &AtomicU64, plus: u64) {
-    // Relaxed: what only the lock's side changes is as it left it, and the rest is not taken away here.
+    // Relaxed: the bits that only the mutex holder changes are as it left them, and the other bits
+    // are not subtracted here.
     let seen = word.load(Ordering::Relaxed);
     debug_assert!(seen & CLOSED != 0 && seen & INSIDE_ALONE == 0);
     let minus = seen & (CLOSED | SHARDED | SOLE | ENTRIES);
-    // By an addition: others may count themselves in and out meanwhile. Release: whoever enters sees all that was done
-    // before.
+    // Use an addition, because other threads may increment and decrement the count concurrently.
+    // Release: a caller that enters sees everything done before the opening.
     word.fetch_add(plus.wrapping_sub(minus), Ordering::Release);
 }
 
-/// The contention of a gate: whether it is entered so often, by several threads, that it pays to give them words of their own.
+/// Tracks whether several threads enter the fast path often enough to make per-thread words
+/// worthwhile.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Contention {
-    /// When it was last found due.
+    /// The last time that the entry count was found to have reached `DUE`.
     due_at: Time,
-    /// By which thread, from 1; 0: it never was.
+    /// The number, starting at 1, of the thread that found it. 0 if that has never happened.
     thread: u32,
     is_hot: bool,
 }
 
 impl Contention {
-    /// Entries that are due after no longer than this are many.
+    /// The fast path counts as busy if it reaches `DUE` entries within this time.
     const MANY_WITHIN_NANOS: u64 = 50_000_000;
-    /// A gate that was not due for so long is hot no more.
+    /// The fast path stops being contended if it does not reach `DUE` entries for this long.
     const COOL_AFTER_NANOS: u64 = 1_000_000_000;
 
-    /// A gate is opened at `now` for a request. Before, it had been opened at `opened_at` and entered so often since.
+    /// Updates the estimate when a request opens the fast path at `now`. The previous opening was
+    /// at `opened_at` and was followed by `entries` entries.
     pub(super) fn on_opening(&mut self, entries: u64, opened_at: Time, now: Time) {
         let nanos_since = |then: Time| now.since(then).as_nanos() as u64;
         if entries >= DUE / ENTRY {

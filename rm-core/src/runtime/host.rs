@@ -1,4 +1,4 @@
-//! The interface between a domain and the node it lives in.
+//! The interface between a domain and the node that hosts it.
 
 use core::task::{Context, Poll};
 use std::sync::Arc;
@@ -10,92 +10,109 @@ use crate::id::{Party, PeerId, ResourceKey, TypeId};
 use crate::session::packet::Item;
 use crate::time::Time;
 
-/// The node's clocks, and the queues of its sessions.
+/// The services that a node provides to its domain, chiefly clocks and the send queues of its
+/// sessions.
 ///
-/// All methods are called from any thread. None may block, and none may call back into the domain.
+/// Any method may be called from any thread. Methods must not block or call back into the domain.
 pub trait Host: Send + Sync + 'static {
-    /// The clock that leases rest on: it counts suspend, and never goes back.
+    /// Returns the time on the clock used for leases. The clock must be monotonic and must keep
+    /// running while the system is suspended.
     fn now(&self) -> Time;
 
-    /// A time not long ago, for what people are told. Cheaper than [`now`](Self::now) where that counts.
+    /// Returns a recent time, for diagnostics. This may be cheaper than [`now`](Self::now).
     fn recent(&self) -> Time {
         self.now()
     }
 
-    /// The time since an epoch common to all nodes, as well as the node knows it. Only the order of requests
-    /// rests on it, and no safety.
+    /// Returns the node's best estimate of the time since an epoch common to all nodes. This
+    /// affects only the ordering of requests, never safety.
     fn stamp_now(&self) -> Time;
 
-    /// Puts a message at the end of the queue to a peer. Called under the lock of a resource, so it only
-    /// queues; [`flush`](Self::flush) follows after the lock. A message to a peer that is gone is dropped.
+    /// Appends a message to a peer's send queue. A message to a disconnected peer is dropped.
+    ///
+    /// This is called under a resource's lock, so it must only enqueue the message.
+    /// [`flush`](Self::flush) is called after the lock is released.
     fn queue(&self, to: PeerId, item: Item);
 
-    /// Something was queued for that peer: send it when convenient.
+    /// Signals that messages are queued for a peer and should be sent soon.
     fn flush(&self, to: PeerId);
 
-    /// Returns whether many more messages can be queued for that peer at once. What speaks for very many resources waits until
-    /// they can.
+    /// Returns `true` if the peer's send queue has capacity for many more messages. Jobs that send
+    /// messages for a large number of resources wait until it has.
     fn has_room(&self, to: PeerId) -> bool {
         let _ = to;
         true
     }
 
-    /// This node has claimed all it had of that creditor's resources by the view of `epoch`, and each claim was answered: say
-    /// so behind what is queued. Then the creditor need not wait for the leases of those who might have more.
+    /// Called when this node has claimed all its loans of the creditor's resources in the view
+    /// `epoch`, and every claim has been answered.
+    ///
+    /// The host should notify the creditor, after the messages that are already queued. The
+    /// creditor then need not wait for the leases of debtors that might have further claims.
     fn on_claims_said(&self, creditor: PeerId, epoch: u32) {
         let _ = (creditor, epoch);
     }
 
-    /// Sends a look for deadlocks to a peer, outside the sequence. It may be lost. Called while no lock is held.
+    /// Sends a deadlock probe to a peer, outside the session's ordered message sequence. The probe
+    /// may be lost. No lock is held during this call.
     fn look(&self, to: PeerId, look: Look) {
         let _ = (to, look);
     }
 
-    /// The run of the debtor that a session is with: who claims. Called under the lock of a resource.
+    /// Returns the process incarnation of the debtor on a session, which identifies the sender of a
+    /// claim. Called under a resource's lock.
     fn party(&self, peer: PeerId) -> Option<Party> {
         let _ = peer;
         None
     }
 
-    /// The amount of a resource that the rules let a debtor have. Asked before anything is remembered of what it wants or claims.
+    /// Returns how much of a resource the access rules allow a debtor to have. Called before a want
+    /// or claim is recorded.
     fn allowance(&self, debtor: PeerId, type_id: TypeId, key: &ResourceKey) -> Allowance {
         let _ = (debtor, type_id, key);
         Allowance::Everything
     }
 
-    /// A number that has grown when the rules have changed: what was allowed by a former one is looked at again. The rules
-    /// change first, then this number, and then [`Domain::enforce`](super::Domain::enforce) is called.
+    /// Returns a number that increases whenever the access rules change. Requests that were allowed
+    /// under an earlier generation are checked again.
+    ///
+    /// The host must first change the rules, then increase this number, and then call
+    /// [`Domain::enforce`](super::Domain::enforce).
     fn rules_generation(&self) -> u64 {
         0
     }
 
-    /// The name of a peer, for people. Called under the lock of a resource.
+    /// Returns the human-readable name of a peer. Called under a resource's lock.
     fn peer_name(&self, peer: PeerId) -> String {
         peer.to_string()
     }
 
-    /// The observer that counts what becomes of requests and holds. Asked once, when the domain is made.
+    /// Returns the observer that collects metrics on requests and holds. Called once, when the
+    /// domain is created.
     fn observer(&self) -> Option<Arc<dyn Observer>> {
         None
     }
 
-    /// Returns `Ready` if the task that is polled may go on, and `Pending` if it has kept others of its thread waiting for long
-    /// enough. Then it is woken as soon as they had their turn.
+    /// Returns `Ready` if the current task may continue, or `Pending` if it should yield to other
+    /// tasks on its thread. In the latter case, the task is woken after they have run.
     fn poll_proceed(&self, cx: &mut Context<'_>) -> Poll<()> {
         let _ = cx;
         Poll::Ready(())
     }
 
-    /// Returns whether this thread may block: it drives no tasks of an async runtime.
+    /// Returns `true` if the current thread may block, meaning that it runs no tasks of an async
+    /// runtime.
     fn may_block(&self) -> bool {
         true
     }
 
-    /// Nobody uses the domain any more: its sessions have nothing left to do.
+    /// Called when the domain is no longer in use, so its sessions can be closed.
     ///
-    /// Called once, by the thread that dropped the last user. The process may end as soon as this returns.
+    /// This is called once, on the thread that dropped the last user. The process may exit as soon
+    /// as it returns.
     fn on_domain_dropped(&self) {}
 
-    /// The earliest deadline of the domain came nearer: ask it again.
+    /// Called when the domain's earliest deadline has moved earlier. The host must query the
+    /// deadline again and reset its timer.
     fn rearm(&self);
 }

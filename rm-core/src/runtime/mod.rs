@@ -1,26 +1,29 @@
-//! The runtime, a thread-safe async layer over the state machines: what every resource type gets without writing it.
+//! The runtime: a thread-safe async layer over the state machines, shared by all resource types.
 //!
 //! ```text
 //! Domain         one node's resources of all registered types
-//!  Table         the resources of one type, in shards by name
-//!   Resource     one owner behind a mutex, and the callers that wait for it or hold of it
-//!    Acquire     the future of one request
-//!    Held        what it ends in
-//! Host           what the domain needs of its node: clocks, and a way to send
-//! LeaseDeadline  until when what was borrowed may be used
-//! WindUp         the future of a graceful drain
+//!  Table         the resources of one type, sharded by name
+//!   Resource     one owner behind a mutex, with its waiters and holders
+//!    Acquire     the future for one request
+//!    Held        the hold that a granted request produces
+//! Host           the clocks and send queues that the node provides to the domain
+//! LeaseDeadline  the time until which borrowed credit is valid
+//! WindUp         the future for a graceful shutdown
 //! ```
 //!
-//! **How an input runs.** Lock the resource; let the owner decide; put its messages into the sessions' queues, still
-//! under the lock, so that they leave in the order in which it decided; note outcomes in the callers'
-//! slots; unlock; only then wake callers and sessions. So no user code (wakers) runs under a lock, and
-//! nothing here blocks but for a mutex held for the time of one decision.
+//! **Processing an input.** The runtime locks the resource and lets the owner decide. While still
+//! holding the lock, it appends the owner's messages to the sessions' send queues, which preserves
+//! their order, and stores outcomes in the callers' slots. It wakes callers and sessions only after
+//! unlocking. User code (wakers) therefore never runs under a lock, and the only blocking is on a
+//! mutex that is held for one decision.
 //!
-//! **Cancellation.** Dropping an [`Acquire`] withdraws its request. If the grant has come in the meantime, it is
-//! released: the credit warms the cache. A slot's generation tells a late outcome from its successor's.
+//! **Cancellation.** Dropping an [`Acquire`] withdraws its request. If the request was already
+//! granted, the credit is released into the cache. A generation number in each slot distinguishes a
+//! late outcome from the outcome of the slot's next request.
 //!
-//! **Lost.** A hold whose lease ran out is lost for good. Every use compares the clock with the lease's deadline
-//! first, so a process that slept past it finds out before it acts, whatever its timers do.
+//! **Lost holds.** A hold whose lease has expired is lost permanently. Every use first compares the
+//! clock with the lease deadline. A process that was suspended past the deadline therefore detects
+//! the loss before it acts, even if its timers have not fired.
 //!
 //! **Fork.** A domain belongs to the process that created it. In a forked child, any of its mutexes
 //! may be locked by a thread that does not exist there, and its sessions are the parent's. So each

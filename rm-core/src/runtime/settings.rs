@@ -1,4 +1,4 @@
-//! The settings of a domain: how it behaves, and where its credit comes from.
+//! A domain's settings, and the role that determines where its credit comes from.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -7,45 +7,58 @@ use crate::id::{PeerId, TypeId};
 use crate::owner::Settings;
 use crate::policy::Policy;
 
-/// The debtor that nobody has heard of: after a restart it has what the former life may have lent.
+/// A placeholder debtor. After a restart, it holds all credit that the previous process incarnation
+/// may have lent.
 pub const UNKNOWN: PeerId = PeerId(u64::MAX);
 
 /// The settings of a domain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DomainSettings {
-    /// The node's configured name, for people.
+    /// The node's human-readable name.
     pub name: String,
-    /// The settings of its owners.
+    /// The settings for the domain's owners.
     pub owner: Settings,
-    /// The most by which a request's priority makes it count as older than it is: so no request waits longer for
-    /// others' priority than this. 1 s by default.
+    /// The maximum time by which a priority can backdate a request. A request can be overtaken only
+    /// by requests made within this time after it. Defaults to 1 s.
     pub priority_max: Duration,
-    /// The policy of all resources of a type, whatever the type itself says of them. Empty by default: the type
-    /// decides ([`ResourceType::policy`](crate::resource::ResourceType::policy)), and where it leaves that open, the
-    /// policy in `owner`.
+    /// Per-type policies that override the type's own choice for all of its resources. Empty by
+    /// default.
+    ///
+    /// For a type without an entry, [`ResourceType::policy`](crate::resource::ResourceType::policy)
+    /// decides. If that returns `None`, the policy in `owner` applies.
     pub policies: BTreeMap<TypeId, Policy>,
-    /// The most resources of one type with any state here; more are refused. 4,194,304 by default.
+    /// Maximum number of resources per type that have state on this node. Requests for further
+    /// resources are refused. Defaults to 4,194,304.
     pub resources_max: usize,
-    /// The most resources of one type that exist here because one debtor asked for them; more are refused. 1,048,576 by
-    /// default: four times what a debtor caches, and a quarter of `resources_max`, so that none keeps all others out.
+    /// Maximum number of resources per type that one debtor can cause to exist on this node. Its
+    /// requests for further resources are refused.
+    ///
+    /// Defaults to 1,048,576. That is four times a debtor's default cache size and a quarter of
+    /// `resources_max`, so one debtor cannot crowd out all others.
     pub debtor_resources_max: usize,
-    /// A debtor sends credit home that has not been used for this long; `None`: never. 10 minutes by default: long
-    /// enough for work that comes back, short enough that a server need not remember for ever who once read what.
+    /// How long a debtor keeps unused credit before returning it. With `None`, credit is never
+    /// returned for being idle.
+    ///
+    /// Defaults to 10 minutes. That is long enough for recurring work, and short enough that a
+    /// server does not track past readers indefinitely.
     pub idle_time: Option<Duration>,
-    /// A debtor that has more resources of one type than this sends the credit of those home that were not used for
-    /// longest. 262,144 by default.
+    /// Maximum number of resources per type that a debtor caches. Beyond this limit, it returns the
+    /// credit of the least recently used resources. Defaults to 262,144.
     pub cached_max: usize,
-    /// The same for the memory that the resources of one type take, in bytes. An estimate: without names above 23
-    /// bytes, and without what a credit allocates itself. 256 MiB by default.
+    /// Maximum memory per type for a debtor's cached resources, in bytes. It is enforced like
+    /// `cached_max`.
+    ///
+    /// The usage is an estimate that excludes names longer than 23 bytes and memory allocated by
+    /// the credit itself. Defaults to 256 MiB.
     pub cached_bytes_max: usize,
-    /// The size of a batch, where something is to be done to very many resources: it is done to about so many at once, and to the
-    /// next 10 ms later. 4,096 by default.
+    /// Approximate number of resources per batch, for operations on a large number of resources.
+    /// Batches run 10 ms apart. Defaults to 4,096.
     pub batch: usize,
 }
 
 impl DomainSettings {
-    /// The defaults, for the node `name`.
+    /// Creates the default settings for the node `name`.
     #[must_use]
     pub fn new(name: &str, owner: Settings) -> Self {
         Self {
@@ -70,19 +83,19 @@ impl DomainSettings {
     }
 }
 
-/// The source of a domain's credit. Either can have debtors of its own: one that borrows and lends at once is in the middle of a
-/// tree.
+/// The source of a domain's credit. A domain in either role can have debtors of its own. A domain
+/// that both borrows and lends is a relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// It borrows from a creditor, while there is a session with one.
+    /// The domain borrows from a creditor while it has a session with one.
     Debtor,
-    /// It is the root of every resource.
+    /// The domain is the root of every resource.
     Root {
-        /// The epoch under which it lends.
+        /// The epoch in which the root lends.
         epoch: u32,
-        /// Whether a former life may still have lent anything: until [`Domain::end_grace`](super::Domain::end_grace), everything
-        /// counts as lent.
+        /// Whether loans from a previous process incarnation may still exist. If so, all credit
+        /// counts as lent until [`Domain::end_grace`](super::Domain::end_grace) is called.
         grace: bool,
     },
 }

@@ -1,22 +1,25 @@
-//! Spans and events of requests by way of `tracing`: a span around each that waits, and events of what goes on about a resource.
-//! docs/OBSERVABILITY.md lists their fields.
+//! Integration with `tracing`: a span for each request that misses the cache, and events for
+//! activity on a resource. docs/OBSERVABILITY.md lists their fields.
 //!
-//! | target `rm::lock` | level | when |
+//! | Target `rm::lock` | Level | Emitted when |
 //! |---|---|---|
-//! | span `lock.acquire` | INFO | a request that is not served from the cache; TRACE: one that is, with `cached = true` |
-//! | span `lock.convert` | INFO | a hold that asks to become something else, and does not at once |
-//! | event `recall` | DEBUG | a recall is sent, or has come: somebody else needs what was lent |
-//! | event `barrier` | DEBUG | somebody begins to wait for a hold of this node: younger requests wait behind it |
-//! | event `lost` | WARN | holds of a resource were lost |
+//! | span `lock.acquire` | INFO | a request misses the cache |
+//! | span `lock.acquire` | TRACE | a request is served from the cache (`cached = true`) |
+//! | span `lock.convert` | INFO | a conversion does not complete immediately |
+//! | event `recall` | DEBUG | a recall is sent or received because lent credit is needed |
+//! | event `barrier` | DEBUG | a request starts waiting for a local hold, and blocks newer requests |
+//! | event `lost` | WARN | holds of a resource are lost |
 //!
-//! **Cost.** Nothing of this is on the way through an open gate, on or off. While somebody listens at TRACE, requests
-//! that come to the lock no longer open the gate, so that all are seen.
+//! **Cost.** An open fast path runs no tracing code, whether or not tracing is enabled. While TRACE
+//! is enabled, requests that take the mutex do not reopen the fast path, so that all requests are
+//! traced.
 //!
-//! **Locks.** A subscriber is foreign code, and so is a [`Source`]: both run while no lock is held. What happens under one is
-//! put aside until after it (`Happened`); whether anybody may listen is read there from a static of `tracing`'s. A panic of
-//! theirs costs nobody a hold (module `unwind`).
+//! **Locking.** Subscribers and a [`Source`] are external code, so they run only while no lock is
+//! held. Events that occur under a lock are buffered (`Happened`) and emitted afterwards. Under the
+//! lock, the only check is of `tracing`'s global maximum level. A panic in external code never
+//! causes a hold to be lost (see the `unwind` module).
 //!
-//! **Cancellation.** The span of a request whose future is dropped ends there, with `outcome = "cancelled"`.
+//! **Cancellation.** If a request's future is dropped, its span ends with `outcome = "cancelled"`.
 
 use std::sync::{Arc, OnceLock};
 
@@ -33,17 +36,18 @@ use crate::id::{Note, PeerId, ResourceKey};
 use crate::resource::ResourceType;
 use crate::trace::TraceContext;
 
-/// The target of all spans and events here.
+/// The `tracing` target of all spans and events in this module.
 pub const TARGET: &str = "rm::lock";
 
-/// The source of the trace context of requests that were given none.
+/// Provides the trace context for requests that do not specify one.
 ///
-/// It is asked once for each request that is not served from the cache, inside the request's own span.
+/// It is called once for each request that misses the cache, inside the request's own span.
 pub trait Source: Send + Sync + 'static {
-    /// The context of the present span, if there is one.
+    /// Returns the context of the current span, if there is one.
     fn current(&self) -> Option<TraceContext>;
 
-    /// `span` waited for a holder in that other trace: whatever can link them does.
+    /// Called when `span` waited for a holder in the trace `to`. Implement this to link the two, if
+    /// your tracing system supports links.
     fn link(&self, span: &Span, to: TraceContext) {
         let _ = (span, to);
     }
@@ -57,31 +61,34 @@ impl<F: Fn() -> Option<TraceContext> + Send + Sync + 'static> Source for F {
 
 pub(super) static SOURCE: OnceLock<Box<dyn Source>> = OnceLock::new();
 
-/// The error of a second source: there is one for the whole process, and it was set before.
+/// The error returned by [`set_source`] if the process already has a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("the source of trace contexts is already set: set it once, at the start of the program")]
+#[error("the trace context source is already set; set it only once, at program startup")]
 #[non_exhaustive]
 pub struct AlreadySet;
 
-/// Sets where requests get their trace context from. Once, at the start of the program; libraries leave that to it.
+/// Sets the process-wide source of trace contexts for requests.
+///
+/// Call this once, at program startup. Libraries should leave it to the application.
 ///
 /// # Errors
-/// [`AlreadySet`].
+///
+/// Returns [`AlreadySet`] if a source has already been set.
 pub fn set_source(source: impl Source) -> Result<(), AlreadySet> {
     SOURCE.set(Box::new(source)).map_err(|_| AlreadySet)
 }
 
-/// Returns whether somebody wants to see what is served from the cache, too.
+/// Returns `true` if a subscriber is interested in cache hits.
 pub(super) fn sees_cached() -> bool {
     tracing::enabled!(target: TARGET, Level::TRACE)
 }
 
-/// Returns whether anybody may listen at `level`. Runs no foreign code.
+/// Returns `true` if any subscriber may be enabled at `level`. Runs no external code.
 pub(super) fn may_listen(level: Level) -> bool {
     level <= STATIC_MAX_LEVEL && level <= LevelFilter::current()
 }
 
-/// A request was served from the cache.
+/// Emits the span for a request that was served from the cache.
 #[cold]
 pub(super) fn on_cached<T: ResourceType>(
     key: &ResourceKey,
@@ -98,16 +105,16 @@ pub(super) fn on_cached<T: ResourceType>(
     });
 }
 
-/// An event that happened under a resource's lock, to be told after it.
+/// An event that occurred under a resource's lock and is emitted after unlocking.
 pub(super) enum Happened {
-    /// A request begins to wait for a hold.
+    /// A request started waiting for a hold.
     Barrier {
         waiter: Option<Arc<Note>>,
         holder: Option<Arc<Note>>,
     },
-    /// So many holds were lost.
+    /// The given number of holds were lost.
     Lost(LostReason, u64),
-    /// A recall was sent to a debtor, for so many requests, of which this is the oldest.
+    /// A recall was sent to a debtor on behalf of `steps` requests. `waiter` is the oldest of them.
     Recall {
         to: PeerId,
         steps: usize,
@@ -146,7 +153,7 @@ impl Happened {
     }
 }
 
-/// A request was denied that was in a deadlock of transactions.
+/// Records that a request was denied because of a deadlock between lock transactions.
 pub(super) fn on_deadlock(kind: &'static str, victim: &Link, circle: &Circle) {
     let told = RequesterFields::of(victim.note.as_deref());
     let others = circle.others.iter().map(|other| {
@@ -165,7 +172,8 @@ pub(super) fn on_deadlock(kind: &'static str, victim: &Link, circle: &Circle) {
     );
 }
 
-/// A recall has come, for so many requests, of which this is the oldest.
+/// Emits the event for a recall received on behalf of `steps` requests. `waiter` is the oldest of
+/// them.
 pub(super) fn on_recall(
     kind: &'static str,
     key: &ResourceKey,
@@ -181,7 +189,7 @@ pub(super) fn on_recall(
     });
 }
 
-/// The fields by which a requester described itself; empty ones are left out.
+/// The fields that describe a requester. Empty fields are omitted.
 struct RequesterFields<'a> {
     node: Option<&'a str>,
     label: Option<&'a str>,

@@ -1,19 +1,20 @@
-//! Containment of panics in user callbacks: wakers, observers, subscribers of `tracing`.
+//! Containment of panics in user callbacks: wakers, observers and `tracing` subscribers.
 //!
-//! They run while no lock is held, and often on the thread of somebody who has nothing to do with them: whoever lets go of a
-//! lock wakes those who wait. So a panic of theirs ends here. The panic hook has reported it; everybody else is woken all the
-//! same, no hold is forgotten, and a guard that is dropped while its thread unwinds aborts nothing.
+//! Callbacks run with no lock held, and often on an unrelated thread. For example, the thread that
+//! releases a lock wakes the waiters. Their panics are therefore caught here, after the panic hook
+//! has reported them. The other waiters are still woken, no hold is leaked, and dropping a guard
+//! during unwinding does not abort the process.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::sync::IS_MODELLED;
 
-/// Runs a user's callback. A panic of it goes no further.
+/// Runs a user callback and discards any panic from it.
 pub(super) fn shielded(callback: impl FnOnce()) {
     if IS_MODELLED {
-        // Models end their executions by panics.
+        // Loom models use panics to end an execution.
         return callback();
     }
-    // Nothing of ours is in its hands, so nothing of ours can be left half done.
+    // The callback has no access to our state, so a panic cannot leave that state inconsistent.
     drop(catch_unwind(AssertUnwindSafe(callback)));
 }

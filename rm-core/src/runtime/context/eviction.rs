@@ -1,6 +1,7 @@
-//! The age of cached credit, and the verdict on it: sampled LRU, where a use out of the cache halves the age.
+//! The eviction policy for cached credit: sampled LRU, in which cache hits halve a resource's
+//! effective age.
 //!
-//! The hand that passes over the resources is that of `table::reclaim`.
+//! The sweep that visits the resources and applies this policy is in `table::reclaim`.
 
 use core::time::Duration;
 
@@ -8,31 +9,32 @@ use crate::owner::CompactOwner;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// The most uses out of the cache that halve the age.
+/// Maximum number of times that cache hits can halve a resource's age.
 pub(super) const REUSES_MAX: u8 = 3;
 
-/// The limits on what a debtor keeps cached.
+/// Limits on the credit that a debtor caches.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::runtime) struct CacheBudget {
-    /// The time for which unused credit stays.
+    /// How long unused credit stays cached.
     pub(in crate::runtime) idle_time: Option<Duration>,
-    /// Resources of one type.
+    /// Maximum number of resources per type.
     pub(in crate::runtime) resources: u64,
-    /// Memory of one type, in bytes.
+    /// Maximum memory per type, in bytes.
     pub(in crate::runtime) bytes: u64,
 }
 
-/// The age of a resource, as the hand remembers it from visit to visit. Packed: each compact book has one.
+/// The age of a resource, kept between sweeps. The struct is packed because every compact ledger
+/// has one.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(Rust, packed)]
 pub(in crate::runtime) struct Age {
-    /// The time at which it was last found used.
+    /// The last time that a sweep found the resource in use.
     used_at: Tick,
-    /// The number of visits that found it to have served out of its cache.
+    /// The number of sweeps that found a cache hit since the preceding visit.
     reuses: u8,
 }
 
-/// A time of the host's clock in units of 67 ms: it begins anew after nine years.
+/// A time on the host's clock, in units of 67 ms. It wraps around after nine years.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::runtime) struct Tick(u32);
 
@@ -48,62 +50,66 @@ impl Tick {
     }
 }
 
-/// The state in which the hand finds a resource.
+/// The usage of a resource, as observed by a sweep.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::runtime) struct Occupancy {
     pub(in crate::runtime) used: Use,
-    /// Its cache served a request since the hand's last visit.
+    /// Whether the cache has served a request since the sweep's last visit.
     pub(in crate::runtime) from_cache: bool,
-    /// One caller holds it, and nothing has happened since the last visit: its book may be compacted.
+    /// Whether one caller holds the resource and nothing has happened since the last visit. If so,
+    /// the ledger can be compacted.
     pub(in crate::runtime) is_only_held: bool,
 }
 
-/// The latest use of a resource, seen from the hand's last visit.
+/// How recently a resource was used, relative to the sweep's last visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum Use {
     No,
     Lately,
-    /// It is held or waited for.
+    /// The resource has a holder or a waiter.
     Now,
 }
 
-/// The verdict of the hand on a resource.
+/// The action that a sweep takes on a resource.
 pub(in crate::runtime) enum EvictionVerdict<C> {
-    /// Its spare credit goes home: it was not used for long.
+    /// Return the unused credit to the creditor, because the resource has been idle for too long.
     Home,
-    /// The same, if there is no room for it. It has this age.
+    /// Return the unused credit only if the cache is over its limit. Contains the resource's
+    /// effective age.
     HomeIfCrowded(u32),
-    /// It is freed, and its book stays in its shard.
+    /// Free the resource and keep its compact ledger in the shard.
     CompactInShard(CompactOwner<C>, Age),
-    /// Its book is compacted in its cell, since somebody has a handle.
+    /// Compact the ledger in place, because a handle to the resource still exists.
     CompactInCell,
     Stay,
     Vanish,
 }
 
-/// One run of the hand.
+/// The state of one sweep.
 pub(in crate::runtime) struct Round {
     pub(in crate::runtime) now: Tick,
-    /// The node is a root, and so has borrowed nothing.
+    /// Whether this node is a root and therefore has borrowed nothing.
     pub(in crate::runtime) is_root: bool,
-    /// `None` at a root, whose credit has nowhere to go.
+    /// The cache limits. `None` at a root, which has no creditor to return credit to.
     pub(in crate::runtime) budget: Option<CacheBudget>,
-    /// How many more are to go home for want of room.
+    /// The number of resources that must still return their credit to bring the cache within its
+    /// limits.
     pub(in crate::runtime) excess: u64,
-    /// Of a resource that vanished, nothing is known but what is known of all: at a member's lender that may be less,
-    /// for as long as something may still be lent that it has no book of.
+    /// Whether resources may be evicted. After an eviction, only the state common to all resources
+    /// remains. At a member's lender, that can lose information while loans may still exist for
+    /// which the lender has no ledger.
     pub(in crate::runtime) may_vanish: bool,
-    /// Whether something was used or moved since the last sweep.
+    /// Whether any credit was used or transferred since the last sweep.
     pub(in crate::runtime) is_busy: bool,
 }
 
 impl Age {
-    /// The hand found it held, or used without a hit in the cache.
+    /// Resets the age of a resource that the sweep found held, or used without a cache hit.
     pub(in crate::runtime) const fn refresh(&mut self, now: Tick) {
         self.used_at = now;
     }
 
-    /// Counts a use that was found.
+    /// Records a use that the sweep observed.
     pub(in crate::runtime) fn on_use(&mut self, found: Occupancy, now: Tick) {
         self.used_at = now;
         if found.from_cache {
@@ -111,7 +117,8 @@ impl Age {
         }
     }
 
-    /// Returns whether unused credit goes home, whose owner has so many debtors.
+    /// Decides whether to keep unused credit cached or return it. `debtors` is the number of the
+    /// owner's debtors.
     pub(in crate::runtime) fn verdict<T: ResourceType>(
         self,
         round: &Round,
@@ -122,7 +129,8 @@ impl Age {
         };
         let unused = round.now.since(self.used_at);
         let span = Duration::from_nanos(u64::from(unused) << Tick::SHIFT);
-        // Credit that is used up cannot go home: it would leave a hole, and does so only for want of room.
+        // Consumable credit cannot be reused once it is returned, which leaves a gap. It is
+        // therefore returned only when the cache is over its limit.
         if T::LENDING == Lending::Loaned && budget.idle_time.is_some_and(|limit| span >= limit) {
             EvictionVerdict::Home
         } else if round.excess > 0 && debtors == 0 {

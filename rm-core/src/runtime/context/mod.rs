@@ -48,7 +48,8 @@ use crate::timestamp::HybridClock;
 
 use super::settings::Role;
 
-/// Notes without a label that are kept: more than all modes of the types there are.
+/// Maximum number of unlabeled notes to cache. This exceeds the total number of modes of all
+/// existing types.
 const PLAIN_NOTES_MAX: usize = 32;
 
 /// The context that all resources of a domain share.
@@ -56,7 +57,7 @@ pub(super) struct DomainContext {
     pub(super) host: Arc<dyn Host>,
     /// The process that created the domain.
     pub(super) process: Process,
-    /// Who counts.
+    /// The observer that collects metrics.
     pub(super) observer: Option<Arc<dyn Observer>>,
     pub(super) name: String,
     pub(super) owner_settings: Arc<Settings>,
@@ -66,42 +67,43 @@ pub(super) struct DomainContext {
     pub(super) resources_max: usize,
     pub(super) debtor_resources_max: usize,
     pub(super) budget: CacheBudget,
-    /// About so many resources have their turn at once.
+    /// Approximate number of resources that a job processes per batch.
     pub(super) batch: usize,
     pub(super) role: Mutex<Role>,
     pub(super) routes: Mutex<Routes>,
-    /// Of a member's lender: what it is the root of.
+    /// For a member's lender, the record of which resources it is the root of.
     pub(super) tenure: Mutex<Option<Arc<History>>>,
-    /// Of a lender: until when it may lend, in nanoseconds.
+    /// For a lender, the time until which it may lend, in nanoseconds.
     pub(super) good_until: AtomicU64,
-    /// Somebody had to wait for that.
+    /// Whether any request has had to wait because `good_until` had passed.
     pub(super) has_suspended: AtomicBool,
     pub(super) ended: Arc<EndedSessions>,
     pub(super) stamps: Mutex<HybridClock>,
     pub(super) seq: AtomicU64,
     pub(super) is_shut: AtomicBool,
     pub(super) wound_up_types: WoundUpTypes,
-    /// Messages of unknown types.
+    /// The number of messages received for unknown resource types.
     pub(super) unknown: AtomicU64,
-    /// What its owners decided and lost.
+    /// Counters for the decisions and losses of the domain's owners.
     pub(super) tally: DomainCounters,
-    /// The notes of requests without a label, one for each mode.
+    /// The shared notes for unlabeled requests, one per mode.
     pub(super) plain_notes: Mutex<SmallVec<[Arc<Note>; 4]>>,
-    /// Of which resources credit moves most.
+    /// The resources with the most credit transfers.
     pub(super) hot_keys: HotKeys,
-    /// Why resources were taken away from this node.
+    /// The reasons for forced releases of this node's resources.
     pub(super) reasons: Reasons,
-    /// Debtors that may not hear this node.
+    /// Debtors that are unresponsive and may not be receiving this node's messages.
     pub(super) silent: Silent,
-    /// What debtors take the capitals of types for.
+    /// The per-type capitals that debtors have announced.
     pub(super) told_capitals: ToldCapitals,
-    /// Requests that are due to look for a deadlock.
+    /// Requests that are due to send a deadlock probe.
     pub(super) looks: Arc<DueLooks>,
-    /// What this node remembers of looks.
+    /// This node's record of deadlock probes.
     pub(super) patrol: Mutex<Patrol>,
 }
 
-/// The debtors that may not hear this node. A resource is told of it where one waits, and when one asks.
+/// The set of unresponsive debtors, which may not be receiving this node's messages. A resource is
+/// notified if such a debtor is waiting for it or sends a request for it.
 #[derive(Debug, Default)]
 pub(super) struct Silent {
     peers: Mutex<BTreeSet<PeerId>>,
@@ -109,24 +111,25 @@ pub(super) struct Silent {
 }
 
 impl Silent {
-    /// Returns whether that is news.
+    /// Adds a debtor. Returns `true` if it was not already in the set.
     pub(super) fn add(&self, debtor: PeerId) -> bool {
         let is_news = self.peers.lock().insert(debtor);
-        // Relaxed: what a session brings comes in order, and it asks for itself alone.
+        // Relaxed: a session's events are processed in order, and a session queries only its own
+        // entry.
         self.count.fetch_add(is_news.into(), Ordering::Relaxed);
         is_news
     }
 
-    /// Returns whether that is news.
+    /// Removes a debtor. Returns `true` if it was in the set.
     pub(super) fn remove(&self, debtor: PeerId) -> bool {
         let is_news = self.has(debtor) && self.peers.lock().remove(&debtor);
-        // Relaxed: as above.
+        // Relaxed: see `add`.
         self.count.fetch_sub(is_news.into(), Ordering::Relaxed);
         is_news
     }
 
     pub(super) fn has(&self, debtor: PeerId) -> bool {
-        // Relaxed: as above.
+        // Relaxed: see `add`.
         self.count.load(Ordering::Relaxed) > 0 && self.peers.lock().contains(&debtor)
     }
 }
@@ -138,7 +141,7 @@ impl DomainContext {
         !self.process.is_current()
     }
 
-    /// The place of a request that is made now, and counts as older by `priority`.
+    /// Returns the `Order` for a request made now, backdated by `priority`.
     pub(super) fn next_order(&self, class: Class, priority: Duration) -> Order {
         let now = self.host.stamp_now();
         // A forked child can create a lock transaction, although it cannot use it.
@@ -152,12 +155,13 @@ impl DomainContext {
             class,
             stamp: Stamp(stamp.0.saturating_sub(shift)),
             party: self.owner_settings.party,
-            // Relaxed: only uniqueness counts.
+            // Relaxed: the value only needs to be unique.
             seq: self.seq.fetch_add(1, Ordering::Relaxed),
         }
     }
 
-    /// The note of a request that has nothing to say but its mode. All of one mode share it.
+    /// Returns the note for a request that has a mode but no label. All such requests with the same
+    /// mode share one note.
     pub(super) fn plain_note(&self, mode: &str) -> Arc<Note> {
         if IS_MODELLED {
             return Note::new(mode, "", &self.name);
@@ -173,8 +177,9 @@ impl DomainContext {
         note
     }
 
-    /// Answers a message about a resource that cannot be here: a want is refused, a grant goes back, for nobody
-    /// here would have it in a book. Returns whether there was anything to answer.
+    /// Rejects a message for a resource that cannot exist on this node. Denies a want, refuses a
+    /// claim, and returns a grant, because no ledger here would record it. Returns `true` if a
+    /// reply was sent.
     pub(super) fn turn_away(&self, from: PeerId, item: Item, blockers: Blockers) -> bool {
         let message = match item.message {
             Message::Want(want) => Message::Deny {
@@ -207,7 +212,7 @@ impl DomainContext {
         true
     }
 
-    /// Answers a want or a claim of what its debtor may not have.
+    /// Rejects a want or claim for credit that the access rules forbid the debtor to have.
     pub(super) fn forbid(&self, from: PeerId, item: Item, why: &Forbidden) {
         let message = match item.message {
             Message::Want(want) => Message::Deny {
@@ -232,7 +237,7 @@ impl DomainContext {
         self.host.flush(from);
     }
 
-    /// A time not long ago, or the present one where spans are measured from it.
+    /// Returns a recent time, or the exact current time if an observer measures durations from it.
     pub(super) fn recent(&self) -> Time {
         match self.observer {
             None => self.host.recent(),
@@ -240,12 +245,13 @@ impl DomainContext {
         }
     }
 
-    /// A recall has come.
+    /// Counts a received recall.
     pub(super) fn count_recall(&self) {
         self.tally.count_recall();
     }
 
-    /// Names the debtors that are in the way of what is denied: as holders, before those who only asked earlier.
+    /// Adds the debtors that block each denied request to its blockers. They are listed as holders,
+    /// ahead of older waiters.
     pub(super) fn name_borrowers<T: ResourceType>(&self, fx: &mut Effects<T>) {
         for Borrower { denial, peer } in fx.take_borrowers().into_iter().rev() {
             let holder = Blocker {
@@ -261,13 +267,13 @@ impl DomainContext {
         }
     }
 
-    /// Counts what the owner of one resource decided, what was lost, and what moved.
+    /// Counts the decisions, losses and credit transfers of one resource's owner.
     pub(super) fn count<T: ResourceType>(&self, key: &ResourceKey, fx: &mut Effects<T>) {
         let moved = self.tally.count(fx);
         self.hot_keys.count::<T>(key, moved);
     }
 
-    /// The resources of which credit moved most.
+    /// Returns the resources with the most credit transfers.
     pub(super) fn hottest(&self, prefix: &[u8]) -> Vec<HotResource> {
         self.hot_keys.hottest(prefix)
     }
@@ -280,7 +286,7 @@ impl DomainContext {
         *self.role.lock()
     }
 
-    /// The epoch under which a root lends.
+    /// Returns the epoch in which this root lends, or 0 for a debtor.
     pub(super) fn epoch(&self) -> u32 {
         match self.role() {
             Role::Debtor => 0,
@@ -296,13 +302,14 @@ impl DomainContext {
         self.tenure.lock().clone()
     }
 
-    /// Returns whether no membership bounds the time for which this node may lend.
+    /// Returns `true` if no cluster membership limits how long this node may lend.
     pub(super) fn lends_for_ever(&self) -> bool {
         // Acquire pairs with the release in `set_good_until`.
         self.good_until.load(Ordering::Acquire) == u64::MAX
     }
 
-    /// Returns whether nothing may be lent at `now`: this root's membership is not known to be good.
+    /// Returns `true` if this root must not lend at `now` because its membership is not known to be
+    /// valid.
     pub(super) fn is_suspended(&self, now: Time) -> bool {
         // Acquire pairs with the release in `set_good_until`.
         now.as_nanos() >= self.good_until.load(Ordering::Acquire)

@@ -1,4 +1,4 @@
-//! The reasons for which an operator took resources away from this node.
+//! The reasons that operators gave for forcibly releasing this node's resources.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,10 +6,11 @@ use std::sync::Arc;
 use crate::id::{ResourceKey, TypeId};
 use crate::sync::Mutex;
 
-/// Of so many forced releases a node remembers the reason; of more, it forgets the oldest.
+/// Maximum number of forced releases for which a node retains the reason. The oldest reason is
+/// discarded first.
 pub const REASONS_MAX: usize = 64;
 
-/// The reasons for which resources were taken away from this node.
+/// The reasons for the most recent forced releases on this node.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Reasons(Mutex<VecDeque<Reason>>);
 
@@ -21,7 +22,8 @@ struct Reason {
 }
 
 impl Reasons {
-    /// Before the holders are told, so that they find it.
+    /// Records a reason. Call this before notifying the holders, so that they can look the reason
+    /// up.
     pub(in crate::runtime) fn note(&self, type_id: TypeId, key: &ResourceKey, text: &Arc<str>) {
         let mut reasons = self.0.lock();
         reasons.retain(|reason| (reason.type_id, &reason.key) != (type_id, key));
@@ -52,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_reason_of_a_resource_is_known_and_of_too_many_the_oldest_is_forgotten() {
+    fn keeps_latest_reason_per_resource_and_discards_oldest_when_full() {
         let reasons = Reasons::default();
         let id = TypeId(1);
         reasons.note(id, &key(0), &"first".into());

@@ -1,4 +1,4 @@
-//! The scope of a graceful drain, and the report on what is still in its way.
+//! The scope of a graceful shutdown, and the report of what still blocks it.
 
 use core::fmt;
 use core::time::Duration;
@@ -8,65 +8,68 @@ use std::sync::Arc;
 use crate::id::{Order, ResourceKey, TypeId};
 use crate::sync::Mutex;
 
-/// The most that a [`WindUpReport`] lists.
+/// Maximum number of blockers that a [`WindUpReport`] lists.
 pub const IN_THE_WAY_MAX: usize = 64;
 
-/// The scope of a wind-up.
+/// The scope of a graceful shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Scope {
-    /// All resources of all types: the node.
+    /// The whole node: all resources of all types.
     Everything,
-    /// One resource. When nobody uses it any more it vanishes like any other, and its name begins anew.
+    /// One resource. Once it is no longer used, it is evicted like any other resource, and its name
+    /// can be used again.
     Resource(TypeId, ResourceKey),
     /// All resources of one type.
     Type(TypeId),
 }
 
-/// The result of a wind-up.
+/// The result of a graceful shutdown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[must_use = "it says whether anything is still out"]
+#[must_use = "the report shows whether any credit is still outstanding"]
 #[non_exhaustive]
 pub struct WindUpReport {
-    /// Nothing of the scope is held, lent or borrowed any more.
+    /// Whether the shutdown finished, meaning that nothing in its scope is still held, lent or
+    /// borrowed.
     pub is_complete: bool,
-    /// The obstacles that were in the way when the time was over; at most [`IN_THE_WAY_MAX`].
+    /// The blockers that remained when the timeout expired. At most [`IN_THE_WAY_MAX`] are listed.
     pub in_the_way: Vec<InTheWay>,
-    /// The number of further ones in the way.
+    /// The number of additional blockers that are not listed.
     pub omitted: u64,
 }
 
-/// An obstacle that kept a wind-up from its end.
+/// A blocker that prevented a graceful shutdown from completing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InTheWay {
     /// The type of the resource.
     pub type_id: TypeId,
-    /// The name of that type, for people.
+    /// The human-readable name of the resource type.
     pub type_name: &'static str,
-    /// The resource.
+    /// The key of the resource.
     pub key: ResourceKey,
-    /// The kind of use that is in the way.
+    /// The kind of use that blocks the shutdown.
     pub what: Obstacle,
-    /// The node that has it; empty if that is not known.
+    /// The name of the node that has the credit. Empty if unknown.
     pub node: String,
-    /// The label of the holder's request; empty if it has none, or it is not known.
+    /// The label of the holder's request. Empty if the request has no label or the label is
+    /// unknown.
     pub label: String,
-    /// The holder's mode, such as `read`; of a loan, its credit.
+    /// The holder's mode, such as `read`. For a loan, this is the amount of credit.
     pub mode: String,
-    /// For how long it has been held, where that is known.
+    /// How long the resource has been held, if known.
     pub age: Option<Duration>,
 }
 
-/// The kind of use that is in the way of a wind-up.
+/// The kind of use that blocks a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// A local holder is not done.
+    /// A local holder has not released the resource.
     Held,
-    /// A debtor has not returned it.
+    /// A debtor has not returned its loan.
     Lent,
-    /// It is free here, and has not been returned yet.
+    /// The credit is unused on this node but has not yet been returned to the creditor.
     Returning,
 }
 
@@ -91,7 +94,7 @@ impl fmt::Display for InTheWay {
         if !self.node.is_empty() {
             write!(f, " {with} {}", self.node)?;
         }
-        // The credit of a loan is in the type's internal notation, which says nothing to an operator.
+        // A loan's credit is in the type's internal notation, which is meaningless to an operator.
         if !self.mode.is_empty() && self.what != Obstacle::Lent {
             write!(f, " ({})", self.mode)?;
         }
@@ -115,35 +118,37 @@ impl WindUpReport {
     }
 }
 
-/// The types that are wound up, each since when.
+/// The resource types for which a graceful shutdown has started, each with the `Order` of its
+/// shutdown.
 #[derive(Default)]
 pub(in crate::runtime) struct WoundUpTypes(Mutex<BTreeMap<TypeId, Order>>);
 
 impl WoundUpTypes {
-    /// The order of the wind-up of a type, if there is one.
+    /// Returns the `Order` of the type's graceful shutdown, if one has started.
     pub(in crate::runtime) fn of(&self, type_id: TypeId) -> Option<Order> {
         self.0.lock().get(&type_id).copied()
     }
 
-    /// The first counts.
+    /// Records the graceful shutdown of a type. Only the first call for each type has an effect.
     pub(in crate::runtime) fn add(&self, type_id: TypeId, order: Order) {
         self.0.lock().entry(type_id).or_insert(order);
     }
 }
 
-/// A drain that is under way, as its resources see it.
+/// The interface through which resources report to a graceful shutdown in progress.
 pub(in crate::runtime) trait Draining: Send + Sync {
-    /// Counts one more resource that has to wind up.
+    /// Registers one more resource that must shut down.
     fn expect(&self);
 
-    /// Counts one that has.
+    /// Records that one resource has finished shutting down.
     fn on_wound_up(&self);
 
-    /// Ends it: nothing comes home any more.
+    /// Ends the shutdown because no more credit will be returned.
     fn stop(&self);
 }
 
-/// The drains of a domain that are under way: until all their resources were told and they have ended.
+/// A domain's graceful shutdowns in progress. Each stays listed until all its resources have been
+/// notified and it has ended.
 #[derive(Default)]
 pub(in crate::runtime) struct Drains(Mutex<Vec<Arc<dyn Draining>>>);
 
@@ -157,7 +162,7 @@ impl Drains {
         drains.retain(|drain| Arc::as_ptr(drain).cast::<D>() != ended);
     }
 
-    /// The node was shut down.
+    /// Stops all graceful shutdowns because the node was shut down.
     pub(in crate::runtime) fn stop_all(&self) {
         let all = core::mem::take(&mut *self.0.lock());
         for drain in all {

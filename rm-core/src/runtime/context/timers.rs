@@ -1,4 +1,4 @@
-//! The deadlines of a domain's resources, in order of time: for the node's one timer.
+//! The deadlines of a domain's resources, sorted by time so that the node needs only one timer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -6,12 +6,13 @@ use std::sync::{Arc, Weak};
 use crate::sync::Mutex;
 use crate::time::Time;
 
-/// A resource that asked to be told when a time has come.
+/// An object, such as a resource, that is notified when its deadline is reached.
 pub(in crate::runtime) trait Due: Send + Sync {
     fn on_due(&self, now: Time);
 }
 
-/// The jobs of a domain that wait for the timer, which keeps none of them alive.
+/// A domain's scheduled jobs. This list keeps them alive, because the timer holds only weak
+/// references.
 #[derive(Default)]
 pub(in crate::runtime) struct Jobs(Mutex<Vec<Arc<dyn Due>>>);
 
@@ -27,14 +28,15 @@ impl Jobs {
             .position(|job| Arc::as_ptr(job).cast::<D>() == done);
         let done = place.map(|place| jobs.swap_remove(place));
         drop(jobs);
-        // Dropped without the lock.
+        // Drop the job after releasing the lock.
         drop(done);
     }
 }
 
-/// Deadlines of all resources of a domain: one entry for each resource that has any.
+/// The deadlines of all resources in a domain, with at most one entry per resource.
 ///
-/// An entry may be early, because its request has been served since; then the resource does nothing.
+/// An entry can fire early if its request has been granted in the meantime. The resource then does
+/// nothing.
 #[derive(Default)]
 pub(in crate::runtime) struct Timers {
     entries: Mutex<Entries>,
@@ -54,8 +56,8 @@ struct Entries {
 }
 
 impl Timers {
-    /// Puts a deadline in place of the resource's former one. Returns its entry, and whether it is now the
-    /// earliest of all.
+    /// Replaces the resource's previous deadline. Returns the new entry and whether it is now the
+    /// earliest deadline.
     pub(in crate::runtime) fn set(
         &self,
         former: Option<TimerKey>,
@@ -76,7 +78,7 @@ impl Timers {
         (entry, first == Some(entry))
     }
 
-    /// Forgets a deadline of a resource that vanishes.
+    /// Removes a deadline, for example when its resource is evicted.
     pub(in crate::runtime) fn remove(&self, entry: TimerKey) {
         self.entries.lock().by_time.remove(&entry);
     }
@@ -89,10 +91,10 @@ impl Timers {
             .map(|(key, _)| key.at)
     }
 
-    /// Tells every resource whose time has come.
+    /// Notifies every resource whose deadline has been reached.
     pub(in crate::runtime) fn run(&self, now: Time) {
         loop {
-            // Not under the lock: a resource may add its next deadline.
+            // Release the lock before the callback, which may add the resource's next deadline.
             let due = {
                 let mut entries = self.entries.lock();
                 match entries.by_time.first_entry() {

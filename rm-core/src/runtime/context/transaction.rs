@@ -1,7 +1,7 @@
-//! Transactions of locks: what can be in a deadlock, and be found there.
+//! Lock transactions, the participants in deadlock detection.
 //!
-//! A request names its transaction, and its hold keeps that. The transaction's [state](super::transaction_state) is what looks ask
-//! for.
+//! A request specifies its transaction, and the resulting hold keeps that reference. Deadlock
+//! probes query the transaction's [state](super::transaction_state).
 
 use core::fmt;
 use core::time::Duration;
@@ -13,21 +13,53 @@ use super::DomainContext;
 use super::transaction_state::TransactionState;
 use crate::id::{Class, Order};
 
-/// A transaction of locks: a set of requests and guards of one program that are given back together.
+/// A lock transaction: a set of requests and guards in one program that are released together.
 ///
-/// Requests name it, of whatever type. Where its requests and those of other transactions wait for each other in a circle, over
-/// any resources, types and nodes, that is found within seconds, and the youngest of them is denied
-/// ([`AcquireError::WouldDeadlock`](crate::runtime::AcquireError::WouldDeadlock)): one request, and no other. Whoever names no
-/// transaction is never denied for that.
+/// Requests for any resource type can join a transaction. If transactions wait for each other in a
+/// cycle, the deadlock is detected within seconds, even if it spans resources, types and nodes.
+/// Exactly one request, that of the youngest transaction, then fails with
+/// [`AcquireError::WouldDeadlock`](crate::runtime::AcquireError::WouldDeadlock). A request outside
+/// a transaction never fails with this error.
 ///
-/// **It promises one thing:** while a request of it waits, it gives nothing back. Then let go of everything after a denial, and
-/// begin again with [`retry`](Self::retry).
+/// **A transaction must not release anything while one of its requests is waiting.** After a
+/// request fails because of a deadlock, release all of the transaction's guards and start again
+/// with [`retry`](Self::retry).
 ///
-/// Cheap to clone. It ends with its last request, guard and clone.
+/// Clones are cheap. The transaction ends when its last request, guard and clone have been dropped.
+///
+/// # Examples
+///
+/// ```
+/// use rm_core::resource::ResourceType;
+/// use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle};
+///
+/// async fn with_both<T: ResourceType>(
+///     domain: &Domain,
+///     [a, b]: [&Handle<T>; 2],
+///     level: T::Level,
+/// ) -> Result<(), AcquireError> {
+///     let mut transaction = domain.transaction();
+///     loop {
+///         let attempt = async {
+///             let ask = Ask::new(level.clone());
+///             let first = Acquire::new(&**a, ask.clone()).transaction(&transaction).await?;
+///             let second = Acquire::new(&**b, ask).transaction(&transaction).await?;
+///             println!("fencing tokens: {} and {}", first.fence(), second.fence());
+///             Ok::<(), AcquireError>(())
+///         };
+///         // Both holds have been dropped by the time the attempt returns.
+///         let result = attempt.await;
+///         match result {
+///             Err(AcquireError::WouldDeadlock { .. }) => transaction = transaction.retry(),
+///             other => return other,
+///         }
+///     }
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Transaction(Arc<ProcessBound<LabelledTransaction>>);
 
-/// A transaction and the label that this handle gives it.
+/// A transaction together with the label that this handle assigns to it.
 struct LabelledTransaction {
     label: Box<str>,
     context: Arc<DomainContext>,
@@ -54,7 +86,7 @@ impl Transaction {
         Self(Arc::new(ProcessBound::owned_by(owner, transaction)))
     }
 
-    /// Gives the transaction a label for people: that of each request which has none of its own.
+    /// Sets a human-readable label, which is used for every request that has no label of its own.
     #[must_use]
     pub fn label(self, label: impl Into<String>) -> Self {
         Self::bind(LabelledTransaction {
@@ -64,10 +96,12 @@ impl Transaction {
         })
     }
 
-    /// The next attempt of one that was denied: another transaction, with its label, and as old as this one. So it is the
-    /// youngest less and less often, and is not denied for ever.
+    /// Creates the transaction for the next attempt after a deadlock.
     ///
-    /// Drop the guards of this one first: else the next attempt waits for them.
+    /// The new transaction has the same label and age as this one. With each retry it is less
+    /// likely to be the youngest in a cycle, so it cannot starve.
+    ///
+    /// Drop this transaction's guards first. Otherwise the next attempt will wait for them.
     #[must_use]
     pub fn retry(&self) -> Self {
         let LabelledTransaction { label, context, .. } = &**self.0;
@@ -99,7 +133,7 @@ impl fmt::Debug for Transaction {
     }
 }
 
-/// Two handles are equal where they are of one transaction.
+/// Two handles are equal if they refer to the same transaction.
 impl PartialEq for Transaction {
     fn eq(&self, other: &Self) -> bool {
         self.state().born == other.state().born

@@ -1,9 +1,10 @@
-//! The state of a transaction at its node: which requests it waits with, and how often it has given anything back.
+//! The node-local state of a lock transaction: its waiting requests and its release count.
 //!
-//! A waiting request keeps its [`DeadlockSearch`] in its slot, and drops it with its outcome. So nobody has to tell the transaction when a
-//! wait is over, and a wait that is shorter than the first pause has cost an entry among the node's deadlines.
+//! A waiting request stores its [`DeadlockSearch`] in its slot and drops it when the request
+//! completes. The transaction therefore needs no notification when a wait ends. A wait that ends
+//! before the first probe costs only one entry in the node's timer queue.
 //!
-//! **Locks.** The state is a small lock, taken last.
+//! **Locking.** The state's mutex is held briefly and comes last in the lock order.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -18,7 +19,7 @@ use crate::time::Time;
 
 /// The state that all handles, requests and holds of a transaction share.
 pub(in crate::runtime) struct TransactionState {
-    /// Its birth: its name and its age. The smaller is the older.
+    /// The `Order` assigned at creation, which serves as both ID and age. A smaller value is older.
     pub(in crate::runtime) born: Order,
     timers: Arc<Timers>,
     looks: Arc<DueLooks>,
@@ -45,20 +46,21 @@ impl TransactionState {
         })
     }
 
-    /// The number of times that it has given anything back, and the requests with which it waits.
+    /// Returns the transaction's release count and its waiting requests.
     pub(in crate::runtime) fn present(&self) -> (u64, Vec<Arc<DeadlockSearch>>) {
         let present = self.present.lock();
         let waits = present.waits.iter().filter_map(Weak::upgrade);
         (present.given_back, waits.collect())
     }
 
-    /// The transaction has given something back: what was seen of it before says nothing any more.
+    /// Records a release, which invalidates earlier observations of this transaction.
     pub(in crate::runtime) fn on_given_back(&self) {
         self.present.lock().given_back += 1;
     }
 }
 
-/// The search of one request or conversion that waits, for a deadlock in which it is. It is dropped with the request's outcome.
+/// The deadlock search of one waiting request or conversion. It is dropped when the request
+/// completes.
 pub(in crate::runtime) struct DeadlockSearch {
     pub(in crate::runtime) type_id: TypeId,
     pub(in crate::runtime) key: ResourceKey,
@@ -68,7 +70,7 @@ pub(in crate::runtime) struct DeadlockSearch {
     rhythm: Mutex<Rhythm>,
 }
 
-/// The looks of one request.
+/// The probe count and probe timer of one request.
 #[derive(Default)]
 struct Rhythm {
     looks: u32,
@@ -76,7 +78,8 @@ struct Rhythm {
 }
 
 impl DeadlockSearch {
-    /// A request begins to wait. Returns it, and whether the node's timer is to be set anew.
+    /// Starts the search for a request that begins to wait. Returns the search and whether the
+    /// node's timer must be rearmed.
     pub(in crate::runtime) fn begin(
         of: &Arc<TransactionState>,
         (type_id, key): (TypeId, &ResourceKey),
@@ -99,7 +102,7 @@ impl DeadlockSearch {
         (search, is_first)
     }
 
-    /// Sets the time of its next look. Returns whether that is the node's next deadline.
+    /// Schedules the next probe. Returns `true` if that is now the node's earliest deadline.
     pub(in crate::runtime) fn arm(&self, now: Time) -> bool {
         let (looks, former) = {
             let mut rhythm = self.rhythm.lock();
@@ -116,7 +119,7 @@ impl DeadlockSearch {
 }
 
 impl Due for DeadlockSearch {
-    /// The domain looks on its behalf, when its deadlines are worked off.
+    /// Queues the search. The domain sends the probe after it has processed its expired deadlines.
     fn on_due(&self, _: Time) {
         self.rhythm.lock().armed = None;
         self.transaction.looks.add(&self.own);
@@ -132,12 +135,12 @@ impl Drop for DeadlockSearch {
     }
 }
 
-/// The transaction of a request or hold, in its slot.
+/// A reference to the transaction of a request or hold, stored in its slot.
 pub(in crate::runtime) struct TransactionRef {
     pub(in crate::runtime) transaction: Arc<TransactionState>,
-    /// Its request, while that waits.
+    /// The deadlock search, while the request is waiting.
     pub(in crate::runtime) search: Option<Arc<DeadlockSearch>>,
-    /// It holds something, which it gives back in the end.
+    /// Whether the slot holds credit. If so, dropping this reference counts as a release.
     pub(in crate::runtime) holds: bool,
 }
 
@@ -168,7 +171,7 @@ impl fmt::Debug for TransactionRef {
     }
 }
 
-/// The requests of a node that are due to look, until their domain does.
+/// The queue of requests whose deadlock probes are due but have not yet been sent by the domain.
 #[derive(Default)]
 pub(in crate::runtime) struct DueLooks(Mutex<Vec<Weak<DeadlockSearch>>>);
 

@@ -1,8 +1,10 @@
-//! Enforcement of access rules on debtors: they are asked about each want and claim, and again when they change.
+//! Enforcement of access rules on debtors. The rules are checked for each want and claim, and again
+//! whenever they change.
 //!
-//! **Invariant.** Nothing that the present rules forbid is granted for long. Whoever changes them changes the number of their
-//! generation next, and then visits all resources. A want that was checked by former rules is in its resource before
-//! that visit, which finds it; or it comes after it, sees the new number, and is looked at again.
+//! **Invariant.** Credit that the current rules forbid never stays granted for long. A rule change
+//! is followed by a change of the generation number and then by a visit to every resource. If a
+//! want that was checked against the old rules reaches its resource before that visit, the visit
+//! finds it. If the want arrives later, it sees the new generation and is checked again.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -64,15 +66,16 @@ impl<T: ResourceType> AnyPermit for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
-    /// Returns what the rules let a debtor have of what it wants or claims, or why that is too much. Nothing is remembered of it
-    /// yet.
+    /// Checks a want or claim against the access rules. Returns the access that the debtor is
+    /// allowed, or the reason that the message is forbidden. Records nothing.
     pub(in crate::runtime) fn allowed(
         &self,
         from: PeerId,
         item: &Item,
     ) -> Result<Result<Access, Forbidden>, PeerMisbehaved> {
         if !matches!(item.message, Message::Want(_) | Message::Claim(_)) {
-            // Whoever gives back, or withdraws, may always do so; and what a creditor says is its own to say.
+            // Returns and withdrawals are always allowed, and the rules do not apply to a
+            // creditor's messages.
             return Ok(Ok(Access::Exclusive));
         }
         let host = &self.context.host;
@@ -99,8 +102,9 @@ impl<T: ResourceType> Table<T> {
         })
     }
 
-    /// Visits all live resources of one shard, and the compact ones that have lent anybody more than it may have, none of them
-    /// under the shard's lock. Returns how many there are.
+    /// Calls `f` for every live resource in a shard, and for every compact resource with a loan
+    /// that the rules forbid. The shard's lock is not held during the calls. Returns the number of
+    /// resources visited.
     fn each_that_may_lend_too_much(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) -> usize {
         let shard = &self.shards[shard];
         let (live, woken) = {
@@ -138,15 +142,15 @@ impl<T: ResourceType> Table<T> {
     }
 }
 
-/// The job that carries new rules to all resources.
+/// The job that applies new access rules to all resources.
 struct Enforcing(Mutex<NotEnforced>);
 
-/// The places where new rules are not enforced yet.
+/// The shards and resources to which the new rules have not yet been applied.
 #[derive(Default)]
 struct NotEnforced {
-    /// Shards that have not had their turn.
+    /// Shards that have not been processed yet.
     shards: Vec<(TypeId, usize)>,
-    /// Resources whose debtors could not be told.
+    /// Resources whose debtors could not be notified yet.
     late: VecDeque<(TypeId, ResourceKey)>,
 }
 
@@ -182,11 +186,14 @@ impl BatchJob for Enforcing {
 }
 
 impl Domain {
-    /// The rules have changed ([`Host::allowance`](crate::runtime::Host::allowance)): what debtors wait for and may not have any more is
-    /// denied, and what they have beyond it is taken back politely, as by [`release`](Self::release). It looks at every
-    /// resource, in turns.
+    /// Applies changed access rules ([`Host::allowance`](crate::runtime::Host::allowance)) to every
+    /// resource, in batches.
     ///
-    /// Who does not answer keeps what it has: [`beyond_rules`](Self::beyond_rules) tells later who did not.
+    /// Waiting requests that are now forbidden are denied. Loans that exceed the rules are revoked
+    /// cooperatively, as by [`release`](Self::release).
+    ///
+    /// A debtor that does not respond keeps its loan. Call [`beyond_rules`](Self::beyond_rules)
+    /// later to find such debtors.
     #[doc(hidden)]
     pub fn enforce(&self) {
         let left = NotEnforced {
@@ -196,8 +203,8 @@ impl Domain {
         self.run_job(Arc::new(Enforcing(Mutex::new(left))));
     }
 
-    /// The debtors that have more than the rules let them have: those that do not give back what [`enforce`](Self::enforce)
-    /// asked of them. It looks at every resource.
+    /// Returns the debtors that have more credit than the rules allow, because they have not
+    /// returned what [`enforce`](Self::enforce) revoked. Visits every resource.
     #[doc(hidden)]
     #[must_use]
     pub fn beyond_rules(&self) -> BTreeSet<PeerId> {

@@ -1,11 +1,12 @@
-//! Batch jobs: work on very many resources, done to some at a time.
+//! Batch jobs, which process a large number of resources incrementally.
 //!
-//! A session's window has room for so much, and whoever locks each of a million resources in one go keeps others waiting.
-//! So whatever speaks for all resources, or for all that one session had, is a [`BatchJob`]: it does one batch of about
-//! [`batch`](crate::runtime::DomainSettings::batch) resources, and the next after a [`PAUSE`], when the domain's timer says so.
+//! A session's send window is limited, and locking a million resources in one pass would delay
+//! other work. Every operation on all resources, or on all resources of one session, is therefore a
+//! [`BatchJob`]. A job processes about [`batch`](crate::runtime::DomainSettings::batch) resources
+//! at a time. The domain's timer starts the next batch after a [`PAUSE`].
 //!
-//! **Invariant.** A resource that has not had its turn yet is in a state that is right by itself: it only has not heard the
-//! news.
+//! **Invariant.** A resource that a job has not yet reached is still in a consistent state. It has
+//! merely not been notified of the change.
 
 use core::time::Duration;
 use std::sync::{Arc, Weak};
@@ -18,10 +19,10 @@ use crate::runtime::table::erased::AnyTable;
 use crate::sync::Mutex;
 use crate::time::Time;
 
-/// Between two batches.
+/// The delay between two batches.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A job that is done in batches. One thread at a time does.
+/// A job that runs in batches. Only one thread runs a given job at a time.
 pub(super) trait BatchJob: Send + Sync {
     fn next_batch(&self, domain: &Domain) -> BatchProgress;
 }
@@ -30,11 +31,11 @@ pub(super) trait BatchJob: Send + Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchProgress {
     Done,
-    /// There is more to do, or room to wait for.
+    /// Work remains, or the job is waiting for capacity.
     More,
 }
 
-/// A job that is done shard by shard. `f` returns how many resources were concerned.
+/// A job that processes one shard at a time. `f` returns the number of resources affected.
 pub(super) struct ByShard<F> {
     f: F,
     left: Mutex<Vec<(TypeId, usize)>>,
@@ -61,7 +62,7 @@ impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> BatchJob for ByShard<F>
     }
 }
 
-/// A job that waits for the timer.
+/// A job that is waiting for the timer to start its next batch.
 struct Scheduled {
     job: Arc<dyn BatchJob>,
     domain: WeakDomain,
@@ -69,7 +70,7 @@ struct Scheduled {
 }
 
 impl Domain {
-    /// All shards of all types.
+    /// Returns all shards of all types.
     pub(crate) fn shards(&self) -> Vec<(TypeId, usize)> {
         let mut all = Vec::new();
         for type_id in self.type_ids() {
@@ -79,14 +80,15 @@ impl Domain {
         all
     }
 
-    /// Runs a job: the first batch now, the others by the timer.
+    /// Runs the first batch of a job immediately and schedules the rest on the timer.
     pub(super) fn run_job(&self, job: Arc<dyn BatchJob>) {
         if job.next_batch(self) == BatchProgress::More {
             self.schedule(job, PAUSE);
         }
     }
 
-    /// Runs a job by the timer alone, for a caller that holds a lock which others wait for.
+    /// Schedules all batches of a job on the timer. Use this when the caller holds a contended
+    /// lock.
     pub(super) fn run_job_soon(&self, job: Arc<dyn BatchJob>) {
         self.schedule(job, Duration::ZERO);
     }

@@ -1,12 +1,15 @@
-//! Agreement of a debtor and its creditor on resource types and their capital.
+//! Checks that a debtor and its creditor agree on resource types and their capitals.
 //!
-//! The capital of a resource is the same on every node. One that takes it for less believes to be alone with a part of it;
-//! one that takes it for more waits for what there is not. So a debtor says in its hello what it goes by, and where this
-//! node goes by something else, or does not know the type, the debtor is lent nothing of that type. Whoever asks for it
-//! there is told at once what differs. All other types are served as ever.
+//! A resource must have the same capital on every node. A node that assumes a smaller capital would
+//! mistake a part of it for exclusive access. A node that assumes a larger capital would wait for
+//! credit that does not exist. A debtor therefore announces its capitals in its hello message. If
+//! this node has a different capital for a type, or does not know the type, it lends the debtor no
+//! credit of that type. Requests for that type fail immediately with a description of the mismatch.
+//! Other types are unaffected.
 //!
-//! A hello speaks of one resource, since a type mostly has the same capital for all. Where one has another, the debtor says so
-//! with what it asks of it, and is lent nothing of that one resource if it is wrong.
+//! The hello message gives one capital per type, because most types use the same capital for all
+//! resources. If a resource has a different capital, the debtor includes it in its requests for
+//! that resource. A mismatch then affects only that resource.
 
 use super::Domain;
 use crate::id::PeerId;
@@ -16,7 +19,7 @@ use crate::runtime::table::erased::AnyTable;
 use crate::session::packet::{CAPITAL_BYTES_MAX, CAPITALS_MAX, Capital, Item};
 
 impl Domain {
-    /// The capitals of this node's types, to be said to a creditor.
+    /// Returns the capitals of this node's resource types, for announcing to a creditor.
     #[must_use]
     pub fn capitals(&self) -> Vec<Capital> {
         let key = any_resource();
@@ -30,7 +33,8 @@ impl Domain {
             .collect()
     }
 
-    /// A debtor has said what it takes the capital of its types for. To be told before its first message is delivered.
+    /// Compares the capitals that a debtor announced with this node's, and records any mismatch.
+    /// Call this before delivering the debtor's first message.
     pub fn compare_capitals(&self, debtor: PeerId, capitals: &[Capital]) {
         if capitals.is_empty() {
             return;
@@ -45,7 +49,8 @@ impl Domain {
         self.context().told_capitals.add(debtor, types);
     }
 
-    /// Returns whether a debtor asks for something of which it takes the capital for another one than it is here.
+    /// Returns `true` if `item` is a want or claim from a debtor that assumes a different capital
+    /// than this node.
     pub(super) fn is_unlike(&self, from: PeerId, item: &Item, table: &dyn AnyTable) -> bool {
         if !matches!(item.message, Message::Want(_) | Message::Claim(_)) {
             return false;
@@ -53,7 +58,8 @@ impl Domain {
         let told = &self.context().told_capitals;
         let differs = match &item.capital {
             Some(said) => **said != table.capital_of(&item.key),
-            // It takes it for the usual one, if it says capitals at all.
+            // If the debtor announces capitals at all, it is assuming the type's default capital
+            // here.
             None => table.has_own_capital(&item.key) && told.has(from),
         };
         differs || told.has_other(from, item.type_id)

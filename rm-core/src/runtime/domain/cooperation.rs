@@ -1,9 +1,12 @@
-//! Cooperation with an async runtime: a task that is always served yields now and then, and none blocks its thread.
+//! Cooperative scheduling. A task whose requests always succeed immediately yields periodically,
+//! and no task may block its thread.
 //!
-//! Whoever is served from the cache never waits. A loop that takes a lock again and again would keep its thread from every
-//! other task, and from the timer of the time-out around it. So the host is asked now and then, which knows the runtime.
+//! A request served from the cache never waits. A loop that repeatedly takes a lock would therefore
+//! starve all other tasks on its thread, including the timer of any enclosing timeout. To prevent
+//! this, requests periodically ask the host, which knows the async runtime, whether to yield.
 //!
-//! **Cost.** One request in [sixteen](crate::runtime::fast_path::STRETCH) that pass the gate asks the host, and each that goes to the lock.
+//! **Cost.** One in [sixteen](crate::runtime::fast_path::STRETCH) fast-path requests calls the
+//! host, as does every request that takes the resource's mutex.
 
 use core::task::{Context, Poll};
 
@@ -18,24 +21,27 @@ fn assert_may_block(context: &DomainContext) {
     // An inherited request fails without blocking.
     assert!(
         context.is_inherited() || context.host.may_block(),
-        "`blocking` would hold up every other task of this thread: await the request, or call it in `spawn_blocking`"
+        "`blocking` would stall every other task on this thread; await the request, or call \
+         it in `spawn_blocking`"
     );
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Returns `Ready` if a task that is about to [pass](crate::runtime::Held::pass) may go on. If not, it is woken as soon as others had
-    /// their turn. [`Acquire`](crate::runtime::Acquire) asks by itself.
+    /// Returns `Ready` if a task that is about to take the [fast path](crate::runtime::Held::pass)
+    /// may proceed. Otherwise the task is woken after other tasks have run.
+    /// [`Acquire`](crate::runtime::Acquire) performs this check itself.
     #[doc(hidden)]
     #[inline(always)]
     pub fn poll_pass(&self, cx: &mut Context<'_>) -> Poll<()> {
-        // Models have no runtime, and pay for each look at a gate.
+        // Loom models have no async runtime, and each access to the fast-path word enlarges their
+        // state space.
         if !IS_MODELLED && self.gate().ends_stretch() {
             return self.poll_proceed(cx);
         }
         Poll::Ready(())
     }
 
-    /// The same for a task that may have to go to the lock.
+    /// Like `poll_pass`, but for a task that may have to take the resource's mutex.
     #[inline]
     pub(in crate::runtime) fn poll_ask(&self, cx: &mut Context<'_>) -> Poll<()> {
         if !IS_MODELLED && self.gate().is_closed() {
@@ -50,10 +56,11 @@ impl<T: ResourceType> Resource<T> {
         self.context().host.poll_proceed(cx)
     }
 
-    /// For requests that are about to [block](crate::runtime::block_on) this thread.
+    /// Asserts that a request may [block](crate::runtime::block_on) the current thread.
     ///
     /// # Panics
-    /// If the thread drives tasks of an async runtime.
+    ///
+    /// Panics if the current thread runs tasks of an async runtime.
     #[track_caller]
     pub fn assert_may_block(&self) {
         assert_may_block(self.context());
@@ -61,10 +68,11 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl Domain {
-    /// As [`Resource::assert_may_block`].
+    /// Asserts that a request may block the current thread, like [`Resource::assert_may_block`].
     ///
     /// # Panics
-    /// If the thread drives tasks of an async runtime.
+    ///
+    /// Panics if the current thread runs tasks of an async runtime.
     #[track_caller]
     pub fn assert_may_block(&self) {
         assert_may_block(self.context());

@@ -1,8 +1,10 @@
-//! Deadlock detection at one node: it looks on behalf of requests that have waited, and passes on the looks of others.
+//! Deadlock detection on one node: sends probes for requests that have been waiting, and forwards
+//! the probes of other nodes.
 //!
-//! What a look does here is decided by [`follow`]. This file tells it what the node knows.
+//! [`follow`] decides how to route a probe. This file provides it with the node's state.
 //!
-//! **Locks.** Each question locks one resource, for that question alone. Looks are sent, and a victim is denied, without a lock.
+//! **Locking.** Each query locks one resource, only for the duration of that query. No lock is held
+//! when a probe is sent or the denial of a victim begins.
 
 use std::sync::Arc;
 
@@ -21,19 +23,20 @@ use crate::runtime::unwind::shielded;
 use crate::time::Time;
 
 impl Domain {
-    /// A transaction of locks: requests that name it are in no deadlock for long. See [`Transaction`].
+    /// Creates a lock transaction, which enables deadlock detection for the requests that join it.
+    /// See [`Transaction`].
     #[must_use]
     pub fn transaction(&self) -> Transaction {
         Transaction::new(self.context())
     }
 
-    /// A look of another node came by that session.
+    /// Handles a deadlock probe received from the peer `from`.
     #[doc(hidden)]
     pub fn on_look(&self, from: PeerId, look: Look) {
         self.take_look(Some(from), look);
     }
 
-    /// Looks on behalf of the requests for which it is time.
+    /// Sends a deadlock probe for each request whose probe timer has expired.
     pub(super) fn look_for_deadlocks(&self, now: Time) {
         let mut is_first = false;
         for search in self.context().looks.take() {
@@ -78,7 +81,7 @@ impl Domain {
         };
         let type_name = |type_id| self.table(type_id).map_or("", |table| table.type_name());
         let circle = Arc::new(Circle::of(&path, type_name));
-        // Its first wait is that of the transaction that looked.
+        // The first edge of the path belongs to the transaction that sent the probe.
         let Some(victim) = path.first() else {
             return;
         };
@@ -90,7 +93,7 @@ impl Domain {
     }
 }
 
-/// The knowledge of this node.
+/// This node's state, as seen by deadlock probes.
 struct Here<'a>(&'a Domain);
 
 impl Ground for Here<'_> {

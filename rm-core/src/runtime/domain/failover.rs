@@ -1,7 +1,9 @@
-//! The part of a domain that a member's lender drives: [`Lender`](crate::cluster::Lender) decides when.
+//! The domain's failover operations. A member's [`Lender`](crate::cluster::Lender) decides when to
+//! call them.
 //!
-//! **Invariant.** A resource comes to be under the lock of its shard, by the tenure of that moment. The tenure changes
-//! first, and then all shards are visited: so no resource escapes a change.
+//! **Invariant.** A resource is created under its shard's lock, according to the root assignment at
+//! that moment. A change first updates the assignment and then visits all shards, so no resource
+//! can miss the change.
 
 use core::cell::RefCell;
 use core::convert::Infallible;
@@ -22,18 +24,18 @@ use crate::time::Time;
 use crate::value::Value;
 
 impl Domain {
-    /// About so many resources have their turn at once.
+    /// Approximate number of resources that a job processes per batch.
     pub(crate) fn batch(&self) -> usize {
         self.context().batch
     }
 
-    /// From now on resources come to be by this tenure.
+    /// Sets the root assignment that applies to resources created from now on.
     pub(crate) fn set_tenure(&self, tenure: &History) {
         self.set_tenure_to(Arc::new(tenure.clone()));
     }
 
-    /// Nothing is lent at or after `until`. Where that is later than `now`, what had to wait goes on, in turns: whoever uses
-    /// a resource meanwhile finds it going on.
+    /// Forbids lending at or after `until`. If `until` is later than `now`, suspended resources
+    /// resume in batches. A resource that is used before its batch runs resumes at that point.
     pub(crate) fn set_good_until(&self, now: Time, until: Time) {
         self.set_good_until_to(until);
         let has_waited = || self.context().has_suspended.swap(false, Ordering::AcqRel);
@@ -43,7 +45,8 @@ impl Domain {
         }
     }
 
-    /// The leases of debtors that have no session are over: what they had is taken back soon, in batches.
+    /// Schedules a batch job that reclaims the loans of disconnected debtors whose leases have
+    /// expired.
     pub(crate) fn on_debtors_down(&self, peers: Vec<PeerId>) {
         if peers.is_empty() {
             return;
@@ -55,7 +58,8 @@ impl Domain {
         self.run_job_soon(Arc::new(ByShard::new(self, take_back)));
     }
 
-    /// Takes out the books of all resources that are another's, as they are. Those that were not open are dropped.
+    /// Removes all resources that now belong to another root and returns their current ledgers.
+    /// Resources that were not yet open are dropped.
     pub(crate) fn give_up(
         &self,
         is_mine: &IsMine<'_>,
@@ -67,8 +71,9 @@ impl Domain {
         books
     }
 
-    /// Opens one resource with a book, whose loans are owed to those pseudo debtors; where it cannot be read, all of it
-    /// is owed to `unknown`. Returns whether it could.
+    /// Opens one resource from a ledger, assigning the loans to the pseudo debtors in `peers`. If
+    /// the ledger is unreadable, records the entire capital as lent to `unknown` and returns
+    /// `false`.
     pub(crate) fn open(
         &self,
         (type_id, key): (TypeId, &ResourceKey),
@@ -80,7 +85,7 @@ impl Domain {
         table.is_none_or(|table| table.open(key, book, peers, unknown))
     }
 
-    /// Returns the types of which a resource with a doubtful value was evicted.
+    /// Returns the types for which a resource with a possibly stale value was evicted.
     pub(crate) fn doubted_types(&self) -> impl Iterator<Item = TypeId> {
         let has_doubts = |&type_id: &TypeId| self.table(type_id).is_some_and(|it| it.has_doubts());
         self.type_ids().filter(has_doubts)
@@ -97,8 +102,8 @@ impl Domain {
         self.table(type_id).is_some()
     }
 
-    /// Opens the resources of one shard that wait to be, with what is known of those without a book. Returns how many it
-    /// looked at.
+    /// Opens the recovering resources of one shard, using what is known about resources without a
+    /// ledger. Returns the number of resources visited.
     pub(crate) fn open_gathering(
         &self,
         now: Time,
@@ -126,7 +131,8 @@ impl<T: ResourceType> LenderTable for Table<T> {
                     Some(resource)
                 });
                 let gone = gone.collect();
-                // A ledger carries its own doubt, which must not spread to the names that stay.
+                // A ledger has its own possibly-stale flag, which must not spread to the resources
+                // that stay in the shard.
                 shard.numbers.is_doubtful = is_doubtful;
                 gone
             };
@@ -158,7 +164,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
         let opening = opening.ok().filter(|opening| opening.is_sound(&capital));
         let is_readable = opening.is_some();
         let opening = opening.unwrap_or_else(|| {
-            tracing::warn!(kind = T::NAME, resource = %key, "a book that was handed over cannot be read");
+            tracing::warn!(kind = T::NAME, resource = %key, "cannot read a ledger received in a handover");
             Opening::unknown(unknown, capital)
         });
         let debtors: Vec<_> = opening.loans.iter().map(|loan| loan.peer).collect();
@@ -195,7 +201,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
-    /// Returns what a resource without a book opens with.
+    /// Returns the initial state for a resource that has no ledger.
     pub(in crate::runtime) fn opening_without_book(
         &self,
         key: &ResourceKey,
@@ -213,7 +219,8 @@ impl<T: ResourceType> Table<T> {
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// The book as it is, if it is open; from now on nothing is decided here.
+    /// Shuts down the resource's owner so that it makes no further decisions. If the resource was
+    /// open, returns its ledger and whether the loans were collapsed.
     fn close_loan(&self, lessee: &Lessees<'_>) -> Option<(Book<Opaque>, bool)> {
         let mut book = None;
         self.lend(|owner, _, fx| {
@@ -232,12 +239,13 @@ impl<T: ResourceType> Resource<T> {
         book
     }
 
-    /// Returns whether the resource waits to be opened. A compact book does not.
+    /// Returns `true` if the resource is recovering and has not been opened yet. A compact resource
+    /// is never recovering.
     fn is_gathering(&self) -> bool {
         self.is_awake() && self.with_owner(|owner| owner.is_gathering())
     }
 
-    /// Opens it, if it is not open yet.
+    /// Opens the resource unless it is already open.
     fn open(&self, opening: Opening<T::Credit>) {
         let epoch = self.context().epoch();
         self.lend(|owner, now, fx| {
@@ -248,16 +256,16 @@ impl<T: ResourceType> Resource<T> {
     }
 
     fn resume(&self) {
-        // Every input looks whether it may lend by now.
+        // Any input makes the owner check whether it may lend again.
         self.lend(|_, _, _| {});
     }
 }
 
-/// What a loan takes on the wire beside its credit, at most.
+/// Upper bound on the encoded size of a loan, excluding its credit.
 const LOAN_BYTES: usize = 64;
 
-/// The same book, where it has too many loans to be told apart, or they do not fit into one part of a report: nobody
-/// knows whose they are.
+/// Merges a ledger's loans into a single loan with an unknown holder if they are too numerous or do
+/// not fit in one part of a report. Returns the ledger and whether the loans were merged.
 fn collapse<C: Credit>(mut book: Book<C>) -> (Book<C>, bool) {
     let bytes = |loan: &BookLoan<C>| Opaque::of(&loan.credit).0.len() + LOAN_BYTES;
     let is_small = || book.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;
@@ -267,7 +275,7 @@ fn collapse<C: Credit>(mut book: Book<C>) -> (Book<C>, bool) {
     let loans = core::mem::take(&mut book.loans);
     let sum = |lent: C, loan: &BookLoan<C>| {
         let sum = lent.join(&loan.credit);
-        sum.expect("parts of one capital add up to no more than it")
+        sum.expect("the loans of a resource never add up to more than its capital")
     };
     book.loans.push(BookLoan {
         lessee: Lessee::Unknown,

@@ -1,12 +1,17 @@
-//! Forced release: an operator takes back what is lent, and a holder learns who took it away, and why.
+//! Forced release: an operator revokes a resource's loans, and the holders learn who revoked them
+//! and why.
 //!
-//! At the root, [`Domain::release`] asks the debtors, or closes their loans; who asked looks with [`Domain::lent`] for
-//! what came back. Guards of the root's own process are not taken away: end that process, or their use, instead.
+//! At the root, [`Domain::release`] either asks the debtors to return their loans or closes the
+//! loans. The caller can use [`Domain::lent`] to check which loans remain. Guards in the root's own
+//! process are not revoked. To release those, drop them or stop that process.
 //!
-//! At the holder's node, the hold is lost with [`LostReason::Revoked`](crate::error::LostReason::Revoked), and
-//! [`Domain::release_reason`] knows what the operator said. The last [`REASONS_MAX`](crate::runtime::REASONS_MAX) are kept.
+//! On the holder's node, the hold is lost with
+//! [`LostReason::Revoked`](crate::error::LostReason::Revoked), and [`Domain::release_reason`]
+//! returns the operator's reason. The node retains the last
+//! [`REASONS_MAX`](crate::runtime::REASONS_MAX) reasons.
 //!
-//! **Fairness.** It is no request: no request that waits loses its place, and the first of them is granted next.
+//! **Fairness.** A forced release is not a request. Waiters keep their positions, and the first
+//! waiter is granted next.
 
 use std::sync::Arc;
 
@@ -31,16 +36,18 @@ impl<T: ResourceType> AnyRelease for Table<T> {
 }
 
 impl Domain {
-    /// Takes back what is lent of a resource, though somebody uses it. `reason` says who does it, and why. Returns what
-    /// was lent before.
+    /// Revokes the loans of a resource, even if they are in use. `reason` describes who is revoking
+    /// them and why. Returns the loans that existed before the call.
     ///
-    /// * [`Force::Polite`]: its debtors are asked. Their holders lose what they hold, and it comes back with the highest
-    ///   token that they had; exclusion holds. An absent debtor is not heard, and keeps its loan as long as its lease.
-    /// * [`Force::Now`]: the loans are closed at once. Later tokens are larger than any that the debtors can have given
-    ///   out. They are told, if they hear; nothing says that they have stopped.
+    /// * [`Force::Polite`] asks the debtors to return their loans. Their holders lose their holds,
+    ///   and the credit is returned together with the highest fencing token used. Mutual exclusion
+    ///   is preserved. An unreachable debtor keeps its loan until its lease expires.
+    /// * [`Force::Now`] closes the loans immediately. Later fencing tokens are larger than any that
+    ///   the debtors can have issued. Reachable debtors are notified, but there is no guarantee
+    ///   that their holders have stopped.
     ///
-    /// Only at the root of the resource does it free the resource. A node in the middle of a tree takes back what it
-    /// lent itself.
+    /// This frees the resource only when called at its root. A relay revokes only the credit that
+    /// it has lent itself.
     pub fn release(
         &self,
         type_id: TypeId,
@@ -52,7 +59,7 @@ impl Domain {
         table.map_or_else(Lent::default, |table| table.force(key, force, reason))
     }
 
-    /// The loans of a resource now.
+    /// Returns the current loans of a resource.
     #[doc(hidden)]
     #[must_use]
     pub fn lent(&self, type_id: TypeId, key: &ResourceKey) -> Lent {
@@ -60,8 +67,12 @@ impl Domain {
         table.map_or_else(Lent::default, |table| table.lent(key))
     }
 
-    /// The words of the operator who last took this resource away from this node by force; `None` where nobody did, or more than
-    /// [`REASONS_MAX`](crate::runtime::REASONS_MAX) others were taken away since.
+    /// Returns the reason that an operator gave for the latest forced release of this resource on
+    /// this node.
+    ///
+    /// Returns `None` if there was no forced release, or if
+    /// [`REASONS_MAX`](crate::runtime::REASONS_MAX) other resources have been forcibly released
+    /// since.
     #[must_use]
     pub fn release_reason(&self, type_id: TypeId, key: &ResourceKey) -> Option<Arc<str>> {
         if self.is_inherited() {

@@ -1,4 +1,4 @@
-//! Inspection of a domain's resources, for people: read-only, bounded.
+//! Read-only diagnostic queries on a domain's resources, with results of bounded size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +34,9 @@ impl Domain {
         })
     }
 
-    /// Answers a question from what this node knows, about resources that whoever asks may know of. What is asked of the
-    /// node as a whole is its own to answer.
+    /// Answers a query from this node's state, including only the resources that `is_visible`
+    /// accepts. Queries about the node as a whole return `Answer::Unknown` and must be handled by
+    /// the node itself.
     #[must_use]
     pub fn inspect(
         &self,
@@ -49,8 +50,8 @@ impl Domain {
         answer(self.tables(), self.context(), query, names, is_visible)
     }
 
-    /// One resource, and all its debtors in the order of the entries of their credit: both of the same moment. `None`:
-    /// nothing is known of it.
+    /// Returns a consistent snapshot of one resource and all its debtors. The debtors are in the
+    /// same order as their entries in the snapshot. Returns `None` if the resource is unknown.
     #[doc(hidden)]
     #[must_use]
     pub fn show(
@@ -63,7 +64,7 @@ impl Domain {
         table.show(key, names)
     }
 
-    /// The debtors that have a loan of a resource.
+    /// Returns the debtors that have a loan of the resource.
     #[doc(hidden)]
     #[must_use]
     pub fn debtors(&self, type_id: TypeId, key: &ResourceKey) -> Vec<PeerId> {
@@ -71,24 +72,26 @@ impl Domain {
         table.map_or_else(Vec::new, |table| table.debtors(key))
     }
 
-    /// The counters of the whole domain, without a look at its resources: decisions, losses, claims, recalls.
+    /// Returns the domain-wide counts of decisions, losses, claims and recalls, without visiting
+    /// any resource.
     #[doc(hidden)]
     #[must_use]
     pub fn sums(&self) -> Totals {
         Totals {
-            // Relaxed: a count for people.
+            // Relaxed: the counter is only for diagnostics.
             unknown: self.context().unknown.load(Ordering::Relaxed),
             ..self.context().tally.totals()
         }
     }
 
-    /// The waits of debtors for what they were granted here since the start, without a look at the resources.
+    /// Returns statistics on how long debtors have waited for this node's grants since startup,
+    /// without visiting any resource.
     #[must_use]
     pub fn waits(&self) -> Waits {
         self.context().tally.waits()
     }
 
-    /// Sums over all resources.
+    /// Returns the totals over all resources.
     #[must_use]
     pub fn totals(&self) -> Totals {
         let mut totals = self.sums();
@@ -96,10 +99,11 @@ impl Domain {
         totals
     }
 
-    /// The totals of each type, by the type's name: what is counted by resource. Sums over the whole domain, such as losses, are
-    /// in [`totals`](Self::totals) only.
+    /// Returns the per-resource counts summed for each type, together with the type's name.
+    /// Domain-wide counts, such as losses, appear only in [`totals`](Self::totals).
     ///
-    /// Looks at each resource, as that does: for people and metrics, now and then.
+    /// Like `totals`, this visits every resource, so it is intended for occasional diagnostics and
+    /// metrics.
     #[must_use]
     pub fn totals_by_type(&self) -> Vec<(&'static str, Totals)> {
         if self.is_inherited() {
@@ -133,7 +137,7 @@ fn answer(
                     .as_ref()
                     .filter(|(of, _)| of == type_id)
                     .map(|(_, key)| key);
-                // One more than asked tells whether there is more.
+                // Fetch one extra entry to find out whether another page follows.
                 let room = limit + 1 - resources.len();
                 resources.extend(table.list(prefix, after, room, is_visible));
                 if resources.len() > limit {
@@ -156,7 +160,7 @@ fn answer(
                 table.waits(prefix, names, &mut longest, is_visible);
             }
             longest.trim();
-            // Not under the sketch's lock: whoever decides what is visible may take his time.
+            // Filter after releasing the sketch's lock, because `is_visible` may be slow.
             let mut hot = context.hottest(prefix);
             hot.retain(|resource| is_visible(resource.type_id, &resource.key));
             hot.truncate(limit);
@@ -198,7 +202,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
             }
             last = Some(key);
         }
-        // The last one only tells that there are more: the next page begins with it.
+        // The last entry only signals that another page follows. That page starts with it.
         if let ([.., before, _], Some(last)) = (&found[..], last) {
             walk.put_back(last);
             self.walks.keep(walk, before.key.clone());
@@ -214,7 +218,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
 
     fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>) {
         let Some(resource) = self.find(key) else {
-            // The clock of evicted resources is not compared: the token may come from another service.
+            // The clock of evicted resources is not compared: the token may come from another
+            // service.
             return (HoldState::NotHeld, Vec::new());
         };
         resource.expire_holds();
@@ -232,7 +237,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         longest: &mut Longest,
         is_visible: &Visible<'_>,
     ) {
-        // Nobody waits for a compact book.
+        // Compact resources have no waiters.
         self.each_awake(|resource| {
             let key = resource.key();
             if !key.as_bytes().starts_with(prefix) || !is_visible(T::ID, key) {
@@ -274,7 +279,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
-    /// The names that come after that one, in order, for pages of that length.
+    /// Returns a cursor over the sorted names that follow `after`, sized for pages of `page`
+    /// entries.
     fn look(&self, prefix: &[u8], after: Option<&ResourceKey>, page: usize) -> ListCursor {
         let mut look = NameScan::new(prefix, after, page);
         for shard in &self.shards {
@@ -283,7 +289,8 @@ impl<T: ResourceType> Table<T> {
         look.finish(self.context.host.now())
     }
 
-    /// A line about the resource of that name, if there still is anything to say. Wakes nobody.
+    /// Returns a summary of the named resource, or `None` if it is gone or idle. Does not expand a
+    /// compact ledger.
     fn summary(&self, key: &ResourceKey) -> Option<Summary> {
         let live = {
             let mut shard = self.shard(key).lock();
@@ -297,9 +304,9 @@ impl<T: ResourceType> Table<T> {
     }
 }
 
-/// A line about a resource, if there is anything to say.
+/// Returns a summary of a resource, or `None` if it is idle.
 fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
-    // Of a compact book there is something to say, or it would vanish.
+    // A compact ledger is never empty, because it would have been evicted.
     if let ShardEntry::Live(resource, _) = place
         && resource.is_awake()
         && resource.with_owner(Owner::is_idle)
@@ -343,7 +350,7 @@ fn view<T: ResourceType>(
             ..Entry::new(EntryKind::Holds, here.0.clone(), here.1, mode(&hold.credit))
         });
     }
-    // Many debtors leave room for who waits, and the other way round.
+    // Split the remaining entries so that neither debtors nor waiters crowd out the other group.
     let room = ENTRIES_MAX - entries.len();
     let waiting_room = owner.waiting().len().min(room / 2);
     for (peer, loan) in owner.loans().take(room - waiting_room) {
@@ -371,7 +378,8 @@ fn view<T: ResourceType>(
     }
 }
 
-/// A request that waits. A debtor's may come from another node below it, which its note names.
+/// Builds the entry for a waiting request. A debtor's request may originate from a downstream node,
+/// which the request's note identifies.
 fn waiting_entry<T: ResourceType>(
     resource: &Resource<T>,
     waiting: &WaitingView<'_, T::Level>,
@@ -392,7 +400,8 @@ fn waiting_entry<T: ResourceType>(
     };
     Entry {
         label: note.label,
-        // Not by its stamp: one wrong clock moves the stamps of all.
+        // Do not use the request's timestamp, because one wrong clock shifts the timestamps of all
+        // nodes.
         age: now.since(waiting.since),
         order: Some(waiting.order),
         via,

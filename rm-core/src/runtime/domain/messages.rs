@@ -10,23 +10,26 @@ use crate::sync::Ordering;
 use crate::time::Time;
 
 impl Domain {
-    /// A message from a neighbour.
+    /// Delivers a message from a directly connected peer.
     ///
-    /// Of a type that is not registered here nothing can be known: a want is refused, a grant goes back, and
-    /// anything else is dropped and counted. Another node may well have more types, so it is no error.
+    /// If the resource type is not registered on this node, a want or claim is refused and a grant
+    /// is returned. Any other message is dropped and counted. This is not an error, because other
+    /// nodes may have more types.
     ///
     /// # Errors
-    /// What the peer did wrong, where no correct peer does it. Nothing changed.
+    ///
+    /// Fails if the peer violated the protocol. The state is then unchanged.
     #[doc(hidden)]
     pub fn deliver(&self, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
         self.deliver_at(None, from, item)
     }
 
-    /// Delivers a message as [`deliver`](Self::deliver) does, with the time at which its packet came, where that is known:
-    /// a lone server needs no other.
+    /// Like [`deliver`](Self::deliver), but takes the arrival time of the packet, if known. A
+    /// standalone server uses that time instead of reading the clock.
     ///
     /// # Errors
-    /// As [`deliver`](Self::deliver).
+    ///
+    /// See [`deliver`](Self::deliver).
     #[doc(hidden)]
     pub fn deliver_at(
         &self,
@@ -34,7 +37,7 @@ impl Domain {
         from: PeerId,
         item: Item,
     ) -> Result<(), PeerMisbehaved> {
-        // A member may have lost its right to lend since the packet came.
+        // A cluster member may have lost its right to lend since the packet arrived.
         let now = now.filter(|_| self.context().lends_for_ever());
         if let Message::Revoke { reason, .. } = &item.message {
             let (type_id, key) = (item.type_id, &item.key);
@@ -52,7 +55,7 @@ impl Domain {
                     .context()
                     .turn_away(from, item, mismatch::unknown_type())
                 {
-                    // Relaxed: a count for people.
+                    // Relaxed: the counter is only for diagnostics.
                     self.context().unknown.fetch_add(1, Ordering::Relaxed);
                 }
                 Ok(())
@@ -60,7 +63,7 @@ impl Domain {
         }
     }
 
-    /// Refuses what a debtor wants or claims without another look at it: it is over a limit.
+    /// Refuses a want or claim without processing it, because the debtor has exceeded a limit.
     #[doc(hidden)]
     pub fn refuse(&self, debtor: PeerId, item: Item) {
         self.context().turn_away(debtor, item, Blockers::new());

@@ -50,32 +50,52 @@ use crate::time::Time;
 use crate::timestamp::HybridClock;
 use crate::view::View;
 
-/// One node's resources of all registered types. Cheap to clone.
+/// One node's resources of all registered types.
 ///
-/// It is in use as long as a clone or a [`Handle`] of it lives. The thread that drops the last one tells the host
-/// ([`Host::on_domain_dropped`]).
+/// Create a domain with [`new`](Self::new), register resource types with
+/// [`with_type`](Self::with_type), and get a handle to a resource with
+/// [`resource`](Self::resource). Clones are cheap and share the same resources.
+///
+/// The domain is in use as long as any clone or [`Handle`] exists. The thread that drops the last
+/// one calls [`Host::on_domain_dropped`].
+///
+/// # Examples
+///
+/// ```
+/// use rm_core::id::ResourceKey;
+/// use rm_core::runtime::Domain;
+/// use rm_rwlock::RwLockType;
+///
+/// # let domain: Domain = rm_core::doc::domain();
+/// let domain = domain.with_type(RwLockType::default());
+/// let key = ResourceKey::new(b"volumes/42")?;
+/// let resource = domain.resource::<RwLockType>(&key)?;
+/// assert_eq!(resource.key(), &key);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone)]
 pub struct Domain(Reference);
 
 /// A reference to a domain.
 #[derive(Clone)]
 enum Reference {
-    /// One that counts as a use. The count is the one of this `Arc`: each request clones it, so there is no other.
+    /// A reference that keeps the domain in use. This `Arc`'s reference count is the only use
+    /// count, because every request clones it.
     User(Arc<User>),
-    /// One of the node's own tasks, which is no use.
+    /// A reference held by one of the node's own tasks. It does not keep the domain in use.
     Task(Arc<Tables>),
 }
 
-/// All users of a domain together: it is dropped with the last of them.
+/// The value shared by all users of a domain. It is dropped with the last user.
 struct User {
     types: Arc<Tables>,
 }
 
-/// A reference to a domain that is not counted as a use of it: for the node's own tasks.
+/// A weak reference that does not keep a [`Domain`] in use, intended for the node's own tasks.
 #[derive(Clone)]
 pub struct WeakDomain {
     types: Weak<Tables>,
-    /// Of a reference that counts as a use.
+    /// Set only if this was created from a reference that keeps the domain in use.
     user: Weak<User>,
 }
 
@@ -84,7 +104,7 @@ struct Tables {
     tables: BTreeMap<TypeId, Arc<dyn AnyTable>>,
     context: Arc<DomainContext>,
     drains: Drains,
-    /// The work on very many resources that is under way.
+    /// The batch jobs in progress.
     jobs: Jobs,
     is_used: AtomicBool,
 }
@@ -107,23 +127,25 @@ impl Drop for User {
 }
 
 impl WeakDomain {
-    /// The domain, if it is still in use. The result, its clones and its handles are not counted as a use.
+    /// Returns the domain if it is still in use. The result, its clones and its handles do not keep
+    /// the domain in use.
     #[must_use]
     pub fn upgrade(&self) -> Option<Domain> {
         let types = self.types.upgrade()?;
-        // Acquire pairs with the release of the last user.
+        // Acquire pairs with the release store when the last user is dropped.
         let is_used = types.is_used.load(Ordering::Acquire);
         is_used.then_some(Domain(Reference::Task(types)))
     }
 
-    /// The domain, if somebody uses it. This is a use as well: the domain lives on where it becomes the last one.
+    /// Returns the domain if it is still in use. Unlike the result of [`upgrade`](Self::upgrade),
+    /// this reference keeps the domain in use, even after all other users are dropped.
     #[must_use]
     pub fn upgrade_as_user(&self) -> Option<Domain> {
         let user = self.user.upgrade()?;
         Some(Domain(Reference::User(user)))
     }
 
-    /// Hands over the wind-ups under way, also where the domain is no longer in use.
+    /// Calls `f` with the graceful shutdowns in progress, even if the domain is no longer in use.
     pub(super) fn with_drains(&self, f: impl FnOnce(&DomainContext, &Drains)) {
         if let Some(types) = self.types.upgrade() {
             f(&types.context, &types.drains);
@@ -131,7 +153,8 @@ impl WeakDomain {
     }
 }
 
-/// A resource, and the domain that keeps it in touch with the world.
+/// A handle to a resource. It keeps the resource's domain, and thus its connections to other nodes,
+/// alive.
 #[derive(Clone, Debug)]
 pub struct Handle<T: ResourceType> {
     resource: Arc<Resource<T>>,
@@ -139,7 +162,7 @@ pub struct Handle<T: ResourceType> {
 }
 
 impl<T: ResourceType> Handle<T> {
-    /// The domain it belongs to.
+    /// Returns the domain that the resource belongs to.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain
@@ -155,7 +178,7 @@ impl<T: ResourceType> Deref for Handle<T> {
 }
 
 impl Domain {
-    /// A domain without types.
+    /// Creates a domain with no registered resource types.
     #[must_use]
     pub fn new(settings: DomainSettings, role: Role, host: Arc<dyn Host>) -> Self {
         let context = DomainContext {
@@ -209,7 +232,9 @@ impl Domain {
     /// Adds a resource type to the domain.
     ///
     /// # Panics
-    /// If another type has its number, or the domain is already shared: types are registered at the start.
+    ///
+    /// Panics if a type with the same ID is already registered, or if the domain is already shared.
+    /// Register all types before cloning or using the domain.
     #[must_use]
     pub fn with_type<T: ResourceType>(mut self, resource_type: T) -> Self {
         let table = Arc::new(Table::new(resource_type, Arc::clone(self.context())));
@@ -218,13 +243,13 @@ impl Domain {
             Reference::Task(types) => Some(types),
         };
         let types = types.and_then(Arc::get_mut);
-        let types = types.expect("types are registered before use");
+        let types = types.expect("resource types must be registered before the domain is shared");
         let former = types.tables.insert(T::ID, table);
         assert!(former.is_none(), "type {} is registered twice", T::ID.0);
         self
     }
 
-    /// A reference that does not keep it alive.
+    /// Returns a weak reference that does not keep the domain alive.
     #[must_use]
     pub fn downgrade(&self) -> WeakDomain {
         let user = match &self.0 {
@@ -246,14 +271,17 @@ impl Domain {
         self.context().is_inherited()
     }
 
-    /// The resource `key` of a registered type.
+    /// Returns a handle to the resource of type `T` named `key`, creating the resource if
+    /// necessary.
     ///
     /// # Errors
-    /// [`AcquireError::Refused`] where there are too many resources already, and
+    ///
+    /// Returns [`AcquireError::Refused`] if the resource limit has been reached, and
     /// [`AcquireError::Inherited`] in a forked child.
     ///
     /// # Panics
-    /// If the type was not registered.
+    ///
+    /// Panics if the type is not registered.
     pub fn resource<T: ResourceType>(&self, key: &ResourceKey) -> Result<Handle<T>, AcquireError> {
         if self.is_inherited() {
             return Err(AcquireError::Inherited);
@@ -271,17 +299,17 @@ impl Domain {
         })
     }
 
-    /// The wind-ups under way.
+    /// Returns the graceful shutdowns in progress.
     pub(super) fn drains(&self) -> &Drains {
         &self.types().drains
     }
 
-    /// The jobs under way.
+    /// Returns the batch jobs in progress.
     pub(super) fn jobs(&self) -> &Jobs {
         &self.types().jobs
     }
 
-    /// The view that a debtor goes by.
+    /// Returns the cluster view that this debtor uses for routing, if any.
     #[must_use]
     pub fn view(&self) -> Option<Arc<View>> {
         if self.is_inherited() {
@@ -290,7 +318,8 @@ impl Domain {
         self.context().routes().view().cloned()
     }
 
-    /// The leases of a former life have run out: what it may have lent is here again.
+    /// Ends the grace period. The leases granted by the previous process incarnation have expired,
+    /// so any credit that it lent is available again.
     #[doc(hidden)]
     pub fn end_grace(&self) {
         if let Role::Root { grace, .. } = &mut *self.context().role.lock() {
@@ -299,21 +328,23 @@ impl Domain {
         self.on_debtor_down(UNKNOWN);
     }
 
-    /// A former life of this root may have known values, which are lost with it: until they are written again, all
-    /// are doubtful. To be called before the domain is used.
+    /// Marks all values as possibly stale until they are written again, because the root's previous
+    /// process incarnation may have had values that are now lost. Call this before using the
+    /// domain.
     #[doc(hidden)]
     pub fn doubt_values(&self) {
         self.each(|table| table.doubt_values());
     }
 
-    /// Sends home values that the creditor would doubt without this node, with the credit they came with: to be
-    /// called before a goodbye. At most 16 MiB of them; the others will be doubtful.
+    /// Returns values to the creditor, with their credit, if the creditor would otherwise have to
+    /// mark them as possibly stale. Call this before disconnecting. At most 16 MiB of values are
+    /// returned, and the rest become possibly stale.
     #[doc(hidden)]
     pub fn return_values(&self) {
         self.each(|table| table.return_values());
     }
 
-    /// The root enters a new epoch.
+    /// Advances this root to a new epoch.
     #[doc(hidden)]
     pub fn on_epoch(&self, new: u32) {
         if let Role::Root { epoch, .. } = &mut *self.context().role.lock() {
@@ -322,7 +353,7 @@ impl Domain {
         self.tell(NodeEvent::Epoch(new));
     }
 
-    /// Returns whether the fencing numbers of this epoch run out somewhere.
+    /// Returns `true` if any resource is running out of fencing tokens in the current epoch.
     #[doc(hidden)]
     #[must_use]
     pub fn needs_epoch(&self) -> bool {
@@ -332,32 +363,33 @@ impl Domain {
             .any(|table| table.needs_epoch())
     }
 
-    /// The node stops: its own holds are lost, its own requests denied, now and later. Nothing is granted any
-    /// more, here or to debtors.
+    /// Shuts the node down immediately. Local holds are lost, and pending and future local requests
+    /// are denied. Nothing more is granted, either locally or to debtors.
     pub fn shut_down(&self) {
         if self.is_inherited() {
             return;
         }
-        // Release pairs with the acquire in `is_shut`: a resource made after this is shut from the start.
+        // Release pairs with the acquire in `is_shut`, so a resource created after this store
+        // starts out shut down.
         self.context().is_shut.store(true, Ordering::Release);
         self.tell(NodeEvent::ShutDown);
         self.drains().stop_all();
     }
 
-    /// Takes over another's highest stamp.
+    /// Advances the hybrid clock to account for a peer's highest timestamp.
     #[doc(hidden)]
     pub fn observe_stamp(&self, stamp: Stamp) {
         self.context().stamps.lock().observe(stamp);
     }
 
-    /// The stamps seen so far.
+    /// Returns a copy of the hybrid clock, which reflects all timestamps seen so far.
     #[doc(hidden)]
     #[must_use]
     pub fn stamps(&self) -> HybridClock {
         *self.context().stamps.lock()
     }
 
-    /// The next time at which [`on_deadline`](Self::on_deadline) has something to do.
+    /// Returns the next time at which [`on_deadline`](Self::on_deadline) has work to do.
     #[doc(hidden)]
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
@@ -370,7 +402,7 @@ impl Domain {
         self.context().timers.next()
     }
 
-    /// Time has passed. Calling it early does nothing.
+    /// Processes all deadlines up to `now`. Calling this early has no effect.
     #[doc(hidden)]
     pub fn on_deadline(&self, now: Time) {
         self.expire_leases(now);
@@ -378,14 +410,16 @@ impl Domain {
         self.look_for_deadlocks(now);
     }
 
-    /// Evicts or compacts idle resources, and lets, at a debtor, credit go home that was not used for long or for which there
-    /// is no room. To be called about once a second; one call looks at a bounded number of resources.
+    /// Evicts or compacts idle resources. A debtor also returns credit that has been idle for too
+    /// long or exceeds the cache limits. Call this about once per second. Each call visits a
+    /// bounded number of resources.
     #[doc(hidden)]
     pub fn sweep(&self) {
         let _ = self.sweep_once();
     }
 
-    /// As [`sweep`](Self::sweep). Returns whether anything was used or moved since the last one: if not, the next may be later.
+    /// Like [`sweep`](Self::sweep), but returns `true` if any credit was used or transferred since
+    /// the last sweep. If not, the caller may delay the next sweep.
     #[doc(hidden)]
     pub fn sweep_once(&self) -> bool {
         let mut is_busy = false;
@@ -428,7 +462,7 @@ impl Domain {
             .store(until.as_nanos(), Ordering::Release);
     }
 
-    /// Hands an event to all tables.
+    /// Passes an event to all tables.
     pub(super) fn tell(&self, event: NodeEvent<'_>) {
         self.each(|table| table.on_event(event));
     }

@@ -1,19 +1,24 @@
 //! Reconnection of resources after a new session with a creditor is established.
 //!
-//! Once it is connected, a resource claims what it borrowed of a former root, and asks for what is waited for there: a message
-//! or more of each of perhaps very many resources. So they are connected in [batches](super::batches), those first that
-//! somebody uses.
+//! When a resource is connected, it claims the credit that it borrowed from a previous root and
+//! requests the credit that its waiters need. That takes at least one message for each of possibly
+//! very many resources. Resources are therefore connected in [batches](super::batches), starting
+//! with those in use.
 //!
-//! **Order.** Until it is connected, a resource knows no creditor and says nothing. Whoever asks for something there connects
-//! it first: so no request overtakes the claim of its resource, nor waits for all others.
+//! **Ordering.** An unconnected resource has no creditor and sends no messages. A request for such
+//! a resource connects it first. As a result, a request never overtakes its resource's claim and
+//! never waits for all other resources to be connected.
 //!
-//! **When all claims are answered**, the creditor is told ([`Host::on_claims_said`](crate::runtime::Host::on_claims_said)). It may then give
-//! to others what it thought to be lent, so that word must not come early. The queue counts who still lists resources for it: the
-//! session when it begins, and each view while it is adopted. An answer is waited for since it may be that a claim is to be made
-//! again: of an older view than the creditor's.
+//! **Completion.** Once all claims have been answered, the creditor is notified
+//! ([`Host::on_claims_said`](crate::runtime::Host::on_claims_said)). It may then lend out credit
+//! that it had assumed to be on loan, so the notification must not be sent early. The queue
+//! therefore counts the scans that are still adding resources to it: one when the session starts,
+//! and one for each view that is being adopted. The notification waits for the answers because a
+//! claim must be repeated if it was made under an older view than the creditor's.
 //!
-//! **Bounds.** None is connected while the session has no room for many more messages, or while too many claims wait for their
-//! answers. The latter bounds what a root has to say when it begins to answer: no more than what it was asked.
+//! **Backpressure.** No resource is connected while the session's send queue is nearly full or too
+//! many claims are unanswered. The second limit bounds how much a root must send once it starts
+//! answering, because it answers only the claims it has received.
 
 use std::sync::Arc;
 
@@ -26,7 +31,7 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::time::Time;
 use crate::view::{RootId, View};
 
-/// The job that works off the queue of one session.
+/// The job that connects the resources queued for one session.
 struct ConnectAll(Arc<CreditorLink>);
 
 impl BatchJob for ConnectAll {
@@ -34,7 +39,7 @@ impl BatchJob for ConnectAll {
         let Self(link) = self;
         let host = &domain.context().host;
         for _ in 0..domain.context().batch {
-            // Where it is over, there is nothing to be said, and the queue is soon empty.
+            // If the session has ended, no messages are sent, so the queue empties quickly.
             let is_over = || link.lease.why_over().is_some();
             let has_room = link.connects.has_room() && host.has_room(link.peer);
             if !has_room && !is_over() {
@@ -52,7 +57,7 @@ impl BatchJob for ConnectAll {
         let Some(claimed) = link.connects.finish(is_over) else {
             return BatchProgress::More;
         };
-        // Without a view nobody waits for that.
+        // Without a cluster view, no creditor waits for this notification.
         if let Some(epoch) = claimed.filter(|&epoch| epoch > 0 && !is_over) {
             host.on_claims_said(link.peer, epoch);
             host.flush(link.peer);
@@ -62,27 +67,29 @@ impl BatchJob for ConnectAll {
 }
 
 impl Domain {
-    /// There is a session with the creditor, and its lease has been acknowledged.
+    /// Reports that a session with the creditor is established and its lease has been acknowledged.
     #[doc(hidden)]
     pub fn on_creditor_up(&self, peer: PeerId, lease: Arc<LeaseDeadline>) {
         self.on_root_up(RootId::default(), peer, lease);
     }
 
-    /// There is a session with that member, and its lease has been acknowledged: what it is the root of is claimed
-    /// and asked for over it.
+    /// Reports that a session with a cluster member is established and its lease has been
+    /// acknowledged. Resources whose root is that member send their claims and wants over this
+    /// session.
     #[doc(hidden)]
     pub fn on_root_up(&self, root: RootId, peer: PeerId, lease: Arc<LeaseDeadline>) {
         let link = {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
         };
-        // The timer watches the new lease. Its orphans will not expire any earlier.
+        // Rearm the timer for the new lease. The session's orphans will not expire before the lease
+        // does.
         self.context().host.rearm();
         self.tell(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
     }
 
-    /// Returns the session over which a resource is borrowed.
+    /// Returns the peer from which a resource is borrowed, if there is a session with it.
     #[doc(hidden)]
     #[must_use]
     pub fn creditor_of(&self, type_id: TypeId, key: &ResourceKey) -> Option<PeerId> {
@@ -98,11 +105,14 @@ impl Domain {
         }
     }
 
-    /// A view of the cluster: each resource is borrowed from its root in it. What was borrowed from another becomes an
-    /// orphan, and is claimed. An older view, or the same, changes nothing. Returns whether it was newer, and then the
-    /// sessions with those who are no members any more: nothing rests on them from here on.
+    /// Adopts a cluster view, so that each resource is borrowed from its root in that view. A loan
+    /// from any other root becomes an orphan and is claimed.
     ///
-    /// To be called by one task at a time.
+    /// Returns `None` and changes nothing unless the view is newer than the current one. Otherwise
+    /// returns the sessions with peers that are no longer members. No credit depends on those
+    /// sessions any more.
+    ///
+    /// Only one task may call this at a time.
     #[doc(hidden)]
     pub fn adopt(&self, view: &Arc<View>) -> Option<Vec<PeerId>> {
         let adoption = self.context().routes().adopt(view)?;
@@ -115,7 +125,8 @@ impl Domain {
         Some(left)
     }
 
-    /// Returns whether a creditor is still to be told what is claimed of it, and that this is all.
+    /// Returns `true` if some creditor has yet to receive this node's claims and the notification
+    /// that they are complete.
     #[doc(hidden)]
     #[must_use]
     pub fn is_claiming(&self) -> bool {
@@ -125,10 +136,11 @@ impl Domain {
         lacks_root || links.iter().any(|link| link.connects.is_busy())
     }
 
-    /// Connects what is queued for that session. Whoever calls has listed all resources, and had said that it
-    /// [begins](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing).
+    /// Connects the resources queued for a session. The caller must have called
+    /// [`begin_listing`](crate::runtime::routing::connect_queue::ConnectQueue::begin_listing) and
+    /// then queued all resources.
     pub(super) fn connect_all(&self, link: &Arc<CreditorLink>) {
-        // A view that is adopted from here on begins to list before any resource goes by it.
+        // A view adopted after this point starts its own scan before any resource uses that view.
         let epoch = self.context().routes().epoch();
         link.connects.end_listing(epoch);
         if link.connects.begin() {

@@ -11,14 +11,15 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::settings::Role;
 
 impl Domain {
-    /// Counts the wants of a debtor that wait here. It looks at the resources that it waits for.
+    /// Counts a debtor's wants that are waiting at this node. Visits only the resources that the
+    /// debtor is waiting for.
     #[doc(hidden)]
     #[must_use]
     pub fn wants_of(&self, debtor: PeerId) -> u64 {
         self.count_wants(Some(debtor))
     }
 
-    /// Counts the wants of all debtors that wait here. It looks at every resource.
+    /// Counts the wants of all debtors that are waiting at this node. Visits every resource.
     #[doc(hidden)]
     #[must_use]
     pub fn wants(&self) -> u64 {
@@ -31,7 +32,8 @@ impl Domain {
         wants
     }
 
-    /// Counts the guards that hold what was borrowed or claimed over that session. It looks at every resource.
+    /// Counts the guards whose credit was borrowed or claimed over the session with `peer`. Visits
+    /// every resource.
     #[doc(hidden)]
     #[must_use]
     pub fn holds_over(&self, peer: PeerId) -> u64 {
@@ -40,8 +42,9 @@ impl Domain {
         holds
     }
 
-    /// Returns whether anybody holds what was borrowed or claimed over that session. It looks first where it found somebody the
-    /// last time, and at other resources only if that is released.
+    /// Returns `true` if any guard holds credit that was borrowed or claimed over the session with
+    /// `peer`. Checks the resource found by the previous call first, and scans the others only if
+    /// that one has been released.
     #[doc(hidden)]
     #[must_use]
     pub fn is_held_over(&self, peer: PeerId) -> bool {
@@ -59,11 +62,12 @@ impl Domain {
         is_held
     }
 
-    /// The time for which what this node has may still be used, by its clock and if no lease is extended: `None` at a root, for
-    /// ever; zero without a session with the creditor.
+    /// Returns how long this node's credit remains valid by its own clock if no lease is renewed.
+    /// Returns `None` at a root, whose credit never expires, and zero if there is no session with
+    /// the creditor.
     ///
-    /// A node that borrows itself must promise its debtors no longer lease than this, less the drift of clocks: what
-    /// they have came out of what it has.
+    /// A relay must not grant its debtors a lease longer than this duration minus the clock drift,
+    /// because their credit comes from its own loans.
     #[doc(hidden)]
     #[must_use]
     pub fn trusted_for(&self) -> Option<Duration> {
@@ -71,7 +75,8 @@ impl Domain {
             return None;
         }
         let mut routes = self.context().routes();
-        // The first that ends: nobody here knows what came from whom.
+        // Use the earliest deadline, because the creditor of each piece of credit is not known
+        // here.
         let deadline = routes
             .lease_deadlines()
             .filter_map(|lease| lease.deadline())
@@ -81,40 +86,47 @@ impl Domain {
         Some(deadline.map_or(Duration::ZERO, |deadline| deadline.since(now)))
     }
 
-    /// The session with the creditor is over: what was borrowed over it is lost.
+    /// Reports that the session with the creditor has ended. All credit borrowed over it is lost.
     ///
-    /// What was lent to debtors came out of that and is gone from the books. They do not know it yet: their sessions
-    /// must end as well, and until each is over ([`on_debtor_down`](Self::on_debtor_down)), nobody may say goodbye to
-    /// the creditor or open the next session with it. For either lets the creditor lend again at once what a debtor
-    /// here still trusts. Their leases are within this node's own ([`trusted_for`](Self::trusted_for)), so where it
-    /// was the lease that ran out, theirs have too.
+    /// Loans to debtors came from that credit, so they are removed from the ledgers too. The
+    /// debtors do not know this yet, and their sessions must also be ended. Until every one has
+    /// ended ([`on_debtor_down`](Self::on_debtor_down)), the node must neither send the creditor a
+    /// disconnect message nor open a new session with it. Either would let the creditor immediately
+    /// lend out credit that one of these debtors still considers valid. The debtors' leases end no
+    /// later than this node's ([`trusted_for`](Self::trusted_for)), so if this node's lease has
+    /// expired, so have theirs.
     #[doc(hidden)]
     pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
         let former = self.context().routes().remove(peer);
         if let Some(link) = former {
-            // If its lease has run out, that was first. Either way no resource trusts it from here on.
+            // Check for expiry first, so that it is recorded as the reason. Either way, the lease
+            // is now invalid for every resource.
             link.lease.is_good(self.context().host.now());
             link.lease.end();
         }
         self.tell(NodeEvent::CreditorDown(peer, why));
     }
 
-    /// The next session will be with another creditor than the last one, or with another run of it. To be told between
-    /// [`on_creditor_down`](Self::on_creditor_down) and [`on_creditor_up`](Self::on_creditor_up); only where the creditor
-    /// is a root it makes no difference, because the names of its loans rise from run to run.
+    /// Reports that the next session will be with a different creditor, or with a new process
+    /// incarnation of the same one.
+    ///
+    /// Call this between [`on_creditor_down`](Self::on_creditor_down) and
+    /// [`on_creditor_up`](Self::on_creditor_up). The call makes no difference if the creditor is a
+    /// root, because a root's loan IDs keep increasing across restarts.
     #[doc(hidden)]
     pub fn on_creditor_replaced(&self) {
         self.tell(NodeEvent::CreditorReplaced);
     }
 
-    /// The session with a debtor is over, and its lease with it: its loans are taken back. It looks at the resources that
-    /// the debtor had anything of.
+    /// Reclaims the loans of a debtor whose session and lease have ended. Visits only the resources
+    /// that the debtor used.
     #[doc(hidden)]
     pub fn on_debtor_down(&self, peer: PeerId) {
         self.take_back(peer);
     }
 
-    /// Takes back the loans of a debtor whose session and lease are over. Returns how many resources the debtor had anything of.
+    /// Reclaims the loans of a debtor whose session and lease have ended. Returns the number of
+    /// resources that the debtor used.
     #[doc(hidden)]
     pub fn take_back(&self, peer: PeerId) -> usize {
         self.context().silent.remove(peer);
@@ -129,7 +141,8 @@ impl Domain {
         count
     }
 
-    /// A debtor that was silent is heard again. It looks at the resources that the debtor waits for.
+    /// Reports that an unresponsive debtor is responding again. Visits only the resources that the
+    /// debtor is waiting for.
     #[doc(hidden)]
     pub fn on_debtor_heard(&self, peer: PeerId) {
         if self.context().silent.remove(peer) {
@@ -137,8 +150,8 @@ impl Domain {
         }
     }
 
-    /// A debtor may not hear us: nothing more is lent to it until it is heard again. It looks at the resources that the
-    /// debtor waits for.
+    /// Reports that a debtor is unresponsive. Nothing more is lent to it until it responds again.
+    /// Visits only the resources that the debtor is waiting for.
     #[doc(hidden)]
     pub fn on_debtor_silent(&self, peer: PeerId) {
         if self.context().silent.add(peer) {

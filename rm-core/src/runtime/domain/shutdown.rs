@@ -1,16 +1,16 @@
-//! Graceful drain ("winding up") of a node, a type or a resource: nothing new, what is held is waited for, what is lent is called
-//! home, and everything borrowed goes back.
+//! Graceful shutdown of a node, a resource type or one resource. A shutdown refuses new requests,
+//! waits for holders, recalls loans and returns all borrowed credit.
 //!
-//! **Bounded work.** Resources are wound up shard by shard, and after [`TURN`] of them that had something to say
-//! the next turn waits for [`PAUSE`]: all returns at once would not fit into the window of a session. From then
-//! on nobody looks at them: each one tells when it has wound up. A resource that is made meanwhile is wound up
-//! from the start.
+//! **Bounded work.** Resources are shut down shard by shard. After [`TURN`] resources have produced
+//! messages or other effects, the next batch waits for [`PAUSE`], because a session's send window
+//! could not hold all the returns. Resources are not polled afterwards. Each one reports when it
+//! has finished. A resource created during the shutdown starts out shut down.
 //!
-//! **Cancellation.** A wind-up runs by itself: whoever drops the future only loses the report, and after the deadline
-//! it still goes on. There is no way back.
+//! **Cancellation.** A shutdown runs independently of its future, and dropping the future loses
+//! only the report. The shutdown continues after its deadline and cannot be undone.
 //!
-//! **Locks.** The lock of a wind-up is one of the small ones: it may be taken under a resource's, and holds nothing
-//! else. Its waker is woken without any.
+//! **Locking.** A shutdown's mutex is a leaf lock. It may be taken while a resource's mutex is
+//! held, and no other lock is taken under it. Its waker is woken with no lock held.
 
 use core::fmt;
 use core::future::Future;
@@ -32,15 +32,19 @@ use crate::runtime::unwind::shielded;
 use crate::sync::Mutex;
 use crate::time::Time;
 
-/// So many resources that had something to say are wound up in one turn.
+/// Number of resources with messages or other effects after which a batch ends.
 const TURN: usize = 1 << 14;
-/// So long is the pause between two turns: a peer acknowledges what it was sent in no more than that.
+/// The delay between two batches. A peer acknowledges the messages it has received within this
+/// time.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The end of a wind-up: completes when all of its scope is wound up, or its time is over.
+/// The future returned by [`Domain::wind_up`]. It completes when everything in its scope has shut
+/// down or the timeout expires.
 ///
-/// **Cancel safety.** The wind-up began when it was asked for, and goes on when this is dropped; only the report is
-/// lost.
-#[must_use = "the report says whether anything is still out"]
+/// # Cancel safety
+///
+/// The shutdown starts when it is requested and continues if this future is dropped. Only the
+/// report is lost.
+#[must_use = "the report shows whether any credit is still outstanding"]
 pub struct WindUp {
     domain: Domain,
     scope: Scope,
@@ -58,7 +62,7 @@ impl Future for WindUp {
         let Some(end) = state.end else {
             let former = state.waker.replace(cx.waker().clone());
             drop(state);
-            // Dropping a waker can run anything: not under the lock.
+            // Dropping a waker can run arbitrary code, so do it after releasing the lock.
             drop(former);
             return Poll::Pending;
         };
@@ -82,7 +86,7 @@ impl fmt::Debug for WindUp {
     }
 }
 
-/// The progress of one drain.
+/// The progress of one graceful shutdown.
 pub(super) struct DrainProgress {
     order: Order,
     deadline: Time,
@@ -93,18 +97,18 @@ pub(super) struct DrainProgress {
 
 #[derive(Default)]
 struct DrainState {
-    /// Shards whose resources have not been told yet.
+    /// Shards whose resources have not been notified yet.
     shards: VecDeque<(TypeId, usize)>,
-    /// How many that were told have not wound up.
+    /// The number of notified resources that have not finished shutting down.
     pending: u64,
-    /// All were told.
+    /// Whether all resources have been notified.
     is_told: bool,
     end: Option<DrainEnd>,
     waker: Option<Waker>,
     armed: Option<TimerKey>,
 }
 
-/// The end of a wind-up, as its caller sees it.
+/// How a graceful shutdown ended, from the caller's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DrainEnd {
     Complete,
@@ -133,7 +137,7 @@ impl Draining for DrainProgress {
 }
 
 impl DrainProgress {
-    /// The first end counts.
+    /// Records how the shutdown ended and wakes the future. Only the first outcome is kept.
     fn end(&self, end: DrainEnd) {
         let mut state = self.state.lock();
         state.end.get_or_insert(end);
@@ -145,11 +149,11 @@ impl DrainProgress {
         }
     }
 
-    /// Tells the resources of the next shards.
+    /// Notifies the resources in the next batch of shards.
     fn turn(&self, now: Time, domain: &Domain, drain: &Arc<Self>) {
         let mut told = 0;
         while told < TURN {
-            // Not under the lock: resources call back.
+            // Do not keep the lock, because the resources call back into this object.
             let Some((type_id, shard)) = self.state.lock().shards.pop_front() else {
                 break;
             };
@@ -169,7 +173,7 @@ impl DrainProgress {
         self.arm(now, domain.context());
     }
 
-    /// Asks for the next turn, or for a word when the time is over.
+    /// Arms the timer for the next batch or for the deadline.
     fn arm(&self, now: Time, context: &DomainContext) {
         let mut state = self.state.lock();
         let at = match (state.is_told, state.end) {
@@ -191,7 +195,8 @@ impl DrainProgress {
         }
     }
 
-    /// Nothing is left to do: forgotten, but by whoever has the future.
+    /// Unregisters the shutdown from the domain if it has no work left. Only the future then refers
+    /// to it.
     fn leave(&self) {
         let mut state = self.state.lock();
         if !state.is_told || state.end.is_none() {
@@ -218,9 +223,12 @@ impl Due for DrainProgress {
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Winds it up, and waits for nobody: as [`Domain::wind_up`] of this resource alone. From now on this node refuses what is
-    /// asked of it; what waits is denied, and holders stay. Its name begins anew at the first [sweep](Domain::sweep) after nobody
-    /// here uses it any more.
+    /// Starts a graceful shutdown of this resource without waiting for it to finish, like
+    /// [`Domain::wind_up`] for this resource alone.
+    ///
+    /// From now on this node refuses requests for the resource. Waiting requests are denied, and
+    /// current holders keep their holds. The name can be used again after the first
+    /// [sweep](Domain::sweep) that finds the resource unused on this node.
     pub fn close(&self) {
         if self.is_inherited() {
             return;
@@ -229,7 +237,8 @@ impl<T: ResourceType> Resource<T> {
         self.wind_up(order, None);
     }
 
-    /// Returns whether the resource was [closed](Self::close), or is winding up with its node.
+    /// Returns `true` if the resource has been [closed](Self::close) or is shutting down with its
+    /// node.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.is_inherited() || self.with_owner(Owner::is_winding_up)
@@ -237,13 +246,21 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl Domain {
-    /// Winds up all of `scope`: from now on its resources refuse requests with
-    /// [`ShuttingDown`](crate::runtime::AcquireError::ShuttingDown) and lend nothing; what waits is denied; holders are
-    /// waited for; what is lent is called home, and what is borrowed returned as it becomes free.
+    /// Gracefully shuts down all resources in `scope`.
     ///
-    /// It begins at once. The future completes when all is done, or after `within`, with what is still in the way; the
-    /// wind-up goes on either way, and has no end but that of the domain. Where more than 16,384 resources
-    /// have something to return, a resource takes requests until its turn comes, 50 ms later for each such number.
+    /// From now on, those resources refuse requests with
+    /// [`ShuttingDown`](crate::runtime::AcquireError::ShuttingDown) and lend nothing. Waiting
+    /// requests are denied and loans are recalled. The shutdown waits for current holders and
+    /// returns borrowed credit as it becomes free.
+    ///
+    /// The shutdown starts immediately. The future completes when the shutdown has finished, or
+    /// after `within` with a list of the remaining blockers. In the latter case, the shutdown
+    /// continues for as long as the domain exists.
+    ///
+    /// Resources that have credit to return are processed in batches of about 16,384, with 50 ms
+    /// between batches. A resource accepts requests until its batch is processed.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # fn stop(domain: &rm_core::runtime::Domain) -> impl Future<Output = ()> {
@@ -301,7 +318,8 @@ impl Domain {
         }
     }
 
-    /// Closes a type: a resource of it that is made from here on is wound up at once; the others are to be told.
+    /// Closes a resource type. New resources of the type start out shut down, and existing ones are
+    /// queued for notification.
     fn close_type(&self, type_id: TypeId, drain: &DrainProgress) {
         let Some(table) = self.table(type_id) else {
             return;

@@ -1,4 +1,4 @@
-//! The future of one request, and the hold that it ends in where it is granted.
+//! The future for a request, and the hold that a granted request produces.
 
 use core::fmt;
 use core::future::Future;
@@ -21,40 +21,62 @@ use crate::runtime::resource::{Decided, HoldKey, Resource, ResourceRef, Started}
 use crate::time::Time;
 use crate::value::{Value, WriteError};
 
-/// The future of one request.
+/// A future that requests credit from a resource and resolves to a [`Held`].
 ///
-/// **Cancel safety.** Dropping it withdraws the request; if the grant came meanwhile, it is released and stays
-/// cached. A caller that drops it and asks again has lost its place, nothing else.
+/// # Cancel safety
+///
+/// Dropping the future withdraws the request. If the request was already granted, the credit is
+/// released and stays cached. A caller that drops the future and retries loses only its position in
+/// the queue.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use rm_core::resource::ResourceType;
+/// use rm_core::runtime::{Acquire, AcquireError, Ask, Patience, Resource};
+///
+/// async fn use_briefly<T: ResourceType>(
+///     resource: &Resource<T>,
+///     level: T::Level,
+/// ) -> Result<(), AcquireError> {
+///     let ask = Ask::new(level).patience(Patience::AtMost(Duration::from_secs(5)));
+///     let held = Acquire::new(resource, ask).await?;
+///     println!("fencing token: {}", held.fence());
+///     Ok(())
+/// }
+/// ```
 #[must_use = "futures do nothing unless polled"]
 pub struct Acquire<T: ResourceType, R: ResourceRef<T>> {
     resource: Option<R>,
     ask: Ask<T::Level>,
-    /// Apart, so that the future of a request that is served at once is small.
+    /// Boxed to keep the future small for requests that are granted immediately.
     waiting: Option<Box<PendingAcquire>>,
-    /// The parts that few futures have: a pointer, so that the others are small.
+    /// Rarely used fields, boxed to keep the future small.
     rare: Option<Box<AcquireExtras<T, R>>>,
 }
 
-/// Parts of a request that few have.
+/// The rarely used fields of a request.
 struct AcquireExtras<T: ResourceType, R: Deref<Target = Resource<T>>> {
-    /// The outcome, where the task lets others have their turn before it goes on with that.
+    /// The outcome, saved while the task yields before returning it.
     early: Option<Outcome<T, R>>,
-    /// The transaction that it is part of.
+    /// The lock transaction that the request belongs to.
     transaction: Option<Transaction>,
 }
 
 type Outcome<T, R> = Result<Held<T, R>, AcquireError>;
 
-/// A request that has been made and not been decided.
+/// A request that has been submitted and is waiting for a decision.
 struct PendingAcquire {
     token: Token,
     since: Time,
-    /// Who listens or counts, where anybody does.
+    /// Tracing and metrics state, if either is enabled.
     watched: Option<Watched>,
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
-    /// Asks `resource` for something. Nothing happens before the first poll.
+    /// Creates a request for `resource`. Nothing happens until the first poll.
     pub const fn new(resource: R, ask: Ask<T::Level>) -> Self {
         Self {
             resource: Some(resource),
@@ -64,9 +86,10 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         }
     }
 
-    /// The same request as part of a transaction: it is found in a deadlock with others. It gets a hold of its own.
+    /// Makes the request part of a lock transaction, which enables deadlock detection. The request
+    /// gets its own hold instead of using the fast path.
     pub fn transaction(mut self, of: &Transaction) -> Self {
-        // Never empty, so that it is not taken for a request without options.
+        // Always set a label, so that this is not mistaken for a request without options.
         self.ask
             .options()
             .label
@@ -78,14 +101,14 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         self
     }
 
-    /// The resource, until the outcome is there.
+    /// Returns the resource, or `None` once the request has been decided.
     #[must_use]
     pub const fn resource(&self) -> Option<&R> {
         self.resource.as_ref()
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<T: ResourceType, R: ResourceRef<T>> Unpin for Acquire<T, R> {}
 
 impl<T: ResourceType, R: ResourceRef<T>> Future for Acquire<T, R> {
@@ -105,7 +128,10 @@ impl<T: ResourceType, R: ResourceRef<T>> Future for Acquire<T, R> {
                 && this.ask.options.is_none()
                 && let Some((pass, fence)) = resource.pass(path)
             {
-                let resource = this.resource.take().expect("it was there above");
+                let resource = this
+                    .resource
+                    .take()
+                    .expect("the resource was checked above");
                 return Poll::Ready(Ok(Held::new(resource, HoldKey::Gate(pass), fence)));
             }
         }
@@ -114,7 +140,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Future for Acquire<T, R> {
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
-    /// The first poll, for a lock type that has tried [`Held::pass`] itself, or has no use for it.
+    /// Performs the first poll without the fast path, for lock types that have already tried
+    /// [`Held::pass`] or do not use it.
     #[doc(hidden)]
     pub fn poll_past_gate(&mut self, cx: &mut Context<'_>) -> Poll<Outcome<T, R>> {
         match &self.resource {
@@ -123,7 +150,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         }
     }
 
-    /// Asks before the task lets others have their turn: those who ask later are behind it.
+    /// Submits the request before the task yields, so that later requests queue behind it.
     #[cold]
     fn poll_early(&mut self, cx: &Context<'_>) -> Poll<Outcome<T, R>> {
         let outcome = ready!(self.poll_at_lock(cx));
@@ -200,9 +227,12 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         transaction.is_some_and(Transaction::is_inherited)
     }
 
-    /// Asks the owner. `None`: it waits.
+    /// Submits the request to the owner. Returns `None` if it has to wait.
     fn start(&mut self, cx: &Context<'_>) -> Option<Resolution> {
-        let resource = self.resource.as_deref().expect("it is asked for");
+        let resource = self
+            .resource
+            .as_deref()
+            .expect("an unfinished request has its resource");
         let (watched, trace) = Watched::acquire(resource, &self.ask);
         let rare = self.rare.as_deref();
         let transaction = rare.and_then(|rare| rare.transaction.as_ref());
@@ -210,7 +240,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         self.on_started(started, watched)
     }
 
-    /// The owner was asked. `None`: it waits.
+    /// Handles the owner's initial response. Returns `None` if the request has to wait.
     fn on_started(&mut self, started: Started, mut watched: Option<Watched>) -> Option<Resolution> {
         let outcome = match started {
             Started::Cached(claim, fence) => {
@@ -257,7 +287,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
                 Ok(held)
             }
             Err(why) => {
-                let resource = self.resource.take().expect("a request ends once");
+                let resource = self.resource.take().expect("a request completes only once");
                 let error = resource.explain(why, waited);
                 if let Some(watched) = watched {
                     watched.on_failed(&resource, waited, &error);
@@ -267,7 +297,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         }
     }
 
-    /// Nobody looks for the outcome any more.
+    /// Withdraws a waiting request whose future is being dropped.
     #[cold]
     fn abandon(&mut self) {
         if let (Some(resource), Some(waiting)) = (&self.resource, self.waiting.take()) {
@@ -285,16 +315,16 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     }
 
     fn hold(&mut self, claim: HoldKey, fence: u64) -> Held<T, R> {
-        let resource = self.resource.take().expect("a request ends once");
+        let resource = self.resource.take().expect("a request completes only once");
         Held::new(resource, claim, fence)
     }
 }
 
-/// The answer to a request: its outcome, and what is told along with it.
+/// The outcome of a request, with the details to report for tracing and metrics.
 struct Resolution {
     outcome: Result<(HoldKey, u64), Denied>,
     waited: Duration,
-    /// Who let go last, where that is in a distributed trace.
+    /// The last holder to release the credit, if it belongs to a distributed trace.
     released_by: Option<Arc<Note>>,
     watched: Option<Watched>,
 }
@@ -316,20 +346,40 @@ impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Acquire<T, R> {
     }
 }
 
-/// A granted request: the right to use what was asked for, until it is dropped or lost.
+/// A hold: the right to use the requested credit until this value is dropped or the hold is lost.
 ///
-/// Dropping it is synchronous, cannot fail, and needs no runtime: the credit stays cached here.
+/// Dropping it is synchronous, cannot fail and needs no async runtime. The credit stays cached on
+/// this node.
 ///
-/// In a forked child the hold is lost with [`LostReason::Inherited`], and dropping it has no effect.
-#[must_use = "dropping it gives the right back"]
+/// In a forked child, the hold is lost with [`LostReason::Inherited`], and dropping it has no
+/// effect.
+///
+/// # Examples
+///
+/// ```
+/// use rm_core::resource::ResourceType;
+/// use rm_core::runtime::{Held, ResourceRef};
+///
+/// // Keeps a hold until another request needs it.
+/// async fn hold_until_wanted<T: ResourceType, R: ResourceRef<T>>(held: Held<T, R>) {
+///     match held.wanted().await {
+///         Ok(waiter) => println!("releasing for node {}", waiter.node),
+///         Err(reason) => println!("the hold was lost: {reason}"),
+///     }
+///     drop(held);
+/// }
+/// ```
+#[must_use = "dropping the hold releases it immediately"]
 pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
     pub(in crate::runtime) resource: R,
     pub(in crate::runtime) fence: u64,
     pub(in crate::runtime) claim: HoldKey,
-    /// The number of the last notice that it was told of. Not one of the shim's: only guards of one hold share it, and
-    /// nothing depends on who of them is told first.
+    /// The sequence number of the last notice that this guard reported. This is a plain atomic, not
+    /// one that loom models, because it is shared only among users of one hold and nothing depends
+    /// on which of them is notified first.
     pub(in crate::runtime) told: AtomicU32,
-    /// The hold goes on without this: kept by the node, or part of another.
+    /// Whether the hold outlives this value because the node keeps it or it was merged into another
+    /// hold.
     pub(super) is_handed_on: bool,
 }
 
@@ -345,13 +395,16 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
     }
 
-    /// Passes the gate by that fast path, if it is open: without a lock, a message or a wait. Else `resource` comes back.
+    /// Tries to acquire a hold through the given fast path, without locking, sending messages or
+    /// waiting.
     ///
-    /// [`Acquire`] begins with it, too. A future asks [`Resource::poll_pass`] before, so that others of its thread have their
-    /// turn.
+    /// [`Acquire`] also tries this first. A future should call [`Resource::poll_pass`] beforehand,
+    /// so that other tasks on its thread can run.
     ///
     /// # Errors
-    /// The handle, to ask by.
+    ///
+    /// Gives `resource` back if the fast path is unavailable, so that the caller can make a regular
+    /// request.
     #[inline(always)]
     pub fn pass(resource: R, path: FastPath) -> Result<Self, R> {
         match resource.pass(path) {
@@ -360,7 +413,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
     }
 
-    /// Takes `ask` if it is cached here and nobody waits for it; by that fast path, if it may. Sends nothing, never waits.
+    /// Acquires `ask` if the credit is cached on this node and no other request is waiting for it.
+    /// Uses the fast path `path` if possible. Never sends a message or waits.
     #[inline]
     pub fn try_cached(
         resource: R,
@@ -372,13 +426,18 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         Some(Self::new(resource, claim, fence))
     }
 
-    /// Another guard of the same hold, which is given back when the last of them is dropped. No credit moves, so nothing
-    /// is in its way. They have the same fencing token, and are lost together.
+    /// Creates another guard for the same hold. The hold is released when its last guard is
+    /// dropped.
     ///
-    /// As long as several share it, it does not convert, and is not split, merged or kept.
+    /// No credit is transferred, so this never waits. The guards have the same fencing token and
+    /// are lost together.
+    ///
+    /// While a hold is shared, it cannot be converted, split, merged or kept.
     ///
     /// # Panics
-    /// If it passed by [`FastPath::Sole`]: what is to be shared is asked for by another path, or none.
+    ///
+    /// Panics if the hold was acquired through [`FastPath::Sole`]. Request a hold that you intend
+    /// to share through the shared fast path, or without a fast path.
     pub fn share(&self) -> Self
     where
         R: Clone,
@@ -388,85 +447,97 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
             self.resource.share(self.claim),
             self.fence,
         );
-        // Relaxed: see the field.
+        // Relaxed: see the documentation of the `told` field.
         let told = self.told.load(Ordering::Relaxed);
         other.told.store(told, Ordering::Relaxed);
         other
     }
 
-    /// The fencing token: larger than that of every conflicting hold that ended before this one began.
+    /// Returns the fencing token. It is larger than the token of every conflicting hold that ended
+    /// before this one began.
     #[must_use]
     #[inline]
     pub const fn fence(&self) -> u64 {
         self.fence
     }
 
-    /// The resource.
+    /// Returns the resource that this hold belongs to.
     #[must_use]
     pub const fn resource(&self) -> &R {
         &self.resource
     }
 
-    /// Returns whether the hold may still be used, by this node's clock at this moment. Once it may not, it never may again.
+    /// Returns `true` if the hold is still valid according to this node's clock. An invalid hold
+    /// never becomes valid again.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.resource.lost(self.claim).is_none()
     }
 
-    /// The time for which it may still be used if its lease is not extended; zero once it was lost; `None` where no lease bounds
-    /// it.
+    /// Returns how long the hold remains valid if its lease is not renewed. Returns zero if the
+    /// hold is lost, and `None` if no lease limits it.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         self.resource.valid_for(self.claim)
     }
 
-    /// Returns whether somebody waits for what is held, as far as this node knows.
+    /// Returns `true` if this node knows of a request that is waiting for this hold.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.resource.is_wanted(self.claim)
     }
 
-    /// The value of the resource, as the last writer left it; `None`: none was written. Sends nothing: it came with
-    /// the credit.
+    /// Returns the resource's value as set by the last writer, or `None` if it was never written.
+    /// This sends no message, because the value arrives with the credit.
     ///
-    /// It is *doubtful* ([`Value::is_doubtful`]) where one who may have written later was lost.
+    /// The value is *possibly stale* ([`Value::is_doubtful`]) if a holder that may have written a
+    /// newer value was lost.
     ///
     /// # Errors
-    /// Why the hold was lost, if it was: others may have written since.
+    ///
+    /// Fails if the hold was lost, because other holders may have written the value since.
     pub fn value(&self) -> Result<Option<Arc<Value>>, LostReason> {
         self.resource.value(self.claim)
     }
 
-    /// The value of the resource as this node knows it, for a hold beside which others write. It is *doubtful* where another node
-    /// may have written since. Sends nothing.
+    /// Returns this node's copy of the resource's value, for a hold that permits concurrent
+    /// writers. The value is *possibly stale* if another node may have written it since. This sends
+    /// no message.
     ///
     /// # Errors
-    /// Why the hold was lost, if it was.
+    ///
+    /// Fails if the hold was lost.
     pub fn known_value(&self) -> Result<Option<Arc<Value>>, LostReason> {
         self.resource.known_value(self.claim)
     }
 
-    /// Makes the value *doubtful* for all who read it, until the next write: for a writer who cannot say what should stand there.
+    /// Marks the value as *possibly stale* for all readers until the next write. Use this when a
+    /// writer cannot determine the correct value.
     ///
     /// # Errors
-    /// [`WriteError`]: nothing changed.
+    ///
+    /// Returns a [`WriteError`] if this hold cannot write the value. The value is then unchanged.
     pub fn doubt_value(&self) -> Result<(), WriteError> {
         self.resource.doubt_value(self.claim)
     }
 
-    /// Writes the value of the resource: every hold that begins after this one has ended reads it. Sends nothing: it
-    /// goes where the credit goes. Where this hold or its node is lost before that, what others read is doubtful.
+    /// Writes the resource's value, which is visible to every hold that begins after this one ends.
     ///
-    /// Empty bytes take no memory where nobody uses the resource; others are kept at the root for good.
+    /// This sends no message, because the value travels with the credit. If this hold or its node
+    /// is lost before the value has been passed on, other holders see a possibly stale value.
+    ///
+    /// An empty value uses no memory while the resource is unused. The root stores any other value
+    /// permanently.
     ///
     /// # Errors
-    /// [`WriteError`]: nothing was written.
+    ///
+    /// Returns a [`WriteError`] if the value cannot be written. The value is then unchanged.
     pub fn set_value(&self, bytes: impl AsRef<[u8]>) -> Result<(), WriteError> {
         self.resource.set_value(self.claim, bytes.as_ref())
     }
 
-    /// The words of the operator who last took this resource away from this node by force: see
-    /// [`Domain::release_reason`](crate::runtime::Domain::release_reason).
+    /// Returns the reason that an operator gave for the latest forced release of this resource on
+    /// this node. See [`Domain::release_reason`](crate::runtime::Domain::release_reason).
     #[must_use]
     pub fn release_reason(&self) -> Option<Arc<str>> {
         let resource: &Resource<T> = &self.resource;
@@ -480,7 +551,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
 
 #[cfg(feature = "testing")]
 impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
-    /// The time until which it may be used, by this node's clock; `None` where its loss is known.
+    /// Returns the time until which the hold is valid by this node's clock, or `None` if it is
+    /// known to be lost.
     pub(crate) fn valid_until(&self) -> Option<Time> {
         self.resource.valid_until(self.claim)
     }

@@ -1,10 +1,13 @@
-//! Holds that change while they last: converted, reduced, split, merged, or left to the node.
+//! Operations that change an existing hold: converting, reducing, splitting, merging, and handing
+//! it over to the node.
 //!
-//! **No gap.** A hold that converts keeps what it has until it gets the rest, so nobody comes between. Conversions
-//! go before new requests. Of two that wait for each other the younger is denied at once, and holds what it held.
+//! **Atomicity.** A converting hold keeps its credit until it gets the rest, so no other request
+//! can be granted in between. Conversions take precedence over new requests. If two conversions
+//! wait for each other, the younger one fails immediately and keeps its original hold.
 //!
-//! **Cancellation.** Dropping a [`Convert`] withdraws the conversion, and the hold is what it was before; what was
-//! granted and not seen goes back. One that has the hold itself then releases it.
+//! **Cancellation.** Dropping a [`Convert`] withdraws the conversion and restores the original
+//! hold. Credit that was granted but not yet observed is released. If the future owns the hold, it
+//! then releases the hold too.
 
 use core::borrow::{Borrow, BorrowMut};
 use core::fmt;
@@ -26,54 +29,69 @@ use crate::runtime::request::ask::Patience;
 use crate::runtime::resource::{HoldKey, ResourceRef};
 use crate::time::Time;
 
-/// Why a hold that others share does not convert.
+/// The error text for an attempt to convert a shared hold.
 const SHARED: &str = "other guards share the hold: drop them first";
 
 impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
-    /// The credit that it holds. Nothing, once it was lost.
+    /// Returns the credit of this hold, which is empty once the hold is lost.
     #[must_use]
     pub fn credit(&self) -> T::Credit {
         self.resource.credit_of(self.claim)
     }
 
-    /// The level that it holds, with the [colour](ResourceType::coloured) if that has one.
+    /// Returns the level of this hold, including its [compatibility class](ResourceType::coloured)
+    /// if it has one.
     #[must_use]
     pub fn level(&self) -> T::Level {
         let credit = self.credit();
         self.resource.with_owner(|owner| owner.level_held(&credit))
     }
 
-    /// Asks that it become `to`: more, less, or something else. It keeps what it has until it gets the rest.
+    /// Converts the hold to the level `to`, which may be higher, lower or neither. The hold keeps
+    /// its current credit until it gets the rest. Nothing happens until the first poll.
     ///
-    /// Cancel safe: dropping the future withdraws the conversion, and the hold is what it was; only what a granted
-    /// conversion gave up is gone. Nothing happens before the first poll. A conversion to another
-    /// [colour](ResourceType::coloured) that is granted in the moment in which it is dropped leaves the hold in the new one:
-    /// [`level`](Self::level) tells.
+    /// # Cancel safety
+    ///
+    /// Dropping the future withdraws the conversion and restores the original hold, except for any
+    /// credit that an already granted conversion has released. If a conversion to another
+    /// [compatibility class](ResourceType::coloured) is granted just as the future is dropped, the
+    /// hold stays in the new class. Use [`level`](Self::level) to check.
     ///
     /// # Errors
-    /// From the awaited future: [`AcquireError::WouldDeadlock`] where another holder converts too and each waits for
-    /// the other, [`AcquireError::Refused`] for more than there is, [`AcquireError::BadRequest`] where it shares its hold.
-    /// After these it holds what it held.
-    /// [`AcquireError::SessionLost`] where the hold was lost.
+    ///
+    /// The future fails with:
+    ///
+    /// * [`AcquireError::WouldDeadlock`] if another holder is also converting and each waits for
+    ///   the other.
+    /// * [`AcquireError::Refused`] if `to` exceeds the resource's capital.
+    /// * [`AcquireError::BadRequest`] if the hold is shared with other guards.
+    /// * [`AcquireError::SessionLost`] if the hold was lost.
+    ///
+    /// In the first three cases, the hold is unchanged.
     pub const fn convert(&mut self, to: T::Level) -> Convert<T, R, &mut Self> {
         Convert::new(self, to)
     }
 
-    /// As [`convert`](Self::convert), in a future that has the hold: [`Convert::into_held`] gives it back. Dropping the
-    /// future releases the hold.
+    /// Like [`convert`](Self::convert), but the future owns the hold. Use [`Convert::into_held`] to
+    /// get the hold back. Dropping the future releases it.
     ///
     /// # Errors
-    /// As [`convert`](Self::convert), from the awaited future.
+    ///
+    /// The future fails in the same cases as [`convert`](Self::convert).
     pub const fn into_convert(self, to: T::Level) -> Convert<T, R, Self> {
         Convert::new(self, to)
     }
 
-    /// Becomes what it has in common with `keep`; the rest is free at once. Its fencing token may rise.
+    /// Reduces the hold to its intersection with `keep`, and releases the rest immediately. The
+    /// fencing token may increase.
     ///
-    /// What was lost has nothing to give up. Guards that [share](Self::share) it have the same left.
+    /// This has no effect on a lost hold. The reduction also applies to all guards that
+    /// [share](Self::share) the hold.
     ///
     /// # Panics
-    /// If it came by [`FastPath::Shared`](crate::runtime::FastPath::Shared), and `keep` is less than that.
+    ///
+    /// Panics if the hold was acquired through
+    /// [`FastPath::Shared`](crate::runtime::FastPath::Shared) and `keep` does not cover its credit.
     pub fn reduce(&mut self, keep: &T::Credit) {
         if self.resource.is_inherited() {
             return;
@@ -83,7 +101,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
             (None, HoldKey::Gate(_)) => {
                 assert!(
                     keep.covers(&self.credit()),
-                    "what passed the gate beside others is theirs, too"
+                    "a shared fast-path hold cannot be reduced, because other holders use it too"
                 );
                 return;
             }
@@ -93,19 +111,21 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
     }
 
-    /// Gives what it has in common with `part` a hold of its own, with the same fencing token. This one has the rest.
+    /// Splits off the intersection with `part` into a new hold with the same fencing token. This
+    /// hold keeps the rest.
     ///
-    /// Of a hold that was lost both parts are lost.
+    /// If this hold is lost, both parts are lost.
     ///
     /// # Panics
-    /// If it is a member of a group, or shared: what it has is not its own.
+    ///
+    /// Panics if the hold belongs to a group or is shared with other guards.
     pub fn split(&mut self, part: &T::Credit) -> Self
     where
         R: Clone,
     {
         if self.resource.is_inherited() {
             let mut part = Self::new(self.resource.clone(), self.claim, self.fence);
-            // Only one of the two may leave the gate.
+            // Only one of the two values may leave the fast path.
             part.is_handed_on = true;
             return part;
         }
@@ -114,13 +134,19 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         Self::new(self.resource.clone(), HoldKey::Slot(token), self.fence)
     }
 
-    /// Takes in another hold of the same resource. The fencing token is the larger one then, or a new one where
-    /// both together exclude others and the one with the larger did not.
+    /// Merges another hold of the same resource into this one.
+    ///
+    /// The result has the larger of the two fencing tokens. It gets a new token instead if the
+    /// merged hold is exclusive and the hold with the larger token was not.
     ///
     /// # Errors
-    /// The other hold, where it is of another resource, where one of the two was lost, is shared or is of a group, where they
-    /// did not promise to give way within the same time, or where the loan has no fencing number left for the moment.
-    /// Then both are as they were.
+    ///
+    /// Gives `other` back and leaves both holds unchanged if:
+    ///
+    /// * the holds belong to different resources,
+    /// * either hold is lost, is shared or belongs to a group,
+    /// * the holds promised to yield within different times, or
+    /// * the loan currently has no fencing token left.
     pub fn merge(&mut self, mut other: Self) -> Result<(), Self> {
         let is_same = core::ptr::eq(&raw const *self.resource, &raw const *other.resource);
         if !is_same {
@@ -139,14 +165,17 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         }
     }
 
-    /// Leaves the hold to the node: it stays until [`Resource::give_back`](crate::runtime::Resource::give_back), or until it is lost with the lease.
-    /// All that one node keeps of a resource adds up.
+    /// Hands the hold over to the node, which keeps it until
+    /// [`Resource::give_back`](crate::runtime::Resource::give_back) is called or the lease is lost.
+    /// The credit that a node keeps for a resource accumulates.
     ///
     /// # Errors
-    /// Why it was lost, if it was.
+    ///
+    /// Fails if the hold was lost.
     ///
     /// # Panics
-    /// If it is a member of a group, or shared: what it has is not its own.
+    ///
+    /// Panics if the hold belongs to a group or is shared with other guards.
     pub fn keep(mut self) -> Result<(), LostReason> {
         if self.resource.is_inherited() {
             return Err(LostReason::Inherited);
@@ -157,23 +186,26 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         Ok(())
     }
 
-    /// The guard's token, if nobody shares its hold. One that came by the gate has a slot from here on.
+    /// Returns the guard's slot token, or `None` if the hold is shared. An exclusive fast-path hold
+    /// is moved to its own slot.
     fn own(&mut self) -> Option<Token> {
         let token = self.resource.own(self.claim)?;
         self.claim = HoldKey::Slot(token);
         Some(token)
     }
 
-    /// Before anything has changed: a panic in the middle would leave half of it.
+    /// Like `own`, but panics if the hold is shared or belongs to a group. Call this before
+    /// changing any state, so that a panic cannot leave a partial update.
     fn expect_own(&mut self) -> Token {
         let own = self
             .own()
             .filter(|&token| !self.resource.is_of_group(token));
-        own.expect("what is shared, or a group's, is not its own")
+        own.expect("the hold must not be shared or belong to a group")
     }
 }
 
-/// The future of [`Held::convert`] and [`Held::into_convert`]; `H` is how it has the hold.
+/// The future returned by [`Held::convert`] and [`Held::into_convert`]. `H` is either the hold or a
+/// mutable reference to it.
 #[must_use = "futures do nothing unless polled"]
 pub struct Convert<T, R, H>
 where
@@ -181,12 +213,12 @@ where
     R: ResourceRef<T>,
     H: BorrowMut<Held<T, R>>,
 {
-    /// There until it is taken back.
+    /// `Some` until `into_held` takes it.
     held: Option<H>,
     to: T::Level,
     patience: Patience,
     state: ConvertState<T::Credit>,
-    /// Who listens or counts, where anybody does.
+    /// Tracing and metrics state, if either is enabled.
     watched: Option<Box<Watched>>,
     refers: PhantomData<fn() -> R>,
 }
@@ -208,13 +240,18 @@ where
         }
     }
 
-    /// Waits no longer than that; then the hold is what it was.
+    /// Sets how long the conversion may wait. If it is not granted in time, the hold is unchanged.
     pub const fn patience(mut self, patience: Patience) -> Self {
         self.patience = patience;
         self
     }
 
-    /// Panics in a task of the runtime in which the domain's session lives: no answer could be read.
+    /// Asserts that the conversion may block the current thread.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called from a task of the async runtime that runs the domain's session, because
+    /// the reply could never be read.
     #[track_caller]
     pub fn assert_may_block(&self) {
         if let Some(held) = &self.held {
@@ -222,13 +259,15 @@ where
         }
     }
 
-    /// Withdraws the conversion, as dropping the future does, and returns the hold as it is now. `None`: it was taken back.
+    /// Withdraws the conversion, as dropping the future does, and returns the hold in its current
+    /// state. Returns `None` if the hold has been taken out of the future.
     pub fn withdrawn(&mut self) -> Option<&Held<T, R>> {
         self.withdraw();
         self.held.as_ref().map(Borrow::borrow)
     }
 
-    /// Makes the hold part of a transaction from here on, unless it is of one already: a conversion waits on behalf of its hold's.
+    /// Adds the hold to a lock transaction, unless it already belongs to one. A conversion waits on
+    /// behalf of its hold's transaction.
     pub fn set_transaction(&mut self, of: &Transaction) {
         if of.is_inherited() {
             self.withdraw();
@@ -241,15 +280,15 @@ where
         }
     }
 
-    /// Waits no longer than that; then the hold is what it was.
+    /// Sets how long the conversion may wait. If it is not granted in time, the hold is unchanged.
     pub const fn set_patience(&mut self, patience: Patience) {
         self.patience = patience;
     }
 
-    /// The hold, as it is now: a conversion that still waits is withdrawn.
+    /// Returns the hold in its current state, withdrawing the conversion if it is still waiting.
     pub fn into_held(mut self) -> H {
         self.withdraw();
-        self.held.take().expect("only this takes it")
+        self.held.take().expect("only `into_held` takes the hold")
     }
 
     fn withdraw(&mut self) {
@@ -277,11 +316,11 @@ enum ConvertState<C> {
     /// The conversion names a transaction that was inherited through `fork`.
     Inherited,
     New,
-    /// Its token, what the hold was, and since when it waits.
+    /// The slot token, the hold's original credit, and the time at which the wait began.
     Waiting(Token, C, Time),
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<T, R, H> Unpin for Convert<T, R, H>
 where
     T: ResourceType,
@@ -300,7 +339,7 @@ where
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let held = this.held.as_mut().expect("only `into_held` takes it");
+        let held = this.held.as_mut().expect("only `into_held` takes the hold");
         let held = held.borrow_mut();
         if held.resource.is_inherited() {
             return Poll::Ready(Err(AcquireError::Inherited));

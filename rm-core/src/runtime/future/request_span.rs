@@ -1,4 +1,4 @@
-//! The span of a request or a conversion that is not served from the cache.
+//! Tracing spans for requests and conversions that are not served from the cache.
 
 use core::time::Duration;
 
@@ -15,21 +15,22 @@ use crate::runtime::trace::{SOURCE, TARGET};
 use crate::runtime::unwind::shielded;
 use crate::trace::TraceContext;
 
-/// A request that is not served from the cache, while it lasts.
+/// The tracing and metrics state of an in-flight request that is not served from the cache.
 ///
-/// There only where somebody listens or counts.
+/// It exists only if a tracing subscriber or an observer is interested.
 pub(super) struct Watched {
     span: Span,
     mode: &'static str,
 }
 
 impl Watched {
-    /// Returns whether a request may get a span or a place in a trace. That takes foreign code, which runs under no lock.
+    /// Returns `true` if a request may get a span or a trace context. Both involve calling external
+    /// code, which must not run under a lock.
     pub(super) fn may_be_traced() -> bool {
         crate::runtime::trace::may_listen(tracing::Level::INFO) || SOURCE.get().is_some()
     }
 
-    /// A request begins; and in which trace it is.
+    /// Starts tracking a request. Also returns its trace context.
     pub(in crate::runtime) fn acquire<T: ResourceType>(
         resource: &Resource<T>,
         ask: &Ask<T::Level>,
@@ -59,7 +60,7 @@ impl Watched {
         (Self::new(resource, span, mode), trace)
     }
 
-    /// A request has begun that is only counted.
+    /// Starts tracking a request for metrics only, without a span.
     pub(super) fn untraced<T: ResourceType>(
         resource: &Resource<T>,
         ask: &Ask<T::Level>,
@@ -68,7 +69,7 @@ impl Watched {
         Self::new(resource, Span::none(), mode)
     }
 
-    /// A hold asks to become `to`.
+    /// Starts tracking the conversion of a hold to `to`.
     pub(in crate::runtime) fn convert<T: ResourceType>(
         resource: &Resource<T>,
         to: &T::Level,
@@ -92,7 +93,7 @@ impl Watched {
         is_watched.then_some(Self { span, mode })
     }
 
-    /// The request has to wait, behind so many older requests at this node.
+    /// Records that the request is waiting behind `ahead` older requests on this node.
     pub(super) fn on_waiting(&self, ahead: usize) {
         shielded(|| {
             self.span.record("cached", false);
@@ -100,7 +101,8 @@ impl Watched {
         });
     }
 
-    /// The request was granted out of the cache after all: counted there.
+    /// Records that the request was served from the cache after all. The resource counts cache hits
+    /// itself.
     pub(in crate::runtime) fn on_cached(self, fence: u64) {
         self.close(|this| {
             this.span.record("cached", true);
@@ -109,7 +111,8 @@ impl Watched {
         });
     }
 
-    /// The request was granted, when `released_by` was the last to let go.
+    /// Records that the request was granted. `released_by` is the last holder that released the
+    /// credit.
     pub(super) fn on_granted<T: ResourceType>(
         self,
         resource: &Resource<T>,
@@ -126,7 +129,7 @@ impl Watched {
         });
     }
 
-    /// The request failed.
+    /// Records that the request failed.
     pub(super) fn on_failed<T: ResourceType>(
         self,
         resource: &Resource<T>,
@@ -144,13 +147,13 @@ impl Watched {
         });
     }
 
-    /// The request's future was dropped.
+    /// Records that the request's future was dropped.
     pub(super) fn on_cancelled<T: ResourceType>(self, resource: &Resource<T>, waited: Duration) {
         self.close(|this| this.end(resource, Outcome::Cancelled, waited));
     }
 
-    /// Has `tell` say what became of it, then ends the span. The two are shielded apart: a panic while another one unwinds
-    /// aborts the process.
+    /// Calls `tell` to record the outcome, then closes the span. Panics are caught separately for
+    /// the two steps, because a panic during unwinding aborts the process.
     fn close(self, tell: impl FnOnce(&Self)) {
         shielded(|| tell(&self));
         shielded(|| drop(self));

@@ -1,8 +1,11 @@
-//! Futures for holders and nodes: a holder is told of those who wait and of its loss, a node of credit that leaves it.
+//! Notification futures. A holder can wait for a conflicting request or for the loss of its hold,
+//! and a node can wait for credit to leave its cache.
 //!
-//! Notices and departures are told at the edge, in the order in which the owner decided, and to wakers that run after the lock.
+//! Notifications are edge-triggered and follow the order of the owner's decisions. Wakers run after
+//! the lock is released.
 //!
-//! **Cancellation.** A future of these that is dropped changes nothing: what it did not report, the next one does.
+//! **Cancellation.** Dropping one of these futures has no effect. The next future reports any event
+//! that the dropped one did not.
 
 use core::fmt;
 use core::future::Future;
@@ -18,27 +21,36 @@ use crate::runtime::resource::slots::WatcherId;
 use crate::runtime::resource::{Resource, ResourceRef};
 
 impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
-    /// Waits until somebody waits for what is held, and says who. Each begins to wait once, and is told once: the next
-    /// call waits for the next. Where several began since the last call, it tells of the last; where none of them waits
-    /// any more, of none. Fails when the hold is lost.
+    /// Waits until another request is blocked by this hold, and returns a description of that
+    /// request.
     ///
-    /// A holder that lets go when it is told lets the others in early, and can ask again behind them. Several guards of
-    /// one hold are each told; several who wait on one guard share its notices.
+    /// Each waiter is reported once, so the next call waits for the next waiter. If several
+    /// requests have started waiting since the last call, only the latest is reported. If none is
+    /// still waiting, nothing is reported. The future fails if the hold is lost.
     ///
-    /// **Cancel safety.** Dropping the future loses no notice.
+    /// A holder can use this to release early and then queue again behind the waiters. Each guard
+    /// of a shared hold is notified separately. Several tasks that wait on the same guard share its
+    /// notifications.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not lose a notification.
     pub const fn wanted(&self) -> Wanted<'_, T, R> {
         Wanted::new(self)
     }
 
-    /// Waits until it is lost, and says why. Never ends while it is valid.
+    /// Waits until the hold is lost, and returns the reason. The future stays pending for as long
+    /// as the hold is valid.
     ///
-    /// **Cancel safety.** Dropping the future changes nothing; it can be asked for again.
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect, and you can call this method again.
     pub const fn lost(&self) -> Lost<'_, T, R> {
         Lost::new(self)
     }
 }
 
-/// The future of the next notice: [`Held::wanted`].
+/// The future returned by [`Held::wanted`].
 #[must_use = "futures do nothing unless polled"]
 pub struct Wanted<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     held: &'a Held<T, R>,
@@ -51,7 +63,7 @@ impl<'a, T: ResourceType, R: ResourceRef<T>> Wanted<'a, T, R> {
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<T: ResourceType, R: ResourceRef<T>> Unpin for Wanted<'_, T, R> {}
 
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Wanted<'_, T, R> {
@@ -78,7 +90,7 @@ impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Wanted<'_, T, R> {
     }
 }
 
-/// The future of a loss: [`Held::lost`].
+/// The future returned by [`Held::lost`].
 #[must_use = "futures do nothing unless polled"]
 pub struct Lost<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     held: &'a Held<T, R>,
@@ -91,7 +103,7 @@ impl<'a, T: ResourceType, R: ResourceRef<T>> Lost<'a, T, R> {
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<T: ResourceType, R: ResourceRef<T>> Unpin for Lost<'_, T, R> {}
 
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Lost<'_, T, R> {
@@ -118,23 +130,25 @@ impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Lost<'_, T, R> {
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Waits until credit that was cached here leaves: for somebody else, because nobody used it, or because it was
-    /// lost. Credit that this node lends on counts, also where it only passes through.
+    /// Waits until cached credit leaves this node because another node needs it, it was unused, or
+    /// it was lost. Credit that this node lends to its debtors also counts, even if the node only
+    /// relays it.
     ///
-    /// What a program knows under a hold may be out of date once that is over and its credit has left. To tell for
-    /// sure whether something may have changed in between, compare [`Held::fence`](Held::fence) of two holds:
-    /// equal numbers mean that no exclusive hold came between them.
+    /// Data read under a hold may be stale once the hold has ended and its credit has left the
+    /// node. To find out reliably whether anything may have changed between two holds, compare
+    /// their [`Held::fence`](Held::fence) values. Equal tokens mean that there was no exclusive
+    /// hold in between.
     pub fn leaving(&self) -> Leaving<'_, T> {
         Leaving::new(self, self.departures())
     }
 }
 
-/// The future of credit that leaves a node: [`Resource::leaving`].
+/// The future returned by [`Resource::leaving`].
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct Leaving<'a, T: ResourceType> {
     resource: &'a Resource<T>,
-    /// How often credit had left when it was made.
+    /// The number of times that credit had left the node when this future was created.
     seen: u64,
     watch: Option<WatcherId>,
 }
@@ -149,7 +163,7 @@ impl<'a, T: ResourceType> Leaving<'a, T> {
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<T: ResourceType> Unpin for Leaving<'_, T> {}
 
 impl<T: ResourceType> Drop for Leaving<'_, T> {

@@ -1,4 +1,4 @@
-//! The description of a request: how much it asks for, how long it waits, and what few requests need beside that.
+//! The parameters of a request: the amount, the wait mode and rarely used options.
 
 use core::time::Duration;
 
@@ -7,39 +7,42 @@ use crate::runtime::fast_path::FastPath;
 use crate::time::Time;
 use crate::trace::TraceContext;
 
-/// The amount that is asked for, and how long to wait for it.
+/// The parameters of a request: how much to acquire and how long to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "made by lock types")]
+#[expect(clippy::exhaustive_structs, reason = "lock types construct this")]
 pub struct Ask<L> {
-    /// The amount.
+    /// The amount to acquire.
     pub level: L,
-    /// The time to wait.
+    /// How long to wait.
     pub patience: Patience,
-    /// The options that most requests go without.
+    /// Rarely used options.
     pub options: Option<Box<Options>>,
-    /// The fast path by which it may be granted; `None`: it gets a hold of its own.
+    /// The fast path that may grant the request. With `None`, the request gets its own hold.
     pub door: Option<FastPath>,
 }
 
-/// Options that few requests need: kept apart, so that the others are small.
+/// Rarely used request options, stored separately to keep other requests small.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "made by lock types")]
+#[expect(clippy::exhaustive_structs, reason = "lock types construct this")]
 pub struct Options {
-    /// The label that the caller gave the request, for people.
+    /// A human-readable label for the request.
     pub label: Option<String>,
-    /// The time by which it counts as older than it is, at most as much as the domain allows: it goes before requests that were
-    /// made up to so long before it. Nothing else changes the order.
+    /// How far the request is backdated, up to the domain's limit. It goes ahead of requests that
+    /// were made at most this long before it. No other option affects the queue order.
     pub priority: Duration,
-    /// Its group: members on this node share one hold, and do not wait for each other.
+    /// The request's group. Members of a group on the same node share one hold and do not wait for
+    /// each other.
     pub group: Option<GroupId>,
-    /// It gives up what it holds within this time after somebody waits for it; if it does not, the hold is lost.
+    /// A promise to release the hold within this time after another request starts waiting for it.
+    /// If the holder does not, the hold is lost.
     pub gives_way: Option<Duration>,
-    /// The place of the request in a distributed trace; `None`: what the process's [source](crate::runtime::trace::set_source) says.
+    /// The request's distributed trace context. With `None`, the context comes from the
+    /// process-wide [source](crate::runtime::trace::set_source).
     pub trace: Option<TraceContext>,
 }
 
 impl<L> Ask<L> {
-    /// Asks for `level`, without any option, and waits as long as it takes.
+    /// Creates a request for `level` that has no options and waits indefinitely.
     pub const fn new(level: L) -> Self {
         Self {
             level,
@@ -49,7 +52,7 @@ impl<L> Ask<L> {
         }
     }
 
-    /// The same request for something else, without a fast path.
+    /// Returns the same request for a different level, without a fast path.
     pub fn of<M>(self, level: M) -> Ask<M> {
         Ask {
             level,
@@ -59,29 +62,32 @@ impl<L> Ask<L> {
         }
     }
 
-    /// The same request with that patience.
+    /// Sets how long the request waits.
     #[must_use]
     pub const fn patience(mut self, patience: Patience) -> Self {
         self.patience = patience;
         self
     }
 
-    /// The same request by that fast path, which must be the one that its type names for this level. Builds with debug
-    /// assertions look; elsewhere the holder would have what the path stands for, whatever it asked for.
+    /// Sets the fast path that may grant the request.
+    ///
+    /// `path` must be the fast path that the resource type defines for this level. Only builds with
+    /// debug assertions check this. In other builds, the holder would get the fast path's level
+    /// instead of the requested one.
     #[must_use]
     pub const fn fast_path(mut self, path: FastPath) -> Self {
         self.door = Some(path);
         self
     }
 
-    /// The same as [`fast_path`](Self::fast_path).
+    /// An alias for [`fast_path`](Self::fast_path).
     #[doc(hidden)]
     #[must_use]
     pub const fn door(self, path: FastPath) -> Self {
         self.fast_path(path)
     }
 
-    /// The request's options, to be set.
+    /// Returns a mutable reference to the request's options, creating them if necessary.
     pub fn options(&mut self) -> &mut Options {
         self.options.get_or_insert_default()
     }
@@ -101,7 +107,7 @@ impl<L> Ask<L> {
         options.map_or(Duration::ZERO, |options| options.priority)
     }
 
-    /// Returns whether the request has nothing that its hold must remember.
+    /// Returns `true` if the request has no options that must be stored with its hold.
     pub(in crate::runtime) fn is_plain(&self) -> bool {
         let is_plain = |options: &Options| {
             options.label.is_none()
@@ -113,21 +119,22 @@ impl<L> Ask<L> {
     }
 }
 
-/// The patience of a request: how long it waits.
+/// The wait mode of a request, which determines how long it waits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Patience {
-    /// At most this long, counted from the first poll.
+    /// Wait at most this long, measured from the first poll.
     AtMost(Duration),
-    /// As long as it takes.
+    /// Wait indefinitely.
     #[default]
     Forever,
-    /// It asks the cluster, but waits for no holder and no older request.
+    /// Request the credit from the cluster, but do not wait for holders or older requests.
     Try,
 }
 
 impl Patience {
-    /// The time at which a request that is made at `now` gives up. The owner bounds a `try` by itself.
+    /// Returns the deadline of a request made at `now`. A `try` has none here, because the owner
+    /// applies its own limit.
     pub(in crate::runtime) const fn deadline(self, now: Time) -> Option<Time> {
         match self {
             Self::AtMost(span) => Some(now.after(span)),

@@ -1,7 +1,8 @@
-//! The face for threads: a thread parks until its future is ready.
+//! The blocking API, which parks a thread until its future is ready.
 //!
-//! Each thread has one parker. Its flag, not the token of [`thread::park`], says whether there is something to look at:
-//! whoever else parks this thread may take the token, but not the flag.
+//! Each thread has one parker. Wakeups are recorded in the parker's flag instead of the token of
+//! [`thread::park`], because other code that parks the thread can consume the token but not the
+//! flag.
 
 use core::future::Future;
 use core::pin::pin;
@@ -25,7 +26,7 @@ impl Parker {
     }
 
     fn of_this_thread() -> Arc<Self> {
-        // A thread that is being torn down has none any more, and a new one will do.
+        // The thread-local is unavailable during thread teardown, but a new parker works too.
         PARKER.try_with(Arc::clone).unwrap_or_else(|_| Self::new())
     }
 }
@@ -36,22 +37,27 @@ impl Wake for Parker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // Release: the swap of `block_on` acquires what the waker did before. An exchange, since a plain store would hide
-        // what an earlier waker released.
+        // Release: the swap in `block_on` acquires the waking thread's earlier writes. Use a swap,
+        // because a plain store would break the release sequence of an earlier waker.
         self.is_woken.swap(true, Ordering::Release);
         self.thread.unpark();
     }
 }
 
 thread_local! {
-    /// One for all that the thread blocks on, so that a lock type knows it as one who asks.
+    /// One parker for all of the thread's `block_on` calls, so that a lock type can recognize them
+    /// as the same caller.
     static PARKER: Arc<Parker> = Parker::new();
 }
 
-/// Parks this thread until `future` is ready. It needs no runtime: what wakes the future wakes the thread.
+/// Blocks the current thread until `future` is ready. No async runtime is needed, because the
+/// future's waker unparks the thread.
 ///
-/// It is what the `blocking` of a lock type's requests rests on. Not for a task of an async runtime: it would hold up every
-/// other task of its thread, perhaps the one that is to let go.
+/// The `blocking` methods of lock requests are built on this function. Do not call it from an async
+/// task. It would stall every other task on the thread, possibly including the one that must
+/// release the lock.
+///
+/// # Examples
 ///
 /// ```
 /// assert_eq!(rm_core::runtime::block_on(async { 42 }), 42);
@@ -63,11 +69,12 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
-            // Whoever blocks around this call may have been woken in the meantime: it looks again.
+            // An enclosing `block_on` may have been woken in the meantime, so make it poll again.
             waker.wake_by_ref();
             return output;
         }
-        // Acquire: what the waker did is seen by the next poll. It pairs with the exchange of `wake_by_ref`.
+        // Acquire pairs with the swap in `wake_by_ref`, so the next poll sees the waking thread's
+        // writes.
         while !parker.is_woken.swap(false, Ordering::Acquire) {
             thread::park();
         }
@@ -82,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wake_from_another_thread_ends_the_wait() {
+    fn wake_from_another_thread_ends_the_wait() {
         let (tx, rx) = std::sync::mpsc::channel::<Waker>();
         let other = thread::spawn(move || rx.recv().expect("a waker").wake());
         let mut is_asked = false;
@@ -90,14 +97,15 @@ mod tests {
             if core::mem::replace(&mut is_asked, true) {
                 return Poll::Ready(());
             }
-            tx.send(cx.waker().clone()).expect("the other waits for it");
+            tx.send(cx.waker().clone())
+                .expect("the other thread is waiting for the waker");
             Poll::Pending
         }));
         other.join().expect("woke");
     }
 
     #[test]
-    fn a_wake_that_came_while_another_wait_ran_inside_is_not_lost() {
+    fn wake_is_not_lost_in_nested_block_on() {
         let mut polls = 0;
         block_on(poll_fn(|cx| {
             polls += 1;
@@ -119,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_somebody_else_took_is_not_missed() {
+    fn wake_is_not_lost_when_park_token_is_consumed_elsewhere() {
         let mut is_asked = false;
         block_on(poll_fn(|cx| {
             if core::mem::replace(&mut is_asked, true) {

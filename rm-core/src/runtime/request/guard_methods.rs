@@ -1,42 +1,47 @@
-//! The methods that the guards of all lock types have alike.
+//! The methods common to the guards of all lock types.
 
-/// Adds them to a guard that has its [`Held`](crate::runtime::Held) in the field `held`: whether it is valid, and who waits for it.
+/// Adds methods for checking validity and waiters to a guard that stores its
+/// [`Held`](crate::runtime::Held) in a field named `held`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! guard_methods {
     () => {
-        /// Returns whether the guard may still be used, by this node's clock at this moment. Once it may not, it never may again.
+        /// Returns `true` if the guard is still valid according to this node's clock. An invalid
+        /// guard never becomes valid again.
         #[must_use]
         pub fn is_valid(&self) -> bool {
             self.held.is_valid()
         }
 
-        /// The time for which it may still be used if its lease is not extended; zero once it was lost; `None` where no lease
-        /// bounds it, at the root's own process.
+        /// Returns how long the guard remains valid if its lease is not renewed. Returns zero if
+        /// the guard is lost, and `None` if no lease limits it, as in the root's own process.
         #[must_use]
         pub fn valid_for(&self) -> Option<::core::time::Duration> {
             self.held.valid_for()
         }
 
-        /// Returns whether somebody waits for what it holds, as far as this node knows.
+        /// Returns `true` if this node knows of a request that is blocked by this guard.
         #[must_use]
         pub fn is_wanted(&self) -> bool {
             self.held.is_wanted()
         }
 
-        /// Waits until somebody waits for what it holds, and says who. Each is told once; the next call waits for the next.
+        /// Waits until another request is blocked by this guard, and returns a description of that
+        /// request. Each waiter is reported once, so the next call waits for the next waiter.
         ///
-        /// Cancel safe: dropping the future loses no notice.
+        /// This method is cancel safe. Dropping the future does not lose a notification.
         ///
         /// # Errors
-        /// Why it was lost, if it is.
+        ///
+        /// Fails if the guard is lost.
         pub async fn wanted(&self) -> Result<$crate::runtime::Waiter, $crate::error::LostReason> {
             self.held.wanted().await
         }
 
-        /// Waits until it is lost, and says why. Never ends while it is valid.
+        /// Waits until the hold is lost, and returns the reason. The future stays pending for as
+        /// long as the hold is valid.
         ///
-        /// Cancel safe: dropping the future changes nothing.
+        /// This method is cancel safe. Dropping the future has no effect.
         pub async fn lost(&self) -> $crate::error::LostReason {
             self.held.lost().await
         }

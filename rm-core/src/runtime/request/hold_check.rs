@@ -1,7 +1,7 @@
 //! Determines whether the hold that received a fencing token is still live.
 //!
-//! The root's ledger cannot tell, because successive holders in one process share one loan. The
-//! question therefore follows the loans from the root to the node that issued the token.
+//! The root's ledger cannot determine this, because successive holders in one process share one
+//! loan. The query therefore follows the loans from the root to the node that issued the token.
 
 use std::sync::Arc;
 
@@ -22,7 +22,10 @@ impl<G: Fenced + ?Sized> Fenced for Arc<G> {
 /// Identifies the hold that a node is asked about.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "every field is part of the wire format"
+)]
 pub struct HoldQuery {
     /// The resource type.
     pub type_id: TypeId,
@@ -35,7 +38,10 @@ pub struct HoldQuery {
 /// The state of a hold at a node and its debtors.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "the wire carries it")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "the variants are part of the wire format"
+)]
 pub enum HoldState {
     /// No hold has the token, and no later hold is known.
     NotHeld,
@@ -82,19 +88,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hold_is_live_although_later_holds_exist_beside_it() {
+    fn hold_is_live_even_if_later_holds_exist() {
         assert_eq!(HoldState::of(5, 8, [8, 5]), HoldState::Live);
     }
 
     #[test]
-    fn a_released_writer_is_superseded_only_by_a_later_hold() {
+    fn released_writer_is_superseded_only_by_a_later_hold() {
         assert_eq!(HoldState::of(5, 6, []), HoldState::NotHeld);
         assert_eq!(HoldState::of(5, 6, [6]), HoldState::Superseded(6));
         assert_eq!(HoldState::of(5, 8, []), HoldState::Superseded(8));
     }
 
     #[test]
-    fn a_silent_node_outweighs_all_but_the_holder() {
+    fn unknown_overrides_every_state_except_live() {
         assert_eq!(
             HoldState::Superseded(8).and(HoldState::Unknown),
             HoldState::Unknown

@@ -1,34 +1,36 @@
-//! The builder methods that the requests of all lock types have alike, and the limit of waiting that they set.
+//! The builder methods common to the requests of all lock types, and the wait limit that they set.
 //!
-//! Macros and not a trait: callers import nothing, and `timeout` and `deadline` are `const`.
+//! These are macros instead of a trait, so that callers need no import and `timeout` and `deadline`
+//! can be `const`.
 
 use core::ops::Sub;
 use core::time::Duration;
 
 use super::ask::Patience;
 
-/// The limit of a request's wait, as its caller set it. `I` is an instant of the caller's clock: the core has none.
+/// The wait limit that the caller set on a request. `I` is the caller's instant type, because this
+/// crate has no clock of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitLimit<I> {
-    /// As long as it takes.
+    /// Wait indefinitely.
     Forever,
-    /// It waits for no holder and no older request.
+    /// Do not wait for holders or older requests.
     Never,
-    /// So long, from the first poll on.
+    /// Wait at most this long, measured from the first poll.
     Within(Duration),
-    /// Until then.
+    /// Wait until this instant.
     Until(I),
 }
 
 impl<I: Copy + Ord + Sub<Output = Duration>> WaitLimit<I> {
-    /// Replaces the limit. A `try` stays one.
+    /// Replaces the limit, unless the request is a `try`.
     pub const fn set(&mut self, limit: Self) {
         if !matches!(self, Self::Never) {
             *self = limit;
         }
     }
 
-    /// The patience that is left at the first poll. Only a deadline reads the clock.
+    /// Returns the wait mode to use at the first poll. Calls `now` only if the limit is a deadline.
     #[inline]
     pub fn patience(self, now: impl FnOnce() -> I) -> Patience {
         match self {
@@ -50,15 +52,16 @@ impl<I> From<Patience> for WaitLimit<I> {
     }
 }
 
-/// Adds `timeout` and `deadline` to a request that has `const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>>`.
+/// Adds `timeout` and `deadline` to a request that has `const fn wait_mut(&mut self) -> Option<&mut
+/// WaitLimit<Instant>>`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! wait_methods {
     () => {
-        /// Gives up after so long, counted from the first poll. Of several timeouts and deadlines the last counts. A `try` does
-        /// not wait anyway.
+        /// Sets a timeout, measured from the first poll. This replaces any earlier timeout or
+        /// deadline. It has no effect on a `try` request, which never waits.
         ///
-        /// What is cached here is granted even with a timeout of zero.
+        /// Credit cached on this node is granted even with a zero timeout.
         pub const fn timeout(mut self, timeout: ::core::time::Duration) -> Self {
             if let Some(wait) = self.wait_mut() {
                 wait.set($crate::runtime::WaitLimit::Within(timeout));
@@ -66,11 +69,12 @@ macro_rules! wait_methods {
             self
         }
 
-        /// Gives up at that moment: one deadline for several requests. Of several timeouts and deadlines the last counts. A `try`
-        /// does not wait anyway.
+        /// Sets a deadline, which is useful for giving several requests a common time limit. This
+        /// replaces any earlier timeout or deadline. It has no effect on a `try` request, which
+        /// never waits.
         ///
-        /// What is left is counted at the first poll. From then on the node's clock decides, which may run on while the machine
-        /// sleeps, where an `Instant` may stand.
+        /// The remaining time is computed at the first poll and then measured on the node's clock.
+        /// That clock may keep running while the system is suspended, whereas `Instant` may not.
         pub const fn deadline(mut self, deadline: ::std::time::Instant) -> Self {
             if let Some(wait) = self.wait_mut() {
                 wait.set($crate::runtime::WaitLimit::Until(deadline));
@@ -86,28 +90,34 @@ macro_rules! wait_methods {
 #[macro_export]
 macro_rules! option_methods {
     () => {
-        /// Sets what the request is for, shown to people who ask who holds or waits. At most 128 bytes are kept.
+        /// Sets a human-readable label, which is shown in lists of holders and waiters. The label
+        /// is truncated to 128 bytes.
         pub fn label(self, label: impl Into<String>) -> Self {
             self.with_options(|options| options.label = Some(label.into()))
         }
 
-        /// Sets where the request belongs in a distributed trace; else it is where the process's
-        /// [source](rm_core::runtime::trace::set_source) says. Those who wait for its guard learn it, and the guard learns theirs by
-        /// `wanted`.
+        /// Sets the request's distributed trace context. By default, the context comes from the
+        /// process-wide [source](rm_core::runtime::trace::set_source). Requests that wait for the
+        /// guard receive this context, and the guard receives theirs through `wanted`.
         ///
-        /// Its guard has a hold of its own, which costs what a [`label`](Self::label) costs.
+        /// The guard gets its own hold, so this has the same cost as a [`label`](Self::label).
         pub fn trace(self, trace: $crate::trace::TraceContext) -> Self {
             self.with_options(|options| options.trace = Some(trace))
         }
 
-        /// Goes before requests that were made up to so long before it; at most as long as the node allows, 1 s unless set
-        /// otherwise. Nothing else changes the order, so nobody waits longer than that for others' priority.
+        /// Moves the request ahead of requests that were made up to `priority` before it.
+        ///
+        /// The node caps the priority, at 1 s by default. No other option affects the queue order,
+        /// so a request can be overtaken only by requests made within that time after it.
         pub fn priority(self, priority: ::core::time::Duration) -> Self {
             self.with_options(|options| options.priority = priority)
         }
 
-        /// Promises to give up the guard within this time after somebody waits for it, which the guard's `wanted` tells. If it is
-        /// not given up by then, it is lost. It is of no meaning for what is taken for good.
+        /// Promises to release the guard within this time after another request starts waiting for
+        /// it.
+        ///
+        /// Use the guard's `wanted` method to learn of the waiter. If the guard is not released in
+        /// time, it is lost. This has no effect on credit that is consumed permanently.
         pub fn gives_way(self, within: ::core::time::Duration) -> Self {
             self.with_options(|options| options.gives_way = Some(within))
         }

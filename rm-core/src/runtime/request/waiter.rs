@@ -1,23 +1,23 @@
-//! A request that waits, as the holder in its way is told of it.
+//! The description of a waiting request that the blocking holder receives.
 
 use core::fmt;
 use core::time::Duration;
 
 use crate::trace::TraceContext;
 
-/// A request that waits for what a holder has.
+/// A request that is blocked by a holder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Waiter {
-    /// The name of its node; empty where it is not known.
+    /// The name of the node that made the request. Empty if unknown.
     pub node: String,
-    /// The label of its request; empty if it has none.
+    /// The label of the request. Empty if it has none.
     pub label: String,
-    /// The mode it asks for, such as `write`; empty where it is not known.
+    /// The requested mode, such as `write`. Empty if unknown.
     pub mode: String,
-    /// The time for which this node has known that it waits.
+    /// How long this node has known that the request is waiting.
     pub waited: Duration,
-    /// The place of its request in a distributed trace, if it said so.
+    /// The request's distributed trace context, if it has one.
     pub trace: Option<TraceContext>,
 }
 

@@ -1,16 +1,19 @@
-//! The cell of a resource: its book behind the mutex, awake or compact.
+//! A resource's cell: the ledger behind its mutex, in either full (awake) or compact form.
 //!
-//! A resource whose handles are kept has to stay where they point. So it keeps its name and its gate, and exchanges the rest, most
-//! of its memory, for a [compact book](crate::runtime::resource::compact).
+//! A resource cannot be freed while handles point to it. When idle, it keeps its name and fast
+//! path, and replaces the rest, which is most of its memory, with a [compact
+//! ledger](crate::runtime::resource::compact).
 //!
-//! So it is with a lock that one caller has fetched from its creditor and holds: from the moment at which it has its guard.
-//! The release of that hold does not wake the book, nor does the reclaimer when it frees a resource without handles.
+//! The same applies to a lock that a single caller has fetched from the creditor and still holds.
+//! It is compacted as soon as the caller gets its guard. Releasing that hold does not expand the
+//! ledger, and neither does the reclaimer when it frees a resource that has no handles.
 //!
-//! **Invariants.** A compact cell has no caller but that holder, no deadline, no drain, and a closed gate. So nothing is lost but
-//! what compaction forgets, and nothing can happen that does not lock the resource. The release and the reclaimer work on the
-//! numbers. Whoever locks the cell for anything else wakes the book.
+//! **Invariants.** A compact cell has no caller other than that holder, no deadline and no graceful
+//! shutdown, and its fast path is closed. It therefore loses only what compaction discards, and
+//! every event must lock the resource. The release and the reclaimer operate on the compact form.
+//! Locking the cell for any other purpose expands the ledger.
 //!
-//! **Cost.** Waking makes the owner anew from its numbers, once after each time of disuse.
+//! **Cost.** Expanding rebuilds the owner from the compact form, once after each idle period.
 
 use core::mem;
 use core::ops::{Deref, DerefMut};
@@ -30,24 +33,25 @@ use crate::runtime::stats::totals::Totals;
 use crate::runtime::stats::visits;
 use crate::sync::{MutexGuard, Ordering};
 
-/// The contents of a resource's mutex: its book, awake or compact.
+/// The contents of a resource's mutex: its ledger in full or compact form.
 pub(super) enum ResourceCell<T: ResourceType> {
     Awake(Box<ResourceState<T>>),
     Compact(CompactCell<T>),
 }
 
-/// A compact book, with what its resource's handles and its one holder need.
+/// A compact ledger, with the state needed by the resource's handles and its single holder.
 pub(super) struct CompactCell<T: ResourceType> {
     book: CompactBook<T>,
     policy: Policy,
     link: Option<Arc<CreditorLink>>,
     seen: u32,
-    /// The holder's, or else the next caller's: so that no token is given twice.
+    /// The slot generation of the holder, or of the next caller if there is no holder. It ensures
+    /// that no slot token is issued twice.
     generation: u32,
     hold: Option<Box<CompactHold<T::Credit>>>,
 }
 
-/// A locked book, awake.
+/// A locked ledger in full form.
 pub(in crate::runtime) struct LockedBook<'a, T: ResourceType>(MutexGuard<'a, ResourceCell<T>>);
 
 impl<T: ResourceType> Deref for LockedBook<'_, T> {
@@ -57,7 +61,7 @@ impl<T: ResourceType> Deref for LockedBook<'_, T> {
     fn deref(&self) -> &ResourceState<T> {
         match &*self.0 {
             ResourceCell::Awake(inner) => inner,
-            ResourceCell::Compact(_) => unreachable!("it was woken when it was locked"),
+            ResourceCell::Compact(_) => unreachable!("the ledger is expanded when it is locked"),
         }
     }
 }
@@ -67,20 +71,20 @@ impl<T: ResourceType> DerefMut for LockedBook<'_, T> {
     fn deref_mut(&mut self) -> &mut ResourceState<T> {
         match &mut *self.0 {
             ResourceCell::Awake(inner) => inner,
-            ResourceCell::Compact(_) => unreachable!("it was woken when it was locked"),
+            ResourceCell::Compact(_) => unreachable!("the ledger is expanded when it is locked"),
         }
     }
 }
 
 impl<T: ResourceType> CompactCell<T> {
-    /// Returns whether it has a hold of credit that was borrowed over that session.
+    /// Returns `true` if the cell has a hold on credit borrowed from `peer`.
     pub(super) fn is_held_over(&self, peer: PeerId) -> bool {
         self.hold.is_some() && self.book.owner.creditor() == Some(peer)
     }
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Locks it, and leaves its gate as it is.
+    /// Locks the resource and expands its ledger, without closing the fast path.
     #[inline]
     pub(super) fn wake(&self) -> LockedBook<'_, T> {
         visits::count(1);
@@ -111,18 +115,18 @@ impl<T: ResourceType> Resource<T> {
         inner
     }
 
-    /// Compacts its book, if nothing happens in it and it was not used since the reclaimer's last visit. Returns what it had,
-    /// to be dropped without a lock.
+    /// Compacts the ledger if it is inactive and has not been used since the reclaimer's last
+    /// visit. Returns the previous state, which the caller must drop without holding a lock.
     pub(in crate::runtime) fn compact_in_cell(&self) -> Option<Box<ResourceState<T>>> {
         let mut inner = self.lock();
-        // Relaxed: the mutex is held by whoever sets it.
+        // Relaxed: the flag is only set while the mutex is held.
         let is_used = inner.leave_closed() || self.used.load(Ordering::Relaxed);
         let compact = inner.compacted().filter(|_| !is_used)?;
         self.replace(inner, compact)
     }
 
-    /// Unlocks it for a caller that has just got its guard. Where nobody else has used the book, it is compacted: it may well
-    /// be one of very many.
+    /// Unlocks the resource after a caller has received its guard. If no other caller has used the
+    /// ledger, it is compacted, because the caller may be holding a large number of locks.
     pub(super) fn unlock_granted(&self, inner: LockedBook<'_, T>) {
         let is_first = (inner.asked_acquires, inner.cached_acquires) == (1, 0);
         let compact = is_first.then(|| inner.compacted()).flatten();
@@ -132,7 +136,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Puts the compact book in place, and unlocks it. Returns the former, with the counts that are not kept.
+    /// Installs the compact ledger and unlocks the resource. Returns the previous state, with the
+    /// counts that the compact form does not keep.
     fn replace(
         &self,
         mut inner: LockedBook<'_, T>,
@@ -148,7 +153,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Reads its cell if the book is compact, without waking it.
+    /// Calls `read` on the cell if the ledger is compact, without expanding it.
     pub(super) fn read_compact<R>(&self, read: impl FnOnce(&CompactCell<T>) -> R) -> Option<R> {
         visits::count(1);
         match &*self.inner.lock() {
@@ -157,13 +162,13 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns whether its book is not compact.
+    /// Returns `true` if the ledger is in full form.
     pub(in crate::runtime) fn is_awake(&self) -> bool {
         self.read_compact(|_| ()).is_none()
     }
 
-    /// Returns the reclaimer's verdict on a compact book, without waking it; `None` if the book is awake. `is_free`: no handle
-    /// is left.
+    /// Returns the eviction decision for a compact ledger without expanding it, or `None` if the
+    /// ledger is in full form. `is_free` means that no handle remains.
     pub(in crate::runtime) fn judge_compact(
         &self,
         round: &mut Round,
@@ -173,7 +178,7 @@ impl<T: ResourceType> Resource<T> {
         let ResourceCell::Compact(CompactCell { book, hold, .. }) = &mut *self.inner.lock() else {
             return None;
         };
-        // Relaxed: the mutex is held by whoever sets it.
+        // Relaxed: the flag is only set while the mutex is held.
         let was_used = self.used.swap(false, Ordering::Relaxed);
         if was_used || hold.is_some() {
             book.age.refresh(round.now);
@@ -195,8 +200,8 @@ impl<T: ResourceType> Resource<T> {
         })
     }
 
-    /// Locks it for a release, and closes its gate. A compact book has one hold, for which nobody waits: then that ends here,
-    /// and there is nothing to lock.
+    /// Locks the resource for a release and closes its fast path. If the ledger is compact, its
+    /// single hold has no waiters, so this releases the hold directly and returns `None`.
     pub(super) fn lock_or_release(
         &self,
         token: Token,
@@ -219,7 +224,8 @@ impl<T: ResourceType> Resource<T> {
         None
     }
 
-    /// Returns whether the resource concerns that debtor. Wakes nobody, and is no use.
+    /// Returns `true` if the debtor has the given relation to the resource. This neither expands
+    /// the ledger nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {
@@ -232,7 +238,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns its totals, if the book is compact.
+    /// Returns the resource's totals if its ledger is compact.
     pub(super) fn compact_totals(&self) -> Option<Totals> {
         let (totals, held_since) = self.read_compact(|compact| {
             (
@@ -250,7 +256,7 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// Returns what is left of it when it is compacted, if it may be.
+    /// Returns the compact form of this state, or `None` if it cannot be compacted.
     pub(super) fn compacted(&self) -> Option<CompactCell<T>> {
         let Self {
             owner,
@@ -258,16 +264,16 @@ impl<T: ResourceType> ResourceState<T> {
             passing,
             link,
             next_link,
-            // None is open where nothing is to be claimed.
+            // No claim is open when there is nothing to claim.
             open_claim: _,
             seen,
-            // The deadline of a request that was served before it.
+            // At most the stale deadline of a request that has already been served.
             armed: _,
             fx,
             age,
             drains,
             kept,
-            // They are added up with those of the others.
+            // These counts are added to the totals for all resources.
             cached_acquires: _,
             visited_at: _,
             asked_acquires,
@@ -298,7 +304,7 @@ impl<T: ResourceType> ResourceState<T> {
         })
     }
 
-    /// The counts of this resource.
+    /// Returns this resource's request counters.
     pub(in crate::runtime) fn counted(&self) -> Totals {
         Totals {
             cached_acquires: self.cached_acquires,

@@ -1,10 +1,12 @@
-//! The compact form of a book: the numbers that are left of a resource in which nothing happens.
+//! The compact form of a ledger: the few numbers that remain for an inactive resource.
 //!
-//! A compact book lies in one of two places. While somebody has a handle, the resource stays *live*, where the handle points, and the
-//! book lies in its [cell](super). Without handles the resource is freed, and its [shard](crate::runtime::table::shard) keeps the name and
-//! the book: that is a *compact resource*.
+//! A compact ledger is stored in one of two places. While a handle exists, the resource stays
+//! allocated (*live*), and the ledger is in its [cell](super). Without handles, the resource is
+//! freed, and its [shard](crate::runtime::table::shard) stores the name and the ledger. This is
+//! called a *compact resource*.
 //!
-//! **Invariant.** Nobody waits for a compact book, and it has no deadline. So what is asked here is answered without waking it.
+//! **Invariant.** A compact ledger has no waiters and no deadline, so the queries in this file need
+//! not expand it.
 
 use std::sync::Arc;
 
@@ -17,17 +19,18 @@ use crate::runtime::context::DomainContext;
 use crate::runtime::context::eviction::{Age, EvictionVerdict, Round};
 use crate::runtime::stats::totals::Totals;
 
-/// A compact book, and its age.
+/// A compact ledger and its age.
 pub(in crate::runtime) struct CompactBook<T: ResourceType> {
     pub(in crate::runtime) owner: CompactOwner<T::Credit>,
     pub(in crate::runtime) age: Age,
-    /// One request that had to ask is counted here: that of a cell's hold, also after its release. Always false in a shard, whose
-    /// totals take the count when the resource is freed.
+    /// Whether this ledger counts one cache miss, namely the request for the cell's hold, even
+    /// after its release. Always `false` in a shard, whose totals take over the count when the
+    /// resource is freed.
     pub(super) has_asked: bool,
 }
 
 impl<T: ResourceType> CompactBook<T> {
-    /// A book in which no request is counted.
+    /// Creates a compact ledger with no counted request.
     pub(in crate::runtime) const fn new(owner: CompactOwner<T::Credit>, age: Age) -> Self {
         Self {
             owner,
@@ -36,7 +39,7 @@ impl<T: ResourceType> CompactBook<T> {
         }
     }
 
-    /// Makes its owner anew.
+    /// Rebuilds the owner from the compact form.
     pub(in crate::runtime) fn restore(
         &self,
         context: &DomainContext,
@@ -47,7 +50,7 @@ impl<T: ResourceType> CompactBook<T> {
         Owner::restore(settings, capital, context.epoch(), &self.owner).with_policy(policy)
     }
 
-    /// Returns whether the book concerns that debtor.
+    /// Returns `true` if the debtor has the given relation to the resource.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match concern {
             Concern::Known => self.owner.lends_to(debtor),
@@ -55,7 +58,7 @@ impl<T: ResourceType> CompactBook<T> {
         }
     }
 
-    /// Returns whether its spare credit stays or goes home.
+    /// Decides whether to keep unused credit cached or return it to the creditor.
     pub(in crate::runtime) fn verdict(&self, round: &Round) -> EvictionVerdict<T::Credit> {
         if self.owner.has_spare() {
             self.age.verdict::<T>(round, self.owner.debtors())

@@ -1,4 +1,5 @@
-//! The transactions at one resource: who of them is in the way of a request, and the end of the one that is denied.
+//! Deadlock detection on one resource: finds the transactions that block a request, and denies the
+//! victim.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use crate::runtime::context::transaction_state::{DeadlockSearch, TransactionStat
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// The sure obstacles of the request at which a look is, which comes from a neighbour or was made here.
+    /// Returns the definite blockers of the request that a probe has reached. `from` is the peer
+    /// that sent the probe, or `None` for a local probe.
     pub(in crate::runtime) fn in_the_way(
         &self,
         from: Option<PeerId>,
@@ -55,7 +57,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// The older request of that order, if it is in the way of the one at which a look is.
+    /// Looks up the older request with the `Order` `request`, if it blocks the request that the
+    /// probe has reached.
     pub(in crate::runtime) fn older(
         &self,
         look: &Look,
@@ -81,7 +84,7 @@ impl<T: ResourceType> Resource<T> {
         found
     }
 
-    /// A local request that waits.
+    /// Returns the wait-for edge of a local request, if it is still waiting.
     pub(in crate::runtime) fn wait(&self, token: Token) -> Option<Wait> {
         let inner = self.lock();
         let wait = self.wait_of(&inner, token);
@@ -100,7 +103,8 @@ impl<T: ResourceType> Resource<T> {
         })
     }
 
-    /// Denies a request that waits in a circle. Returns whether it still waited.
+    /// Denies a request that is part of a deadlock. Returns `true` if the request was still
+    /// waiting.
     pub(in crate::runtime) fn deny_in_circle(&self, request: Order, circle: &Arc<Circle>) -> bool {
         let mut is_denied = false;
         self.input(|inner, now| {
@@ -116,7 +120,7 @@ impl<T: ResourceType> Resource<T> {
         is_denied
     }
 
-    /// Makes a hold part of a transaction, if it is of none.
+    /// Adds a hold to a lock transaction, unless it already belongs to one.
     pub(in crate::runtime) fn join(&self, token: Token, transaction: &Arc<TransactionState>) {
         let mut inner = self.lock();
         if inner.slots.transaction(token).is_none() {
@@ -127,7 +131,8 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// A request or conversion of a transaction begins to wait. Returns whether the node's timer is to be set anew.
+    /// Starts deadlock detection for a waiting request or conversion, if it belongs to a
+    /// transaction. Returns `true` if the node's timer must be rearmed.
     pub(super) fn search(&mut self, resource: &Resource<T>, token: Token, now: Time) -> bool {
         let Some(transaction) = self.slots.transaction(token) else {
             return false;

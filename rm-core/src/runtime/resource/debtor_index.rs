@@ -1,17 +1,21 @@
-//! An index of the resources of a shard by debtor: what happens to one session costs what that session has, however many
-//! resources there are.
+//! A per-shard index from debtors to resources. It makes the cost of a session event proportional
+//! to that session's resources instead of all resources.
 //!
-//! Two relations are noted: in which resources a debtor is *known* (it has or wants something there), and in which it
-//! *waits*. The end of a session concerns the former, its silence only the latter.
+//! The index records two relations. A debtor is *known* to a resource if it has or wants credit
+//! there, and it *waits* if it has a pending want there. The end of a session affects the first set
+//! of resources. An unresponsive session affects only the second.
 //!
-//! **Invariants.** A debtor is noted under the shard's lock: as known before the resource hears of it, as waiting before the
-//! next word of its session. So nothing that is true is missing here. What is noted need not be true any more: a debtor that
-//! gives something back stays noted until its notes fill their room. Then they are compared with the resources, and get twice
-//! the room if more than half of them are true. So a note costs a few looks at a resource at most, and a debtor's room is
-//! never more than a few times the resources that the shard has had at once.
+//! **Invariants.** Entries are added under the shard's lock. A debtor is recorded as known before
+//! the resource receives its message, and as waiting before its session's next event is processed.
+//! The index therefore never lacks a valid entry. It may contain stale entries, because a debtor
+//! that returns credit stays listed until its list is full. The entries are then checked against
+//! the resources, and the capacity doubles if more than half are valid. Each entry thus costs at
+//! most a few resource accesses, and a list's capacity never exceeds a small multiple of the
+//! shard's peak resource count.
 //!
-//! **Cost.** Each look is a cache miss. So many notes get their room without the comparison if a sample of them is true, as long
-//! as they are no more than the shard has resources.
+//! **Cost.** Each resource access is a CPU cache miss. A long list therefore grows without the full
+//! check if a sample of its entries is valid and it has no more entries than the shard has
+//! resources.
 
 use std::collections::BTreeMap;
 
@@ -19,35 +23,36 @@ use smallvec::SmallVec;
 
 use crate::id::PeerId;
 
-/// So many notes are a sample.
+/// The number of entries in a sample.
 const SAMPLE: usize = 8;
 
 /// The relation of a debtor to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum Concern {
-    /// It has something of it, wants something of it, or has claimed something.
+    /// The debtor has, wants or has claimed credit of the resource.
     Known,
-    /// It waits for something of it.
+    /// The debtor is waiting for credit of the resource.
     Waits,
 }
 
-/// The name of a resource in 32 bits: others may have the same.
+/// A 32-bit hash of a resource's name. Different resources may have the same hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::runtime) struct ShortName(pub(in crate::runtime) u32);
 
-/// The notes of one shard on all its debtors.
+/// One shard's index entries for all debtors.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct DebtorIndex {
     known: BTreeMap<PeerId, DebtorResources>,
     waits: BTreeMap<PeerId, DebtorResources>,
 }
 
-/// Resources that concern one debtor, some of them twice.
+/// The resources related to one debtor. The list may contain duplicates.
 #[derive(Debug, Default)]
 struct DebtorResources(SmallVec<[ShortName; 5]>);
 
 impl DebtorIndex {
-    /// Notes that a debtor is concerned with one of so many resources. `is_true` is asked of earlier notes.
+    /// Records that a debtor is related to a resource. `resources` is the number of resources in
+    /// the shard, and `is_true` checks whether an earlier entry is still valid.
     pub(in crate::runtime) fn note(
         &mut self,
         debtor: PeerId,
@@ -60,7 +65,7 @@ impl DebtorIndex {
         notes.add(name, resources, is_true);
     }
 
-    /// The resources with which a debtor is concerned, as `is_true` says; the others are forgotten.
+    /// Returns the debtor's entries that `is_true` accepts, and removes the others.
     pub(in crate::runtime) fn list(
         &mut self,
         debtor: PeerId,
@@ -76,7 +81,7 @@ impl DebtorIndex {
         }
     }
 
-    /// Forgets a debtor. Returns the resources that may know it.
+    /// Removes a debtor from the index. Returns the resources that may still refer to it.
     pub(in crate::runtime) fn remove(&mut self, debtor: PeerId) -> SmallVec<[ShortName; 5]> {
         self.waits.remove(&debtor);
         let mut notes = self.known.remove(&debtor).unwrap_or_default();
@@ -118,14 +123,15 @@ impl DebtorResources {
         2 * self.0.len() > self.0.capacity()
     }
 
-    /// Returns whether the notes are worth a sample, and all of it is true. They are sorted by hash, which is a random order.
+    /// Returns `true` if the list's length makes sampling appropriate and all sampled entries are
+    /// valid. The entries are sorted by hash, so the sample is effectively random.
     fn has_true_sample(&self, resources: usize, is_true: impl FnMut(ShortName) -> bool) -> bool {
         let count = self.0.len();
         let mut sample = (0..SAMPLE).map(|part| self.0[part * count / SAMPLE]);
         (2 * SAMPLE..=resources).contains(&count) && sample.all(is_true)
     }
 
-    /// Keeps those that are true, each once.
+    /// Removes stale and duplicate entries.
     fn look_through(&mut self, mut is_true: impl FnMut(ShortName) -> bool) {
         self.drop_doubles();
         self.0.retain(|name| is_true(*name));
@@ -144,11 +150,11 @@ mod tests {
     const DEBTOR: PeerId = PeerId(7);
 
     #[test]
-    fn what_is_true_stays_noted_and_room_grows_with_it_alone() {
+    fn valid_entries_are_kept_and_only_they_increase_capacity() {
         let mut debtors = DebtorIndex::default();
         let mut looks = 0;
         for name in 0..10_000 {
-            // Of ten, it keeps one.
+            // The debtor keeps one resource in ten.
             let is_true = |earlier: ShortName| earlier.0.is_multiple_of(10);
             debtors.note(DEBTOR, Concern::Known, ShortName(name), 10_000, |earlier| {
                 looks += 1;
@@ -162,7 +168,8 @@ mod tests {
         assert_eq!(known.len(), 1_000);
     }
 
-    /// The number of looks that 10,000 true notes take in a shard of so many resources.
+    /// Returns the number of checks needed to add 10,000 valid entries in a shard with `resources`
+    /// resources.
     fn looks_among(resources: usize) -> usize {
         let mut debtors = DebtorIndex::default();
         let mut looks = 0;
@@ -177,19 +184,19 @@ mod tests {
     }
 
     #[test]
-    fn a_debtor_that_keeps_everything_costs_a_sample_for_each_doubling() {
+    fn all_valid_entries_cost_one_sample_per_doubling() {
         let looks = looks_among(10_000);
         assert!(looks <= 100, "{looks}");
     }
 
     #[test]
-    fn a_sample_does_not_vouch_for_more_notes_than_there_are_resources() {
+    fn sampling_is_skipped_when_entries_outnumber_resources() {
         let looks = looks_among(1_000);
         assert!(looks >= 5_000, "{looks}");
     }
 
     #[test]
-    fn who_asks_for_the_same_again_and_again_is_noted_once() {
+    fn repeated_requests_for_one_resource_are_recorded_once() {
         let mut debtors = DebtorIndex::default();
         for round in 0..1_000 {
             debtors.note(DEBTOR, Concern::Waits, ShortName(round % 2), 2, |_| true);

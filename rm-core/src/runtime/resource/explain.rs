@@ -1,4 +1,4 @@
-//! The error of a denied request, with the parties in its way.
+//! Builds the error for a denied request, including its blockers.
 
 use core::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::runtime::error::{AcquireError, Holder};
 use crate::runtime::routing::mismatch;
 
 impl<T: ResourceType> Resource<T> {
-    /// Says why a request was denied, with those in its way.
+    /// Converts a denial into an `AcquireError` that lists the blockers.
     pub(in crate::runtime) fn explain(&self, why: Denied, waited: Duration) -> AcquireError {
         let named = |blockers: Blockers| blockers.into_iter().map(Holder::from).collect::<Vec<_>>();
         match why {
@@ -39,7 +39,7 @@ impl<T: ResourceType> Resource<T> {
                 let rule = named.find(|blocker| blocker.kind == BlockerKind::Rule);
                 AcquireError::NotAllowed {
                     why: rule.map_or_else(
-                        || "a rule of the server forbids it".into(),
+                        || "an access rule on the server forbids the request".into(),
                         |rule| rule.to_string(),
                     ),
                 }

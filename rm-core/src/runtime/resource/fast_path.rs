@@ -1,12 +1,14 @@
-//! The gate's other side: the book entries of those who passed it.
+//! The mutex side of the fast path, which records fast-path holders in the ledger.
 //!
-//! **Invariant.** Whoever has locked the resource by [`Resource::lock`] has closed its gate, and the book is exact: those who
-//! are inside have one hold, and the numbers they were given are the owner's. So every guard that came by the gate finds
-//! its hold's token there, for as long as it is inside.
+//! **Invariant.** After [`Resource::lock`], the fast path is closed and the ledger is exact. All
+//! fast-path holders share one hold in the ledger, and the owner accounts for the fencing tokens
+//! that they were given. Every fast-path guard can therefore find its hold's token there until it
+//! leaves.
 //!
-//! **When it is opened.** By a request that finds it closed and nothing to decide, and enters at once; and by an input
-//! after which there is still nothing to decide, if it was open before. A gate whose holders were lost stays closed until
-//! the last of them has left: nobody else shares their hold.
+//! **Opening.** The fast path opens in two cases. A request that finds it closed while the owner
+//! has nothing to decide opens it and enters immediately. An input reopens it if it was open before
+//! and there is still nothing to decide. If the fast-path holders have lost their hold, it stays
+//! closed until the last one has left, so that no new caller shares the lost hold.
 
 use std::sync::Arc;
 
@@ -23,41 +25,41 @@ use crate::time::Time;
 use super::cell::LockedBook;
 use super::{ClockPrecision, Resource, ResourceState};
 
-/// The claim by which a holder is known to its resource.
+/// The key by which a resource identifies a holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum HoldKey {
-    /// It came by the gate, and leaves by it.
+    /// The holder entered through the fast path and leaves through it.
     Gate(Pass),
-    /// It has a slot.
+    /// The holder has a slot.
     Slot(Token),
 }
 
-/// The state of the gate, as the side that has the lock knows it.
+/// The fast path's state, as tracked under the mutex.
 #[derive(Debug, Default)]
 pub(super) struct Passing {
-    /// It is open. False from the moment on that somebody has the lock.
+    /// Whether the fast path is open. This becomes `false` when the resource is locked.
     is_open: bool,
-    /// It was open when the lock was taken.
+    /// Whether the fast path was open when the resource was locked.
     was_open: bool,
-    /// When a request last opened it.
+    /// The last time that a request opened the fast path.
     opened_at: Time,
-    /// Those inside have a hold in the book.
+    /// The ledger's hold for the fast-path holders, if there is one.
     booked: Option<Booked>,
-    /// There were too many of them to let in more when the gate was closed.
+    /// Whether there were too many holders to admit more when the fast path was closed.
     is_full: bool,
     contention: Contention,
-    /// Entries that were found at the last closing.
+    /// The entry count at the last closing.
     entries: u32,
 }
 
 impl Passing {
-    /// Returns whether those inside have a hold in the book.
+    /// Returns `true` if the fast-path holders have a hold in the ledger.
     pub(super) const fn is_booked(&self) -> bool {
         self.booked.is_some()
     }
 }
 
-/// The one hold of those who are inside a gate.
+/// The single hold that represents all fast-path holders.
 #[derive(Clone, Copy, Debug)]
 struct Booked {
     token: Token,
@@ -82,7 +84,7 @@ impl Lease for DomainContext {
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Enters by the gate, if it is open. Takes no lock.
+    /// Enters the fast path if it is open. On success, no lock is taken.
     #[inline(always)]
     pub(in crate::runtime) fn pass(&self, path: FastPath) -> Option<(Pass, u64)> {
         match self.gate.enter(path, &*self.context) {
@@ -95,7 +97,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Leaves by the gate.
+    /// Leaves the fast path.
     #[inline]
     pub(in crate::runtime) fn leave_gate(&self, pass: Pass) {
         if self.gate.leave(pass) {
@@ -103,17 +105,18 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// One more guard shares what a guard has. It leaves by the claim that is returned.
+    /// Adds a guard to an existing hold. Returns the key with which the new guard releases it.
     ///
     /// # Panics
-    /// If that guard came by the gate alone.
+    ///
+    /// Panics if the hold is an exclusive fast-path hold.
     pub(in crate::runtime) fn share(&self, claim: HoldKey) -> HoldKey {
         match claim {
             HoldKey::Gate(pass @ Pass::Shared(_)) => {
                 self.gate.share(pass);
                 claim
             }
-            HoldKey::Gate(Pass::Alone) => panic!("who is inside alone shares with nobody"),
+            HoldKey::Gate(Pass::Alone) => panic!("an exclusive fast-path hold cannot be shared"),
             HoldKey::Slot(_) if self.is_inherited() => claim,
             HoldKey::Slot(token) => {
                 let mut inner = self.lock();
@@ -124,13 +127,13 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns whether what came by the gate is surely not lost, without the lock.
+    /// Returns `true` if `claim` is a fast-path hold that is definitely still valid. Takes no lock.
     #[inline]
     pub(in crate::runtime) fn is_good_inside(&self, claim: HoldKey) -> bool {
         matches!(claim, HoldKey::Gate(_)) && self.gate.is_good(&*self.context)
     }
 
-    /// The last of those inside has left, and the gate is closed.
+    /// Releases the ledger's hold after the last holder has left a closed fast path.
     #[cold]
     fn settle(&self) {
         if self.is_inherited() {
@@ -147,12 +150,12 @@ impl<T: ResourceType> Resource<T> {
         self.leave(transition);
     }
 
-    /// Locks it, and closes its gate.
+    /// Locks the resource and closes its fast path.
     pub(in crate::runtime) fn lock(&self) -> LockedBook<'_, T> {
         self.close_gate(self.wake())
     }
 
-    /// Closes the gate of a locked book, which then is exact.
+    /// Closes the fast path of a locked resource, which makes the ledger exact.
     #[inline]
     pub(super) fn close_gate<'a>(&self, mut inner: LockedBook<'a, T>) -> LockedBook<'a, T> {
         if inner.passing.is_open {
@@ -162,7 +165,7 @@ impl<T: ResourceType> Resource<T> {
         inner
     }
 
-    /// Unlocks it, and opens its gate again if that was open and still may be.
+    /// Unlocks the resource, and reopens the fast path if it was open and may still be.
     pub(in crate::runtime) fn unlock(&self, mut inner: LockedBook<'_, T>) {
         if core::mem::take(&mut inner.passing.was_open) {
             inner.reopen(self, None);
@@ -172,19 +175,21 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// The token of a claim's hold. The gate is closed.
+    /// Returns the slot token of a hold. The fast path must be closed.
     pub(in crate::runtime) fn token(&self, claim: HoldKey) -> Token {
         match claim {
             HoldKey::Slot(token) => token,
             HoldKey::Gate(_) => {
                 let booked = self.passing.booked.as_ref();
-                booked.expect("who is inside has a hold in the book").token
+                booked
+                    .expect("fast-path holders have a hold in the ledger")
+                    .token
             }
         }
     }
 
-    /// The token of a claim's hold as one of its own, which it is to leave by from now on; `None` where it shares it with
-    /// others.
+    /// Returns the slot token of an unshared hold, which must be released through that token from
+    /// now on. Returns `None` if the hold is shared.
     pub(in crate::runtime) fn adopt(
         &mut self,
         resource: &Resource<T>,
@@ -195,13 +200,17 @@ impl<T: ResourceType> ResourceState<T> {
             HoldKey::Gate(Pass::Alone) => {
                 let booked = self.passing.booked.take();
                 resource.gate.forget_alone();
-                Some(booked.expect("who is inside has a hold in the book").token)
+                Some(
+                    booked
+                        .expect("fast-path holders have a hold in the ledger")
+                        .token,
+                )
             }
             HoldKey::Gate(Pass::Shared(_)) => None,
         }
     }
 
-    /// The gate was closed, and this was found: it goes into the book.
+    /// Records in the ledger the state that was found when the fast path was closed.
     fn on_closed(&mut self, inside: Inside, capital: &T::Credit) {
         let passing = &mut self.passing;
         passing.is_open = false;
@@ -213,13 +222,16 @@ impl<T: ResourceType> ResourceState<T> {
             Inside { shared: true, .. } => Some(FastPath::Shared),
             Inside { .. } => None,
         };
-        // First: what those used who have left lies idle.
+        // First, return to the cache the credit of holders that have left.
         if path.is_none()
             && let Some(Booked { token, .. }) = passing.booked.take()
         {
             self.slots.remove(token);
             let is_back = self.owner.put_back(token);
-            debug_assert!(is_back, "nothing is to be decided at an open gate");
+            debug_assert!(
+                is_back,
+                "the owner has nothing to decide while the fast path is open"
+            );
         }
         if inside.entries > 0 {
             self.cached_acquires += inside.entries;
@@ -237,14 +249,16 @@ impl<T: ResourceType> ResourceState<T> {
             FastPath::Shared => clock,
             FastPath::Sole => clock - 1,
         };
-        let level = level_of::<T>(path, capital).expect("it came by that path");
+        let level = level_of::<T>(path, capital)
+            .expect("the resource type defines the fast path that was used");
         let token = self.slots.insert(SlotState::Held(fence));
         let since = self.passing.opened_at;
         self.owner.book_in(since, token, &level, fence);
         self.passing.booked = Some(Booked { token, path });
     }
 
-    /// Opens the gate, if there is nothing to decide; for `entrant`, if it can enter.
+    /// Opens the fast path if the owner has nothing to decide. If `entrant` is given, opens it only
+    /// if the entrant can enter.
     fn reopen(&mut self, resource: &Resource<T>, entrant: Option<FastPath>) -> Option<(Pass, u64)> {
         let sole = self.may_open(resource)?;
         if entrant == Some(FastPath::Sole) && !sole {
@@ -259,7 +273,7 @@ impl<T: ResourceType> ResourceState<T> {
         };
         let opening = GateTerms {
             sole,
-            // A sole holder looks at one word.
+            // An exclusive holder checks only the main word.
             sharded: self.passing.contention.is_hot() && entrant != Some(FastPath::Sole),
             clock: self.owner.fence().now(),
             clock_end: self.owner.numbers_end(),
@@ -270,7 +284,8 @@ impl<T: ResourceType> ResourceState<T> {
         resource.gate.open(opening, entrant)
     }
 
-    /// Returns whether the gate may be opened, and then, whether to sole holders as well.
+    /// Returns `None` if the fast path must stay closed. Otherwise returns whether exclusive
+    /// holders may enter too.
     fn may_open(&self, resource: &Resource<T>) -> Option<bool> {
         let passes = |path| {
             let level = level_of::<T>(path, &resource.capital);
@@ -278,10 +293,11 @@ impl<T: ResourceType> ResourceState<T> {
         };
         match self.passing.booked {
             None => {
-                // A gate has both paths or one for all: who names nothing to share has none.
+                // The exclusive fast path requires the shared one, so a type without a shared level
+                // has neither.
                 passes(FastPath::Shared).then(|| passes(FastPath::Sole))
             }
-            // More may share their hold, unless it was lost or they are too many to count.
+            // More holders may join the hold, unless it was lost or the counter is full.
             Some(Booked { token, path }) => {
                 let is_held = matches!(self.slots.state(token), Some(SlotState::Held(_)));
                 let has_room = path == FastPath::Shared && !self.passing.is_full;
@@ -290,7 +306,7 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Opens the gate for a request that found it closed.
+    /// Opens the fast path for a request that found it closed.
     pub(super) fn open_for(
         &mut self,
         resource: &Resource<T>,
@@ -310,7 +326,8 @@ impl<T: ResourceType> ResourceState<T> {
         Some(entered)
     }
 
-    /// Counts the guards that hold: more than holds, where some share one. Those whose hold was lost hold nothing.
+    /// Counts the guards of all valid holds. This exceeds the number of holds if some are shared.
+    /// Guards of lost holds are not counted.
     pub(super) fn holders(&self, gate: &Gate) -> u64 {
         let holds = self.owner.holds();
         holds
@@ -321,7 +338,8 @@ impl<T: ResourceType> ResourceState<T> {
     /// Counts the guards that share a hold.
     fn guards(&self, token: Token, gate: &Gate) -> u32 {
         match self.passing.booked {
-            // Beside one who is alone, only those are counted who are about to turn back.
+            // While there is an exclusive holder, the shared count includes only callers that are
+            // about to back out.
             Some(booked) if booked.token == token && booked.path == FastPath::Shared => {
                 gate.count().max(1)
             }
@@ -329,14 +347,15 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// The gate was open when the lock was taken; it stays closed, until a request opens it.
+    /// Keeps the fast path closed until a request opens it. Returns `true` if it was open when the
+    /// resource was locked.
     pub(super) fn leave_closed(&mut self) -> bool {
         core::mem::take(&mut self.passing.was_open)
     }
 
-    /// A hold is over, whose slot may tell that it was lost before.
+    /// Ends a hold and frees its slot. The hold may already have been lost.
     pub(super) fn end(&mut self, now: Time, token: Token) {
-        // The future of a conversion that was forgotten, not dropped, has withdrawn nothing.
+        // The slot can still be converting if a conversion's future was leaked instead of dropped.
         if let Some(SlotState::Held(_) | SlotState::Converting(_) | SlotState::Unconverted(..)) =
             self.slots.remove(token)
         {
@@ -345,7 +364,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// The level that a type asks for by a fast path.
+/// Returns the level that a resource type defines for a fast path.
 pub(super) fn level_of<T: ResourceType>(path: FastPath, capital: &T::Credit) -> Option<T::Level> {
     match path {
         FastPath::Shared => T::shared(capital),
@@ -353,16 +372,16 @@ pub(super) fn level_of<T: ResourceType>(path: FastPath, capital: &T::Credit) -> 
     }
 }
 
-/// The owner is only looked at.
+/// Read-only access to the owner.
 impl<T: ResourceType> Resource<T> {
-    /// Runs `f` on the owner as it is, for people and tests.
+    /// Calls `f` with the owner's current state, for diagnostics and tests.
     ///
     /// In a forked child, `f` sees an owner without credit, holders or waiters.
     pub fn with_owner<R>(&self, f: impl FnOnce(&Owner<T>) -> R) -> R {
         self.with_holders(|owner, _| f(owner))
     }
 
-    /// The same, with how many guards share a hold.
+    /// Like `with_owner`, but also passes a function that returns the number of guards of a hold.
     pub(in crate::runtime) fn with_holders<R>(
         &self,
         f: impl FnOnce(&Owner<T>, &dyn Fn(Token) -> u32) -> R,

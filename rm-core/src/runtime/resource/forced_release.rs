@@ -1,4 +1,4 @@
-//! Forced release of one resource: what is lent is taken back though somebody uses it.
+//! Forced release of one resource, which revokes its loans even if they are in use.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::resource::ResourceType;
 use crate::runtime::resource::loans::Lent;
 
 impl<T: ResourceType> Resource<T> {
-    /// Takes back what is lent. Returns what was lent before.
+    /// Revokes the resource's loans. Returns the loans that existed before the call.
     pub(in crate::runtime) fn force(&self, force: Force, reason: &Arc<str>) -> Lent {
         let mut lent = Lent::default();
         self.input(|inner, now| {
@@ -21,14 +21,14 @@ impl<T: ResourceType> Resource<T> {
         lent
     }
 
-    /// Returns whether all debtors that are to give something back can be told now.
+    /// Returns `true` if every debtor that must return credit can be notified now.
     pub(in crate::runtime) fn can_enforce(&self) -> bool {
         let host = &self.context.host;
         let allowance = |peer| host.allowance(peer, T::ID, &self.key);
         self.with_owner(|owner| owner.beyond(&allowance).all(|peer| host.has_room(peer)))
     }
 
-    /// The rules have changed.
+    /// Applies the changed access rules to this resource.
     pub(in crate::runtime) fn enforce(&self) {
         let host = &self.context.host;
         let allowance = |peer| host.allowance(peer, T::ID, &self.key);

@@ -1,10 +1,12 @@
-//! Changes of a hold while it lasts: it converts, shrinks, is split, merged, or kept by the node.
+//! Changes to an existing hold: converting, reducing, splitting, merging, and handing it over to
+//! the node.
 //!
-//! **Lost.** Each of these looks for what is due first, as every input does. A hold that was lost stays so, and is
-//! changed no more.
+//! **Lost holds.** Like every input, these operations first check whether the lease has expired. A
+//! lost hold stays lost and is never modified.
 //!
-//! **Kept.** Credit that the node keeps has no caller: it stays held until it is given back, or lost with the lease.
-//! What is kept is merged where that needs no new fencing number, so there are few such holds however much was kept.
+//! **Kept credit.** Credit that the node keeps has no caller. It stays held until it is given back
+//! or the lease is lost. Kept holds are merged whenever that needs no new fencing token, so their
+//! number stays small regardless of how much is kept.
 
 use core::task::{Poll, Waker};
 use core::time::Duration;
@@ -20,7 +22,7 @@ use crate::runtime::resource::slots::SlotState;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// The credit that a hold has. Nothing, once it was lost.
+    /// Returns the credit of a hold, which is empty once the hold is lost.
     pub(in crate::runtime) fn credit_of(&self, claim: HoldKey) -> T::Credit {
         if self.is_inherited() {
             return T::Credit::empty();
@@ -31,7 +33,8 @@ impl<T: ResourceType> Resource<T> {
         held.map_or_else(|_| T::Credit::empty(), |(credit, _)| credit)
     }
 
-    /// The token of a claim's hold, with a slot of its own from here on; `None` where others share it.
+    /// Returns the token of a hold, which has its own slot from now on. Returns `None` if the hold
+    /// is shared.
     pub(in crate::runtime) fn own(&self, claim: HoldKey) -> Option<Token> {
         if self.is_inherited() {
             return None;
@@ -42,12 +45,13 @@ impl<T: ResourceType> Resource<T> {
         token
     }
 
-    /// Returns whether a hold is shared with others of its group.
+    /// Returns `true` if the hold belongs to a group.
     pub(in crate::runtime) fn is_of_group(&self, token: Token) -> bool {
         self.with_owner(|owner| owner.hold(token).is_some_and(|hold| hold.group().is_some()))
     }
 
-    /// Makes a hold that nobody shares `to`, where that has no effect on anybody else. Returns its fencing token from now on.
+    /// Converts an unshared hold to `to` immediately, if that affects no other request. Returns the
+    /// new fencing token on success.
     pub(in crate::runtime) fn convert_at_once(&self, token: Token, to: &T::Level) -> Option<u64> {
         let (mut inner, now) = self.lock_in_good_time();
         now?;
@@ -60,7 +64,8 @@ impl<T: ResourceType> Resource<T> {
         Some(fence)
     }
 
-    /// Asks that a hold become `to`; if that takes time, `waker` is woken when it is decided.
+    /// Starts converting a hold to `to`. If the conversion has to wait, `waker` is woken when it is
+    /// decided.
     pub(in crate::runtime) fn convert(
         &self,
         token: Token,
@@ -70,7 +75,7 @@ impl<T: ResourceType> Resource<T> {
     ) -> Poll<Result<u64, Denied>> {
         let mut transition = self.enter_to_ask();
         let now = transition.now;
-        // One whose future was forgotten is over.
+        // End any earlier conversion whose future was leaked.
         transition.inner.end_conversion(now, token);
         if let Some(SlotState::Held(fence)) = transition.inner.slots.state(token) {
             let fence = *fence;
@@ -94,7 +99,8 @@ impl<T: ResourceType> Resource<T> {
         poll
     }
 
-    /// Returns whether a conversion has its outcome; if not, `waker` is woken when it has.
+    /// Polls for the outcome of a conversion. If it is pending, `waker` is woken when it is
+    /// decided.
     pub(in crate::runtime) fn poll_converted(
         &self,
         token: Token,
@@ -109,20 +115,20 @@ impl<T: ResourceType> Resource<T> {
         poll
     }
 
-    /// The caller no longer looks for the outcome of its conversion: the hold is what it was before, `from`.
-    /// Returns its fencing token from now on.
+    /// Withdraws a conversion and reduces the hold to its original credit, `from`. Returns the
+    /// hold's current fencing token.
     pub(in crate::runtime) fn withdraw(&self, token: Token, from: &T::Credit) -> Option<u64> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
-        // If it was granted in the meantime, the caller never saw it.
+        // Undo any grant that arrived in the meantime, because the caller never saw it.
         let fence = transition.inner.reduce(now, token, from);
         self.leave(transition);
         fence.ok()
     }
 
-    /// Makes a hold what it has in common with `keep`. Returns its fencing token from now on; `None` where it was
-    /// lost.
+    /// Reduces a hold to its intersection with `keep`. Returns the new fencing token, or `None` if
+    /// the hold was lost.
     pub(in crate::runtime) fn reduce(&self, token: Token, keep: &T::Credit) -> Option<u64> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
@@ -132,7 +138,8 @@ impl<T: ResourceType> Resource<T> {
         fence.ok()
     }
 
-    /// Gives what a hold has in common with `part` a hold of its own. Of one that was lost both parts are lost.
+    /// Splits off a hold's intersection with `part` into a new hold. If the hold was lost, both
+    /// parts are lost.
     pub(in crate::runtime) fn split(&self, token: Token, part: &T::Credit) -> Token {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
@@ -153,8 +160,9 @@ impl<T: ResourceType> Resource<T> {
         new
     }
 
-    /// Makes the hold `from` part of the hold `into`. Returns its fencing token from now on; `None` where one of
-    /// them was lost, or there is no number for both: then they are as they were.
+    /// Merges the hold `from` into the hold `into` and returns the new fencing token. Returns
+    /// `None` and changes nothing if either hold was lost or no token is available for the merged
+    /// hold.
     pub(in crate::runtime) fn merge(&self, into: Token, from: Token) -> Option<u64> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
@@ -166,7 +174,7 @@ impl<T: ResourceType> Resource<T> {
         fence
     }
 
-    /// The node keeps a hold: its caller will not release it.
+    /// Hands a hold over to the node, so its caller will not release it.
     pub(in crate::runtime) fn keep(&self, token: Token) -> Result<(), LostReason> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
@@ -183,7 +191,8 @@ impl<T: ResourceType> Resource<T> {
         held
     }
 
-    /// The credit that the node keeps without a caller: see [`Held::keep`](crate::runtime::Held::keep).
+    /// Returns the credit that the node keeps without a guard. See
+    /// [`Held::keep`](crate::runtime::Held::keep).
     #[must_use]
     pub fn kept(&self) -> T::Credit {
         if self.is_inherited() {
@@ -195,10 +204,12 @@ impl<T: ResourceType> Resource<T> {
         kept
     }
 
-    /// Gives back part of what the node keeps.
+    /// Releases part of the credit that the node keeps.
     ///
     /// # Errors
-    /// What the node keeps, where `part` is no part of it. Then nothing was given back.
+    ///
+    /// Fails if the kept credit does not cover `part`. The error contains the kept credit, and
+    /// nothing is released.
     pub fn give_back(&self, part: &T::Credit) -> Result<(), T::Credit> {
         if self.is_inherited() {
             return Err(T::Credit::empty());
@@ -218,7 +229,7 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// The credit that a hold has, and its fencing token.
+    /// Returns the credit and fencing token of a hold.
     fn held(&self, token: Token) -> Result<(T::Credit, u64), LostReason> {
         match self.owner.hold(token) {
             Some(hold) => Ok((hold.asked().clone(), hold.fence)),
@@ -226,7 +237,7 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Returns what became of a conversion. A failure is seen once.
+    /// Returns the outcome of a conversion. A failure is reported only once.
     fn converted(&mut self, token: Token) -> Poll<Result<u64, Denied>> {
         match self.slots.state(token) {
             Some(SlotState::Converting(_) | SlotState::Waiting) => Poll::Pending,
@@ -243,7 +254,7 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// A conversion that waits is withdrawn; one that failed is forgotten.
+    /// Withdraws a waiting conversion, or clears the error of a failed one.
     fn end_conversion(&mut self, now: Time, token: Token) {
         let fence = match self.slots.state(token) {
             Some(SlotState::Converting(fence)) => {
@@ -286,7 +297,7 @@ impl<T: ResourceType> ResourceState<T> {
         })
     }
 
-    /// Gives back what the node is known to keep.
+    /// Releases `part`, which the kept credit must cover.
     fn give_back(&mut self, now: Time, part: &T::Credit) {
         let mut left = part.clone();
         for token in core::mem::take(&mut self.kept) {

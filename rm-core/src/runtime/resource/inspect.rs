@@ -1,11 +1,13 @@
-//! A simulator's view of a resource, without an input: nothing becomes due by it.
+//! Read-only access to a resource for the simulator. These methods are not inputs, so they never
+//! trigger an expiry.
 
 use super::{HoldKey, Resource};
 use crate::resource::ResourceType;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// The time until which a hold may be used, by this node's clock; `None` where its loss is known.
+    /// Returns the time until which a hold is valid by this node's clock, or `None` if it is known
+    /// to be lost.
     pub(in crate::runtime) fn valid_until(&self, claim: HoldKey) -> Option<Time> {
         let inner = self.lock();
         let is_lost = inner.why_lost(inner.token(claim)).is_some();
@@ -14,7 +16,7 @@ impl<T: ResourceType> Resource<T> {
         (!is_lost).then_some(until)
     }
 
-    /// The credit that is borrowed, and the time until which it may be used.
+    /// Returns the borrowed credit and the time until which it is valid.
     pub(crate) fn trusted(&self) -> (T::Credit, Time) {
         let inner = self.lock();
         let trusted = (inner.owner.borrowed().clone(), inner.trusted_until());

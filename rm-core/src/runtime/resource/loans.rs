@@ -1,16 +1,16 @@
-//! The loans of one resource, for an operator who takes them back.
+//! A summary of one resource's loans, used for forced releases.
 
 use crate::id::{LoanId, PeerId};
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 
-/// The loans of one resource, and the holds of the node itself.
+/// The loans of one resource, and the node's own holds on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lent {
-    /// Each loan: to whom, and its name.
+    /// The debtor and ID of each loan.
     pub loans: Vec<(PeerId, Option<LoanId>)>,
-    /// Guards of this process.
+    /// The number of holds in this process.
     pub own_holds: usize,
 }
 

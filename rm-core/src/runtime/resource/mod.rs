@@ -58,17 +58,42 @@ use crate::sync::{AtomicBool, Mutex};
 use crate::time::Time;
 use crate::trace::TraceContext;
 
-/// One resource at this node.
+/// The state of one resource on this node.
+///
+/// Get a [`Handle`](super::Handle) to a resource from
+/// [`Domain::resource`](super::Domain::resource), and request credit from it with
+/// [`Acquire`](super::Acquire).
+///
+/// # Examples
+///
+/// ```
+/// use rm_core::resource::ResourceType;
+/// use rm_core::runtime::{Acquire, AcquireError, Ask, Resource};
+///
+/// async fn use_once<T: ResourceType>(
+///     resource: &Resource<T>,
+///     level: T::Level,
+/// ) -> Result<(), AcquireError> {
+///     let held = Acquire::new(resource, Ask::new(level)).await?;
+///     println!("holding {}", resource.key());
+///     drop(held);
+///
+///     // Return the credit to the creditor instead of caching it.
+///     resource.return_spare();
+///     Ok(())
+/// }
+/// ```
 pub struct Resource<T: ResourceType> {
     key: ResourceKey,
     capital: T::Credit,
     context: Arc<DomainContext>,
-    /// What is let pass without the lock.
+    /// The lock-free fast path.
     gate: Gate,
     inner: Mutex<ResourceCell<T>>,
-    /// Used since the last look of the reclaimer.
+    /// Whether the resource has been used since the reclaimer's last visit.
     used: AtomicBool,
-    /// Whether its capital is another than that of the resource `any`: then it is said with what is asked of a creditor.
+    /// Whether the capital differs from the type's default, which is that of the resource `any`. If
+    /// so, it is included in wants and claims.
     has_own_capital: bool,
     own: Weak<Self>,
 }
@@ -77,35 +102,39 @@ pub(super) struct ResourceState<T: ResourceType> {
     owner: Owner<T>,
     slots: Slots,
     passing: Passing,
-    /// The session over which the owner borrowed, which bounds what is used of that; `None` at a root.
+    /// The session over which the owner borrowed its credit. Its lease limits the use of that
+    /// credit. `None` at a root.
     link: Option<Arc<CreditorLink>>,
-    /// The session over which an orphan was claimed: what is used rests on it once that is confirmed.
+    /// The session over which an orphan was claimed. It replaces `link` once the claim is
+    /// confirmed.
     next_link: Option<Arc<CreditorLink>>,
-    /// The claim over it, until that is answered.
+    /// The unanswered claim on that session, if any.
     open_claim: Option<Box<OpenClaim>>,
-    /// The view by which it goes.
+    /// The epoch of the view that the resource currently uses.
     seen: u32,
-    /// The deadline that the node's timer knows.
+    /// The deadline registered with the node's timer.
     armed: Option<TimerKey>,
-    /// Empty between inputs.
+    /// The owner's pending effects. Empty between inputs.
     fx: Effects<T>,
-    /// What the reclaimer remembers of it.
+    /// The age that the reclaimer tracks for eviction.
     age: Age,
-    /// Wind-ups that wait for it.
+    /// The graceful shutdowns that are waiting for this resource.
     drains: Vec<Arc<dyn Draining>>,
     /// Holds that the node keeps without a caller.
     kept: SmallVec<[Token; 1]>,
-    /// Local requests that the cache served.
+    /// The number of local requests served from the cache.
     cached_acquires: u64,
-    /// How many they were at the reclaimer's last visit.
+    /// The value of `cached_acquires` at the reclaimer's last visit.
     visited_at: u64,
-    /// Local requests that it did not.
+    /// The number of local requests that missed the cache.
     asked_acquires: u64,
 }
 
-/// A reference to a resource, borrowed or owned: `&Resource<T>`, or a [`Handle`](super::Handle).
+/// A borrowed or owned reference to a resource, such as `&Resource<T>` or a
+/// [`Handle`](super::Handle).
 ///
-/// Requests and guards are generic over it. Everything that dereferences to a resource is one.
+/// Requests and guards are generic over this trait. It is implemented for every type that
+/// dereferences to a resource.
 pub trait ResourceRef<T: ResourceType>: Deref<Target = Resource<T>> {}
 
 impl<T: ResourceType, R: Deref<Target = Resource<T>>> ResourceRef<T> for R {}
@@ -132,13 +161,13 @@ impl<T: ResourceType> Resource<T> {
         })
     }
 
-    /// The resource's name.
+    /// Returns the resource's name.
     #[must_use]
     pub fn key(&self) -> &ResourceKey {
         &self.key
     }
 
-    /// All the credit there is of it.
+    /// Returns the resource's capital, which is the total amount of its credit.
     pub const fn capital(&self) -> &T::Credit {
         &self.capital
     }
@@ -149,10 +178,10 @@ impl<T: ResourceType> Resource<T> {
         self.context.is_inherited()
     }
 
-    /// Gives back what is held where that has no effect on anybody else. Returns whether it did.
+    /// Releases a hold into the cache, if that affects no other request. Returns `true` on success.
     ///
-    /// It asks no clock: credit whose lease ran out may lie in the cache, since nobody takes it from there
-    /// without asking.
+    /// This does not read the clock. Credit with an expired lease can safely stay in the cache,
+    /// because every acquisition checks the lease.
     fn put_back_at_once(&self, token: Token, parting: &mut Option<Parting>) -> bool {
         let Some(mut inner) = self.lock_or_release(token, parting) else {
             return true;
@@ -168,7 +197,7 @@ impl<T: ResourceType> Resource<T> {
         is_shared || is_back
     }
 
-    /// A holder is done.
+    /// Releases a hold.
     #[inline(never)]
     pub(super) fn release(&self, token: Token) {
         if self.is_inherited() {
@@ -196,7 +225,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns why a hold is no longer valid, if it is not. Asks the clock.
+    /// Returns the reason that a hold was lost, or `None` if it is valid. Checks the lease against
+    /// the clock.
     pub(super) fn lost(&self, claim: HoldKey) -> Option<LostReason> {
         if self.is_good_inside(claim) {
             return None;
@@ -210,8 +240,8 @@ impl<T: ResourceType> Resource<T> {
         lost
     }
 
-    /// As [`lost`](Self::lost); if the hold is valid, `waker` is woken when it no longer is. `watch` tells the
-    /// several that may ask apart.
+    /// Like [`lost`](Self::lost), but if the hold is valid, registers `waker` to be woken when it
+    /// is lost. `watch` distinguishes multiple watchers of one hold.
     pub(super) fn poll_lost(
         &self,
         claim: HoldKey,
@@ -245,12 +275,13 @@ impl<T: ResourceType> Resource<T> {
         self.leave(transition);
     }
 
-    /// The node stops.
+    /// Shuts the resource down because the node is stopping.
     pub(super) fn shut_down(&self) {
         self.input(|inner, _| inner.owner.shut_down(&mut inner.fx));
     }
 
-    /// Returns how long a hold may be used if its lease is not extended: zero once it was lost; `None` at a root, for ever.
+    /// Returns how long a hold remains valid if its lease is not renewed. Returns zero if the hold
+    /// is lost, and `None` at a root, where holds do not expire.
     pub(super) fn valid_for(&self, claim: HoldKey) -> Option<Duration> {
         if self.is_inherited() {
             return Some(Duration::ZERO);
@@ -269,8 +300,9 @@ impl<T: ResourceType> Resource<T> {
         valid_for
     }
 
-    /// Refuses everything new from now on, and lets what is out come home; `drain` is told when it has.
-    /// Returns whether it had anything to say to anybody.
+    /// Starts a graceful shutdown, which refuses new requests and waits for outstanding credit to
+    /// be returned. `drain` is notified on completion. Returns `true` if this produced any messages
+    /// or other effects.
     pub(super) fn wind_up(&self, order: Order, drain: Option<&Arc<dyn Draining>>) -> bool {
         let mut is_busy = false;
         self.input(|inner, now| {
@@ -286,7 +318,8 @@ impl<T: ResourceType> Resource<T> {
         is_busy
     }
 
-    /// Sends back what is cached and nobody here waits for.
+    /// Returns cached credit to the creditor, except for credit that a request on this node is
+    /// waiting for.
     pub fn return_spare(&self) {
         if self.is_inherited() {
             return;
@@ -344,10 +377,11 @@ impl<T: ResourceType> ResourceState<T> {
 
     fn totals(&self, resource: &Resource<T>) -> Totals {
         let since = self.owner.holds().map(|(_, hold)| hold.since).min();
-        // Not by its stamp: one wrong clock moves the stamps of all.
+        // Do not use the request's timestamp, because one wrong clock shifts the timestamps of all
+        // nodes.
         let asked = self.owner.waiting().map(|waiting| waiting.since).min();
         let host = &resource.context.host;
-        // The clocks are asked only where there is something to measure.
+        // Read the clock only if there is something to measure.
         let held = since.map(|since| host.now().since(since));
         let waited = asked.map(|since| host.now().since(since));
         Totals {
@@ -361,7 +395,7 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Returns what an observer is told of a hold that is about to end.
+    /// Returns the details to report to the observer for a hold that is about to end.
     fn parting(&self, resource: &Resource<T>, token: Token) -> Option<Parting> {
         resource.context.observer.as_ref()?;
         if self.slots.is_shared(token) {
@@ -380,21 +414,23 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// The mode of a hold that ends, and since when it held.
+/// The mode and start time of a hold that is ending.
 type Parting = (&'static str, Time);
 
 impl<T: ResourceType> Due for Resource<T> {
     fn on_due(&self, due: Time) {
         self.input(|inner, now| {
             inner.armed = None;
-            // Not before what the caller calls now: else the same deadline would be due again at once.
+            // Use a time no earlier than the caller's. Otherwise the same deadline would fire again
+            // immediately.
             inner.owner.on_deadline(now.max(due), &mut inner.fx);
         });
     }
 }
 
 impl<T: ResourceType> Drop for Resource<T> {
-    /// The timer of a request that was served long before its deadline must not outlive the resource.
+    /// Removes the timer entry, which may remain from a request that was served long before its
+    /// deadline.
     fn drop(&mut self) {
         let armed = match &*self.inner.lock() {
             ResourceCell::Awake(inner) => inner.armed,

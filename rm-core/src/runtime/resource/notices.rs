@@ -1,4 +1,4 @@
-//! Notices to holders about those who wait, and to the node about credit that leaves.
+//! Notifications to holders about waiters, and to the node about credit that leaves it.
 
 use core::sync::atomic::{AtomicU32, Ordering};
 use core::task::{Poll, Waker};
@@ -13,7 +13,8 @@ use crate::runtime::resource::slots::WatcherId;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// Returns who began to wait for a hold and was not told of; if nobody, `waker` is woken when somebody does.
+    /// Polls for a waiter that has not yet been reported to this guard. If there is none, `waker`
+    /// is woken when one arrives.
     pub(in crate::runtime) fn poll_wanted(
         &self,
         claim: HoldKey,
@@ -27,11 +28,11 @@ impl<T: ResourceType> Resource<T> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let inner = &mut *transition.inner;
         let token = inner.token(claim);
-        // Relaxed: see the field of the hold.
+        // Relaxed: see the documentation of the `told` field of `Held`.
         let notice = inner.slots.notice(token, told.load(Ordering::Relaxed));
         let news = notice.and_then(|(number, by, since)| {
             told.store(number, Ordering::Relaxed);
-            // Whoever it was about may have gone, and nobody else has come.
+            // The waiter may have left without another one arriving.
             let is_wanted = inner.owner.hold(token).is_some_and(Hold::is_wanted);
             is_wanted.then(|| self.waiter(by, since))
         });
@@ -58,7 +59,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns whether somebody waits for a hold.
+    /// Returns `true` if a request is waiting for the hold.
     pub(in crate::runtime) fn is_wanted(&self, claim: HoldKey) -> bool {
         if self.is_inherited() {
             return false;
@@ -70,7 +71,7 @@ impl<T: ResourceType> Resource<T> {
         is_wanted
     }
 
-    /// Returns how often credit has left.
+    /// Returns the number of times that credit has left this node.
     pub(in crate::runtime) fn departures(&self) -> u64 {
         if self.is_inherited() {
             return 0;

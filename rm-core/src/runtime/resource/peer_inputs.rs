@@ -1,4 +1,4 @@
-//! Inputs from a resource's neighbours: their messages, and how their sessions are.
+//! Inputs from a resource's peers: messages and changes of session state.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::runtime::trace;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// Returns whether a debtor has asked for something that it has to wait for.
+    /// Handles a message from a peer. Returns `true` if it is a want that has to wait.
     pub(in crate::runtime) fn on_message(
         &self,
         arrival: Option<Time>,
@@ -45,7 +45,8 @@ impl<T: ResourceType> Resource<T> {
         let origin = Origin {
             peer: from,
             party: self.context.host.party(from).unwrap_or_default(),
-            // A grant belongs to the tenure in which its loan was opened, whenever it leaves.
+            // A grant belongs to the epoch in which its loan was opened, regardless of when it was
+            // sent.
             epoch: match &decoded {
                 Message::Grant(grant) => grant.loan.epoch,
                 _ => u32::MAX,
@@ -56,7 +57,8 @@ impl<T: ResourceType> Resource<T> {
             Message::Want(want) => Some(want.order),
             _ => None,
         };
-        // The time that debtors have to answer a `try` counts from their recall.
+        // The debtors' time to answer a `try` starts at the recall, so the arrival time cannot be
+        // used.
         let is_try = matches!(&decoded, Message::Want(want) if want.try_only);
         let arrival = arrival.filter(|_| !is_try);
         let is_silent = asked.is_some() && self.context.silent.has(from);
@@ -68,12 +70,13 @@ impl<T: ResourceType> Resource<T> {
         transition.released_by = released_by;
         let (inner, now) = (&mut *transition.inner, transition.now);
         if asked.is_some() {
-            // While it waited for nothing here, nobody said so.
+            // The resource was not notified of the debtor's responsiveness while the debtor was not
+            // waiting here.
             inner.set_silent(now, from, is_silent);
         }
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
         if is_silent {
-            // It may have been unknown here before.
+            // Repeat this, because the owner may not have known the debtor before this message.
             inner.set_silent(now, from, is_silent);
         }
         let waits = asked.is_some_and(|order| !is_answered(&inner.fx, order));
@@ -85,7 +88,7 @@ impl<T: ResourceType> Resource<T> {
         self.input_unused(|inner, now| inner.owner.on_debtor_down(now, peer, &mut inner.fx));
     }
 
-    /// An event of the node that concerns this resource.
+    /// Handles a node-wide event that affects this resource.
     pub(in crate::runtime) fn on_event(&self, event: NodeEvent<'_>) {
         match event {
             NodeEvent::Adopted(adoption) => self.adopt(adoption),
@@ -112,7 +115,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns whether there is a creditor, but no session with it.
+    /// Returns `true` if the resource needs a creditor but has no session with one.
     pub(in crate::runtime) fn is_cut_off(&self) -> bool {
         let inner = self.lock();
         let is_cut_off = inner.is_cut_off();
@@ -132,7 +135,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// Returns whether a want of that order is granted or denied.
+/// Returns `true` if the effects grant or deny the want with the `Order` `asked`.
 fn is_answered<T: ResourceType>(fx: &Effects<T>, asked: Order) -> bool {
     fx.as_slice().iter().any(|effect| match effect {
         Effect::Send { message, .. } => match message {

@@ -10,7 +10,8 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::sync::Ordering;
 
 impl<T: ResourceType> Resource<T> {
-    /// A resource that was compact goes on: what it had borrowed is good for as long as `link` is trusted.
+    /// Restores the state of a resource that was compact. Its borrowed credit is valid for as long
+    /// as the lease of `link` is.
     pub(in crate::runtime) fn go_on(&self, link: Option<Arc<CreditorLink>>, age: Age, seen: u32) {
         let mut inner = self.wake();
         inner.link = link;
@@ -18,17 +19,17 @@ impl<T: ResourceType> Resource<T> {
         inner.seen = seen;
     }
 
-    /// A look of the reclaimer, which is no use.
+    /// Inspects the resource for the reclaimer. This does not count as a use.
     pub(in crate::runtime) fn visit<R>(
         &self,
         f: impl FnOnce(Occupancy, &mut Age, &Owner<T>) -> R,
     ) -> R {
         let mut inner = self.lock();
-        // It stays closed, so that the next use shows.
+        // Keep the fast path closed, so that the next use is detected.
         let was_open = inner.leave_closed();
         let from_cache = inner.cached_acquires != inner.visited_at;
         inner.visited_at = inner.cached_acquires;
-        // Relaxed: the mutex is held by whoever sets it.
+        // Relaxed: the flag is only set while the mutex is held.
         let was_used = self.used.swap(false, Ordering::Relaxed) || was_open;
         let is_only_held = !was_used && !inner.slots.is_empty() && inner.compacted().is_some();
         let ResourceState {
@@ -52,14 +53,15 @@ impl<T: ResourceType> Resource<T> {
         )
     }
 
-    /// Queues what sends its spare credit home. The caller flushes, once for many.
+    /// Queues the messages that return unused credit to the creditor. The caller flushes once for
+    /// many resources.
     pub(in crate::runtime) fn send_home(&self) {
         let mut transition = self.enter(ClockPrecision::Exact);
         let (inner, now) = (&mut *transition.inner, transition.now);
         inner.owner.return_spare(now, &mut inner.fx);
         self.apply(&mut transition);
         transition.after.flush.clear();
-        // Relaxed: as in `visit`. To be sent home is no use.
+        // Relaxed: see `visit`. Returning credit does not count as a use.
         self.used.store(false, Ordering::Relaxed);
         self.leave(transition);
     }

@@ -1,4 +1,5 @@
-//! Local requests to a resource: served from the cache, or started, polled and abandoned.
+//! Local requests for a resource: serving them from the cache, and starting, polling and
+//! withdrawing them.
 
 use core::task::{Poll, Waker};
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use crate::time::Time;
 use crate::trace::TraceContext;
 
 impl<T: ResourceType> Resource<T> {
-    /// Takes `ask` if it is cached and nobody waits for it. Sends nothing.
+    /// Acquires `ask` if the credit is cached and no other request is waiting for it. Sends no
+    /// message.
     pub(in crate::runtime) fn take(
         &self,
         ask: &T::Level,
@@ -50,7 +52,8 @@ impl<T: ResourceType> Resource<T> {
         taken
     }
 
-    /// Takes what is cached, or else starts a request, in one turn of the mutex: for a plain request that has no span.
+    /// Acquires cached credit, or else starts a request, while locking the mutex only once. This is
+    /// for plain requests without a tracing span.
     pub(in crate::runtime) fn take_or_start(&self, ask: &Ask<T::Level>, waker: &Waker) -> Started {
         let (mut inner, now) = self.lock_in_good_time();
         let taken = now.and_then(|now| inner.take(self, now, &ask.level, ask.door, None));
@@ -61,7 +64,7 @@ impl<T: ResourceType> Resource<T> {
         self.start_in(transition, ask, (None, None), waker)
     }
 
-    /// Starts a request at the owner.
+    /// Submits a request to the owner.
     pub(in crate::runtime) fn start(
         &self,
         ask: &Ask<T::Level>,
@@ -123,7 +126,8 @@ impl<T: ResourceType> Resource<T> {
         started
     }
 
-    /// Takes what a request asks for where that has no effect on anybody else: the way of cached requests, kept short.
+    /// Grants a request immediately if that affects no other request. This is the short path for
+    /// cache hits under the mutex.
     pub(in crate::runtime) fn take_at_once(&self, ask: &Ask<T::Level>) -> Option<(HoldKey, u64)> {
         if !ask.is_plain() {
             return None;
@@ -142,9 +146,10 @@ impl<T: ResourceType> Resource<T> {
         taken
     }
 
-    /// Locks it, for something that has no effect on anybody else; `None` where a lease has run out, which has.
+    /// Locks the resource for an operation that affects no other request. The returned time is
+    /// `None` if the lease has expired, because handling the expiry does affect other requests.
     ///
-    /// The gate stays closed: the next who comes by a fast path opens it.
+    /// The fast path stays closed until the next request that can use it reopens it.
     pub(super) fn lock_in_good_time(&self) -> (LockedBook<'_, T>, Option<Time>) {
         let mut inner = self.lock();
         inner.leave_closed();
@@ -157,7 +162,7 @@ impl<T: ResourceType> Resource<T> {
         (inner, now)
     }
 
-    /// Returns whether a request has its outcome; if not, `waker` is woken when it has.
+    /// Polls for the outcome of a request. If it is pending, `waker` is woken when it is decided.
     pub(in crate::runtime) fn poll(&self, token: Token, waker: &Waker) -> Poll<Decided> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let poll = match transition.inner.outcome(token) {
@@ -174,10 +179,10 @@ impl<T: ResourceType> Resource<T> {
         poll
     }
 
-    /// The caller no longer looks for the outcome of its request.
+    /// Withdraws a request whose caller is no longer waiting for the outcome.
     pub(in crate::runtime) fn abandon(&self, token: Token) {
         self.input(|inner, now| {
-            // If it was granted in the meantime, the caller never saw it.
+            // Undo any grant that arrived in the meantime, because the caller never saw it.
             if let Some(SlotState::Waiting | SlotState::Held(_)) = inner.slots.remove(token) {
                 let ResourceState { owner, fx, .. } = inner;
                 if !owner.cancel(now, token, fx) {
@@ -189,7 +194,8 @@ impl<T: ResourceType> Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// Takes `ask`; by the fast path, if it has one, which opens the gate for it.
+    /// Acquires `ask` from the cache. If `path` is given, first tries to open the fast path and
+    /// enter it.
     fn take(
         &mut self,
         resource: &Resource<T>,
@@ -201,7 +207,7 @@ impl<T: ResourceType> ResourceState<T> {
         if let Some(path) = path {
             debug_assert!(
                 fast_path::level_of::<T>(path, &resource.capital).as_ref() == Some(ask),
-                "who comes by a path asks for what its type names for it"
+                "a fast-path request must use the level that its resource type defines for that path"
             );
             if let Some((pass, fence)) = self.open_for(resource, path, now) {
                 return Some((HoldKey::Gate(pass), fence));
@@ -215,8 +221,8 @@ impl<T: ResourceType> ResourceState<T> {
         Some((HoldKey::Slot(token), fence))
     }
 
-    /// The outcome of a request, if it has one. A denial frees the slot. A grant that was lost before its
-    /// caller looked is no grant.
+    /// Returns the outcome of a request, if it has been decided. A denial frees the slot. A grant
+    /// that was lost before the caller saw it is reported as a denial.
     fn outcome(&mut self, token: Token) -> Option<Decided> {
         let outcome = match self.slots.state(token)? {
             SlotState::Waiting | SlotState::Converting(_) | SlotState::Unconverted(..) => None,
@@ -237,20 +243,21 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// The first answer to a request, under the same lock as the request itself.
+/// The initial result of a request, determined under the same lock that submitted it.
 pub(in crate::runtime) enum Started {
-    /// Granted, without an effect on anybody else.
+    /// Granted from the cache, without affecting any other request.
     Cached(HoldKey, u64),
     Denied(Denied),
     Granted(HoldKey, u64),
-    /// Behind so many others that wait at this node, since then.
+    /// Waiting. Contains the slot token, the number of requests ahead on this node, and the start
+    /// time.
     Waiting(Token, usize, Time),
 }
 
 /// The decision on a request.
 pub(in crate::runtime) struct Decided {
-    /// Its fencing token, or why it failed.
+    /// The fencing token, or the reason for the denial.
     pub(in crate::runtime) outcome: Result<u64, Denied>,
-    /// Who let go last of what was granted, where that is in a distributed trace.
+    /// The last holder to release the granted credit, if it belongs to a distributed trace.
     pub(in crate::runtime) released_by: Option<Arc<Note>>,
 }

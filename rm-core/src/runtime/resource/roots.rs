@@ -1,8 +1,10 @@
-//! The relation of a resource to its root: sessions that come and go, and views by which it moves.
+//! A resource's connection to its root, as sessions start and end and as views move the resource
+//! between roots.
 //!
-//! **What it rests on.** `link` is what bounds the use of what is borrowed. While that is an orphan, `link` has the trust
-//! that it had, frozen, and `next_link` is the session over which it was claimed. Once the claim is confirmed, or the
-//! orphan lost, what is borrowed rests on that session.
+//! **Which lease applies.** The lease of `link` limits the use of borrowed credit. While the loan
+//! is an orphan, `link` keeps its last deadline without renewals, and `next_link` is the session
+//! over which the loan was claimed. Once the claim is confirmed or the orphan is lost, `next_link`
+//! replaces `link`.
 
 use std::sync::Arc;
 
@@ -20,7 +22,7 @@ use crate::sync::Ordering;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
-    /// The resource has just come to be: it goes by the present routes.
+    /// Initializes a new resource from the current routes.
     pub(in crate::runtime) fn on_new(&self) {
         let (link, seen) = {
             let routes = self.context.routes();
@@ -34,9 +36,9 @@ impl<T: ResourceType> Resource<T> {
         });
     }
 
-    /// There is a session with a creditor: it is to be connected over that, if it has none.
+    /// Queues the resource for connection over a new creditor session, if it is not connected.
     pub(super) fn enqueue(&self, link: &CreditorLink) {
-        // A compact cell has a link.
+        // A compact cell already has a link.
         if !self.is_awake() {
             return;
         }
@@ -58,12 +60,13 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Locks it for a request. If the resource still waits to be connected, that comes first.
+    /// Locks the resource for a request, connecting it first if it is still waiting to be
+    /// connected.
     pub(super) fn enter_to_ask(&self) -> Transition<'_, T> {
         self.ready_to_ask(self.enter(ClockPrecision::Exact))
     }
 
-    /// The same for whoever has the lock.
+    /// Like `enter_to_ask`, for a caller that already holds the lock.
     pub(super) fn ready_to_ask<'a>(
         &'a self,
         mut transition: Transition<'a, T>,
@@ -76,7 +79,7 @@ impl<T: ResourceType> Resource<T> {
         transition
     }
 
-    /// A view was adopted.
+    /// Applies a newly adopted view to this resource.
     pub(super) fn adopt(&self, adoption: &Adoption) {
         let view = &adoption.view;
         let root = view.root_id(T::ID, &self.key);
@@ -87,7 +90,8 @@ impl<T: ResourceType> Resource<T> {
             inner.seen = view.epoch();
             let former = inner.next_link.as_ref().or(inner.link.as_ref());
             let former = former.map(|link| link.root);
-            // An orphan that nobody was asked for goes by the root that it had, which may be the root again.
+            // An unclaimed orphan still refers to its previous root, which may have become the root
+            // again.
             let is_its = former.is_some() && former == root && !inner.is_cut_off();
             if adoption.is_next && is_its {
                 inner.owner.on_view(view.epoch());
@@ -107,7 +111,7 @@ impl<T: ResourceType> Resource<T> {
         });
     }
 
-    /// An input to the owner of a lender.
+    /// Applies an input to the owner of a lender's resource.
     pub(in crate::runtime) fn lend(&self, f: impl FnOnce(&mut Owner<T>, Time, &mut Effects<T>)) {
         self.input(|inner, now| f(&mut inner.owner, now, &mut inner.fx));
     }
@@ -136,17 +140,18 @@ impl<T: ResourceType> Connect for Resource<T> {
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// Returns whether the resource has no session with its root.
+    /// Returns `true` if the resource has no session with its root.
     pub(super) fn is_cut_off(&self) -> bool {
         !self.owner.is_root() && self.owner.creditor().is_none()
     }
 
-    /// Returns whether anybody holds or waits here. The gate is closed.
+    /// Returns `true` if the resource has a holder or a waiter. The fast path must be closed.
     fn is_used(&self) -> bool {
         self.owner.holds().next().is_some() || self.owner.waiting().next().is_some()
     }
 
-    /// Connects it, if it is cut off and there is a session with its root: that one, if it is named.
+    /// Connects the resource if it is unconnected and a session with its root exists. If `over` is
+    /// given, only that session is used.
     pub(super) fn connect_if_cut_off(
         &mut self,
         resource: &Resource<T>,
@@ -159,7 +164,8 @@ impl<T: ResourceType> ResourceState<T> {
         let routes = resource.context.routes();
         let link = routes.find(T::ID, &resource.key);
         let link = link.filter(|link| over.is_none_or(|peer| peer == link.peer));
-        // Before it has seen the present view, that finds the session by itself.
+        // If the resource has not seen the current view yet, adopting the view will find the
+        // session.
         let is_late = self.seen != routes.epoch();
         let link = link.filter(|_| !is_late).cloned();
         drop(routes);
@@ -168,7 +174,8 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// There is a session with its root: what is orphaned is claimed, and what waits is asked for.
+    /// Connects the resource to its root, claiming any orphaned loan and requesting credit for its
+    /// waiters.
     fn connect(&mut self, now: Time, link: Arc<CreditorLink>) {
         let since = self.seen;
         self.owner
@@ -184,7 +191,8 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Once nothing is orphaned any more, what is borrowed rests on the session it was claimed over.
+    /// Switches to the session over which the loan was claimed, once the loan is no longer an
+    /// orphan.
     pub(super) fn settle_link(&mut self) {
         if self.next_link.is_some() && !self.owner.is_orphan() {
             self.link = self.next_link.take();
@@ -194,19 +202,19 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Gives up what it rests on, which is over.
+    /// Gives up the borrowed credit because its lease has ended.
     pub(super) fn lose_lease(&mut self, now: Time, why: LostReason) {
         if !self.owner.is_orphan() {
             return self.lose_creditor(now, why);
         }
-        // The claim that may be under way is answered all the same.
+        // Any claim in flight will still be answered.
         self.owner.on_orphan_lost(now, why, &mut self.fx);
         self.link = None;
         self.fx.push(Effect::Leaving);
     }
 
-    /// The session with the creditor is over, and what was borrowed over it has left without a message; so has what was
-    /// claimed over it.
+    /// Handles the end of the creditor session. Credit borrowed or claimed over it is lost, and no
+    /// message is sent.
     pub(super) fn lose_creditor(&mut self, now: Time, why: LostReason) {
         let had_credit = !self.owner.borrowed().is_empty();
         self.owner.on_creditor_down(now, why, &mut self.fx);
@@ -217,7 +225,8 @@ impl<T: ResourceType> ResourceState<T> {
         }
     }
 
-    /// Of a member's lender: whether its membership is known to be good.
+    /// Suspends or resumes lending at a root, depending on whether its cluster membership is known
+    /// to be valid.
     pub(super) fn look_whether_it_may_lend(&mut self, context: &DomainContext, now: Time) {
         if !self.owner.is_root() {
             return;
@@ -226,7 +235,7 @@ impl<T: ResourceType> ResourceState<T> {
         if may_lend && self.owner.is_suspended() {
             self.owner.resume(now, &mut self.fx);
         } else if !may_lend && !self.owner.is_suspended() {
-            // Release pairs with the swap of whoever resumes all.
+            // Release pairs with the swap in `set_good_until`, which resumes all resources.
             context.has_suspended.store(true, Ordering::Release);
             self.owner.suspend();
         }

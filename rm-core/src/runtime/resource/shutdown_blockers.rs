@@ -1,4 +1,4 @@
-//! The obstacles that keep a resource from being wound up.
+//! The blockers of a resource's graceful shutdown.
 
 use super::Resource;
 use crate::credit::Credit as _;
@@ -7,7 +7,7 @@ use crate::resource::ResourceType;
 use crate::runtime::context::shutdown_report::{InTheWay, Obstacle, WindUpReport};
 
 impl<T: ResourceType> Resource<T> {
-    /// Adds what keeps a resource from being wound up.
+    /// Adds the blockers of this resource's graceful shutdown to `report`.
     pub(in crate::runtime) fn list_in_the_way(&self, owner: &Owner<T>, report: &mut WindUpReport) {
         let context = &self.context;
         let now = context.host.now();

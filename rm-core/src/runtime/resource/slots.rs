@@ -1,8 +1,8 @@
-//! The callers of one resource: who waits, who holds, who is to be told of a loss.
+//! The callers of one resource: its waiters, its holders, and the watchers of each hold.
 //!
-//! A slab gives each caller the lowest free slot; the slot's index and a generation make its token. The slab
-//! outlives no caller: a slot is taken when the request reaches the owner, and freed when the caller has let
-//! go of the outcome.
+//! A slab assigns each caller a free slot. The caller's token consists of the slot's index and a
+//! generation. A slot is allocated when the request reaches the owner and freed when the caller is
+//! done with the outcome, so it never outlives its caller.
 
 use core::task::Waker;
 use std::sync::Arc;
@@ -18,30 +18,31 @@ use crate::runtime::context::transaction_state::{
 };
 use crate::time::Time;
 
-/// One caller.
+/// The state of one caller.
 #[derive(Debug)]
 struct Slot {
     generation: u32,
     state: SlotState,
-    /// How many guards share it, beside the first.
+    /// The number of guards that share the hold, not counting the first.
     sharers: u32,
-    /// The caller, to be woken at the next change.
+    /// The caller's waker, which is woken at the next state change.
     waker: Option<Waker>,
-    /// What few holds need.
+    /// Rarely used state.
     audience: Option<Box<Audience>>,
 }
 
-/// The watchers of a hold, and what they are told.
+/// The watchers of a hold and the notifications for them.
 #[derive(Debug, Default)]
 struct Audience {
-    /// To be woken at the next change.
+    /// The watchers to wake at the next state change.
     watchers: Vec<(WatcherId, Waker)>,
-    /// How often somebody began to wait for what it holds, who did last, and when that was heard here.
+    /// The number of requests that have started waiting for this hold. `notice` is the latest one,
+    /// with the time at which this node learned of it.
     notices: u32,
     notice: Option<(Conflict, Time)>,
-    /// Who let go last of what was then granted.
+    /// The last holder to release the credit that was then granted to this caller.
     released_by: Option<Arc<Note>>,
-    /// The transaction that it is part of.
+    /// The lock transaction that the caller belongs to.
     member: Option<TransactionRef>,
 }
 
@@ -56,7 +57,8 @@ impl Slot {
         self.audience.as_mut()?.member.as_mut()
     }
 
-    /// Notes that what it asked for is decided: it does not wait any more.
+    /// Updates the caller's transaction after its request has been decided and is no longer
+    /// waiting.
     fn on_decided(&mut self) {
         let holds = matches!(self.state, SlotState::Held(_) | SlotState::Unconverted(..));
         let is_lost = matches!(self.state, SlotState::Lost(_));
@@ -75,31 +77,32 @@ impl Slot {
     }
 }
 
-/// The count of credit that left, and those who are to be told of it.
+/// The number of times that credit has left the node, and the watchers of that event.
 #[derive(Debug, Default)]
 struct Departures {
     count: u64,
     watchers: Vec<(WatcherId, Waker)>,
 }
 
-/// One who watches a hold, told from others.
+/// An ID that distinguishes one watcher from the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) struct WatcherId(u64);
 
 /// The stage of a caller's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SlotState {
-    /// It holds, with that fencing token, and waits to hold something else.
+    /// The caller has a hold with this fencing token and is waiting for a conversion.
     Converting(u64),
-    /// It failed, and the caller has not looked yet.
+    /// The request failed, and the caller has not seen the error yet.
     Denied(Box<Denied>),
-    /// It holds, with that fencing token.
+    /// The caller has a hold with this fencing token.
     Held(u64),
-    /// It held, and the hold was lost. Sticky.
+    /// The caller's hold was lost. This state is final.
     Lost(LostReason),
-    /// Its conversion failed, and the caller has not looked yet. It holds what it held, with that fencing token.
+    /// The conversion failed, and the caller has not seen the error yet. It still has its original
+    /// hold, with this fencing token.
     Unconverted(u64, Box<Denied>),
-    /// It waits.
+    /// The request is waiting.
     Waiting,
 }
 
@@ -109,15 +112,16 @@ pub(super) struct Slots {
     slab: Slab<Slot>,
     generation: u32,
     watches: u64,
-    /// How often credit left, and who waits for that; made when somebody first asks.
+    /// Tracks credit that leaves the node. Allocated on first use.
     departures: Option<Box<Departures>>,
-    /// Wakers that nobody waits with any more. Dropping one can run a task's destructor, and that may use this very
-    /// resource: so not here, under its lock.
+    /// Wakers that are no longer needed. Dropping a waker can run a task's destructor, which may
+    /// use this resource, so they are dropped only after the lock is released.
     spent: SmallVec<[Waker; 1]>,
 }
 
 impl Slots {
-    /// The slots of a resource whose former slots gave tokens of the generations before that one.
+    /// Creates empty slots whose tokens start at `generation`. The resource's previous slots used
+    /// the earlier generations.
     pub(in crate::runtime) fn after(generation: u32) -> Self {
         Self {
             generation,
@@ -125,8 +129,9 @@ impl Slots {
         }
     }
 
-    /// The token of the only caller, if that came last, holds, and has never watched or shared its hold: slots that begin
-    /// [after](Self::after) its generation give the same token again.
+    /// Returns the token of the only caller, if it is the most recent caller and has a hold that
+    /// was never watched or shared. Slots created by [`after`](Self::after) with its generation
+    /// issue the same token again.
     pub(super) fn sole_holder(&self) -> Option<Token> {
         let token = Token {
             index: 0,
@@ -146,17 +151,17 @@ impl Slots {
         is_alone.then_some(token)
     }
 
-    /// The generation of the next token.
+    /// Returns the generation of the next token.
     pub(in crate::runtime) const fn generation(&self) -> u32 {
         self.generation
     }
 
-    /// Returns whether anybody holds, waits, watches or counts here.
+    /// Returns `true` if there are any holders, waiters, watchers or departure counts.
     pub(super) fn are_used(&self) -> bool {
         !self.slab.is_empty() || self.departures.is_some() || !self.spent.is_empty()
     }
 
-    /// The token that the next [`insert`](Self::insert) gives.
+    /// Returns the token that the next [`insert`](Self::insert) will issue.
     #[inline]
     pub(super) fn vacant(&self) -> Token {
         Token {
@@ -169,7 +174,8 @@ impl Slots {
     pub(in crate::runtime) fn insert(&mut self, state: SlotState) -> Token {
         let token = self.vacant();
         if self.slab.capacity() == 0 {
-            // Nearly all resources have one caller at a time: a slab by itself begins with room for four.
+            // Nearly all resources have one caller at a time, but a slab would allocate four slots
+            // by default.
             self.slab.reserve_exact(1);
         }
         self.slab.insert(Slot {
@@ -188,7 +194,7 @@ impl Slots {
         self.slot(token).map(|slot| &slot.state)
     }
 
-    /// Notes a change, and returns whom to wake.
+    /// Sets a slot's state and returns the wakers to wake.
     #[must_use]
     pub(in crate::runtime) fn set(
         &mut self,
@@ -205,7 +211,7 @@ impl Slots {
         wake
     }
 
-    /// Notes that somebody waits for what is held, and returns whom to wake.
+    /// Records that a request is waiting for the hold, and returns the wakers to wake.
     #[must_use]
     pub(super) fn notify(&mut self, token: Token, by: Conflict, now: Time) -> SmallVec<[Waker; 1]> {
         let mut wake = SmallVec::new();
@@ -218,7 +224,8 @@ impl Slots {
         wake
     }
 
-    /// The number of the last notice, what it says and when it came, if that is not `told`.
+    /// Returns the sequence number, contents and arrival time of the latest notice, unless its
+    /// number equals `told`.
     pub(super) fn notice(&self, token: Token, told: u32) -> Option<(u32, &Conflict, Time)> {
         let audience = self.slot(token)?.audience.as_deref()?;
         let news = audience.notice.as_ref();
@@ -226,49 +233,49 @@ impl Slots {
             .map(|(by, since)| (audience.notices, by, *since))
     }
 
-    /// Notes who let go last of what is granted to it.
+    /// Records the last holder to release the credit that is granted to this caller.
     pub(super) fn note_released_by(&mut self, token: Token, who: Arc<Note>) {
         if let Some(slot) = self.slot_mut(token) {
             slot.audience.get_or_insert_default().released_by = Some(who);
         }
     }
 
-    /// Takes out who let go last of what was granted to it. Told once.
+    /// Takes the value that `note_released_by` recorded, so that it is reported only once.
     pub(super) fn take_released_by(&mut self, token: Token) -> Option<Arc<Note>> {
         self.slot_mut(token)?.audience.as_mut()?.released_by.take()
     }
 
-    /// One more guard shares the hold.
+    /// Adds a guard to the hold.
     pub(in crate::runtime) fn share(&mut self, token: Token) {
         if let Some(slot) = self.slot_mut(token) {
             slot.sharers += 1;
         }
     }
 
-    /// The number of guards that share a hold beside the first.
+    /// Returns the number of guards that share a hold, not counting the first.
     pub(super) fn sharers(&self, token: Token) -> u32 {
         self.slot(token).map_or(0, |slot| slot.sharers)
     }
 
-    /// Returns whether several guards share the hold.
+    /// Returns `true` if several guards share the hold.
     #[inline]
     pub(super) fn is_shared(&self, token: Token) -> bool {
         self.slot(token).is_some_and(|slot| slot.sharers > 0)
     }
 
-    /// One of several guards that share a hold is dropped. Returns whether there are others.
+    /// Removes one guard from a shared hold. Returns `true` if other guards remain.
     #[inline]
     pub(super) fn unshare(&mut self, token: Token) -> bool {
         let shared = self.slot_mut(token).filter(|slot| slot.sharers > 0);
         shared.map(|slot| slot.sharers -= 1).is_some()
     }
 
-    /// The number of times that credit left since somebody first asked.
+    /// Returns the number of times that credit has left the node since tracking began.
     pub(in crate::runtime) fn departures(&mut self) -> u64 {
         self.departures.get_or_insert_default().count
     }
 
-    /// Credit leaves. Returns whom to wake.
+    /// Records that credit is leaving the node, and returns the wakers to wake.
     #[must_use]
     pub(super) fn depart(&mut self) -> SmallVec<[Waker; 1]> {
         let Some(departures) = &mut self.departures else {
@@ -279,7 +286,8 @@ impl Slots {
         watchers.map(|(_, waker)| waker).collect()
     }
 
-    /// Asks to be woken when credit leaves. `watch` is what an earlier call returned.
+    /// Registers `waker` to be woken when credit leaves the node. `watch` is the ID from an earlier
+    /// call, if any.
     pub(super) fn watch_leaving(&mut self, watch: Option<WatcherId>, waker: &Waker) -> WatcherId {
         if let Some(watch) = watch {
             self.unwatch_leaving(watch);
@@ -291,7 +299,7 @@ impl Slots {
         watch
     }
 
-    /// No longer asks to be woken when credit leaves.
+    /// Removes a watcher that `watch_leaving` registered.
     pub(in crate::runtime) fn unwatch_leaving(&mut self, watch: WatcherId) {
         if let Some(departures) = &mut self.departures
             && let Some(index) = departures
@@ -304,7 +312,8 @@ impl Slots {
         }
     }
 
-    /// Denies what it asked for: the request is over, or a hold stays what it is.
+    /// Denies the caller's request or conversion, and returns the wakers to wake. A denied
+    /// conversion keeps its original hold.
     #[must_use]
     pub(super) fn deny(&mut self, token: Token, why: Denied) -> SmallVec<[Waker; 1]> {
         let why = Box::new(why);
@@ -315,7 +324,8 @@ impl Slots {
         self.set(token, state)
     }
 
-    /// The caller has seen what became of its conversion, or no longer looks for it.
+    /// Returns the slot to the `Held` state after the caller has seen or abandoned the outcome of
+    /// its conversion.
     pub(in crate::runtime) fn resume(&mut self, token: Token, fence: u64) {
         if let Some(slot) = self.slot_mut(token) {
             slot.state = SlotState::Held(fence);
@@ -325,7 +335,7 @@ impl Slots {
         }
     }
 
-    /// Makes a request or hold part of a transaction.
+    /// Adds a request or hold to a lock transaction.
     pub(in crate::runtime) fn join(&mut self, token: Token, transaction: &Arc<TransactionState>) {
         if let Some(slot) = self.slot_mut(token) {
             let audience = slot.audience.get_or_insert_default();
@@ -334,27 +344,28 @@ impl Slots {
         }
     }
 
-    /// The transaction that a request or hold is part of.
+    /// Returns the lock transaction that a request or hold belongs to.
     pub(in crate::runtime) fn transaction(&self, token: Token) -> Option<&Arc<TransactionState>> {
         let member = self.slot(token)?.audience.as_ref()?.member.as_ref();
         member.map(|member| &member.transaction)
     }
 
-    /// Part of a hold was given back.
+    /// Records in the hold's transaction that part of the hold was released.
     pub(in crate::runtime) fn on_given_back(&self, token: Token) {
         if let Some(transaction) = self.transaction(token) {
             transaction.on_given_back();
         }
     }
 
-    /// Notes the search for deadlocks that a request runs while it waits.
+    /// Stores the deadlock search of a waiting request.
     pub(in crate::runtime) fn search(&mut self, token: Token, search: Arc<DeadlockSearch>) {
         if let Some(member) = self.slot_mut(token).and_then(Slot::member_mut) {
             member.search = Some(search);
         }
     }
 
-    /// Asks to be woken at the next change, as one of several. `watch` is what an earlier call returned.
+    /// Registers `waker` as one of possibly several watchers of the next state change. `watch` is
+    /// the ID from an earlier call, if any.
     pub(in crate::runtime) fn watch(
         &mut self,
         token: Token,
@@ -371,7 +382,7 @@ impl Slots {
         watch
     }
 
-    /// No longer asks to be woken.
+    /// Removes a watcher that `watch` registered.
     pub(in crate::runtime) fn unwatch(&mut self, token: Token, watch: Option<WatcherId>) {
         let slot = self.slot_mut(token);
         if let Some(audience) = slot.and_then(|slot| slot.audience.as_mut()) {
@@ -383,7 +394,7 @@ impl Slots {
         }
     }
 
-    /// Asks to be woken at the next change.
+    /// Sets the caller's waker, which is woken at the next state change.
     pub(in crate::runtime) fn wait(&mut self, token: Token, waker: &Waker) {
         let Some(slot) = self.slot_mut(token) else {
             return;
@@ -395,7 +406,7 @@ impl Slots {
         }
     }
 
-    /// Frees a slot. Returns what became of the request.
+    /// Frees a slot and returns its final state.
     pub(in crate::runtime) fn remove(&mut self, token: Token) -> Option<SlotState> {
         self.slot(token)?;
         let mut slot = self.slab.remove(token.index as usize);
@@ -404,13 +415,13 @@ impl Slots {
         Some(slot.state)
     }
 
-    /// The wakers to be dropped once the lock is released.
+    /// Takes the wakers that must be dropped after the lock is released.
     #[must_use]
     pub(super) fn take_spent(&mut self) -> SmallVec<[Waker; 1]> {
         core::mem::take(&mut self.spent)
     }
 
-    /// Returns whether a token's slot is a holder's that nobody is to be woken for.
+    /// Returns `true` if the slot belongs to a holder and has no waker or watchers.
     #[inline]
     pub(super) fn is_unwatched(&self, token: Token) -> bool {
         self.slot(token).is_some_and(|slot| {
@@ -419,14 +430,14 @@ impl Slots {
         })
     }
 
-    /// Frees the slot of a holder that nobody is to be woken for.
+    /// Frees the slot of a holder that has no waker or watchers.
     #[inline]
     pub(super) fn remove_unwatched(&mut self, token: Token) {
         debug_assert!(self.is_unwatched(token));
         self.slab.remove(token.index as usize);
     }
 
-    /// A hold waits to become something else.
+    /// Marks a hold as waiting for a conversion.
     pub(in crate::runtime) fn convert(&mut self, token: Token, fence: u64, waker: &Waker) {
         if let Some(slot) = self.slot_mut(token) {
             slot.state = SlotState::Converting(fence);

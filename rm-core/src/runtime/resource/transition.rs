@@ -1,7 +1,8 @@
-//! One input to a resource, from lock to wake.
+//! The processing of one input to a resource, from locking it to waking the callers.
 //!
-//! What the owner wants done is done here: messages go into the sessions' queues and outcomes into the callers' slots, under
-//! the lock; wakers, what is flushed, and what subscribers are told, after it.
+//! This file carries out the owner's effects. Under the lock, it appends messages to the sessions'
+//! send queues and stores outcomes in the callers' slots. After unlocking, it wakes callers,
+//! flushes the queues and emits tracing events.
 
 use core::convert::Infallible;
 use core::task::Waker;
@@ -30,11 +31,12 @@ use crate::time::Time;
 /// The precision with which an input needs the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClockPrecision {
-    /// The present one: something is measured from it.
+    /// The current time, because a duration is measured from it.
     Exact,
-    /// Any recent one, where no lease depends on it.
+    /// Any recent time, provided that no lease depends on it.
     Recent,
-    /// The time at which its packet came, at a root: no lease depends on it there. It may be before that of the last input.
+    /// The arrival time of the input's packet. It is used only at a root, where no lease depends on
+    /// it, and may be earlier than the time of the previous input.
     Arrival(Time),
 }
 
@@ -43,28 +45,30 @@ pub(super) struct Transition<'a, T: ResourceType> {
     pub(super) inner: LockedBook<'a, T>,
     pub(super) now: Time,
     pub(super) after: Deferred,
-    /// Who lets go of what moves in it, where that is in a distributed trace.
+    /// The holder that releases the credit transferred in this transition, if it belongs to a
+    /// distributed trace.
     pub(super) released_by: Option<Arc<Note>>,
-    /// A caller that had to wait takes its grant in it.
+    /// Whether a caller that had to wait receives its grant in this transition.
     pub(super) is_granted: bool,
 }
 
-/// Work that is deferred until the lock was released.
+/// Work that is deferred until the lock is released.
 #[derive(Default)]
 pub(super) struct Deferred {
     pub(super) wake: SmallVec<[Waker; 4]>,
-    /// Dropped, not woken: dropping one can run anything, too.
+    /// Wakers to drop without waking. Dropping a waker can also run arbitrary code.
     pub(super) spent: SmallVec<[Waker; 1]>,
     pub(super) flush: SmallVec<[PeerId; 4]>,
     pub(super) rearm: bool,
-    /// Wind-ups that waited for this resource.
+    /// The graceful shutdowns that were waiting for this resource.
     pub(super) wound_up: Vec<Arc<dyn Draining>>,
-    /// What is told to whoever listens.
+    /// The events to emit to tracing subscribers.
     pub(super) happened: Vec<Happened>,
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// One input to the owner, from lock to wake.
+    /// Processes one input: locks the resource, calls `f`, applies the effects and wakes the
+    /// callers.
     pub(super) fn input(&self, f: impl FnOnce(&mut ResourceState<T>, Time)) {
         let mut transition = self.enter(ClockPrecision::Exact);
         f(&mut transition.inner, transition.now);
@@ -76,17 +80,17 @@ impl<T: ResourceType> Resource<T> {
         self.input_unused(|_, _| {});
     }
 
-    /// An outside fact for the owner that is no use of the resource: what is idle stays so.
+    /// Like `input`, but does not count as a use, so an idle resource stays idle.
     pub(super) fn input_unused(&self, f: impl FnOnce(&mut ResourceState<T>, Time)) {
         let mut transition = self.enter_unused(ClockPrecision::Exact);
         f(&mut transition.inner, transition.now);
         self.leave(transition);
     }
 
-    /// Locks it for a use, and does what is due by now: a lease that ran out takes every hold with it first.
+    /// Locks the resource and marks it as used. If the lease has expired, all holds are lost first.
     ///
-    /// Where no lease bounds what is held here, nothing is due for time, and a recent time will do for inputs
-    /// that only note when they were.
+    /// Without a lease nothing can expire, so a recent time is sufficient for inputs that only
+    /// record when they occurred.
     pub(super) fn enter(&self, clock: ClockPrecision) -> Transition<'_, T> {
         let transition = self.enter_unused(clock);
         // Relaxed: a hint for the reclaimer.
@@ -98,7 +102,7 @@ impl<T: ResourceType> Resource<T> {
         self.begin(self.lock(), clock)
     }
 
-    /// The same for whoever has the lock.
+    /// Begins a transition for a caller that already holds the lock.
     pub(super) fn begin<'a>(
         &'a self,
         inner: LockedBook<'a, T>,
@@ -124,7 +128,8 @@ impl<T: ResourceType> Resource<T> {
         {
             let why = link.lease.why_over().unwrap_or(LostReason::LeaseExpired);
             inner.lose_lease(transition.now, why);
-            // At once: the input that follows looks at the slots, and must see who has lost what.
+            // Apply the effects now, because the input that follows reads the slots and must see
+            // which holds were lost.
             self.apply(&mut transition);
         }
         transition
@@ -133,7 +138,7 @@ impl<T: ResourceType> Resource<T> {
         transition
     }
 
-    /// Unlocks it, and does what is to be done without the lock.
+    /// Applies the remaining effects, unlocks the resource and runs the deferred work.
     pub(super) fn leave(&self, mut transition: Transition<'_, T>) {
         self.apply(&mut transition);
         transition.after.spent = transition.inner.slots.take_spent();
@@ -152,14 +157,15 @@ impl<T: ResourceType> Resource<T> {
             self.unlock(inner);
         }
         let happened = core::mem::take(&mut after.happened);
-        // First, as somebody may wait for it.
+        // Run the deferred work before tracing, because callers may be waiting for it.
         after.run(&self.context);
         for one in happened {
             shielded(|| one.tell(T::NAME, &self.key, &*self.context.host));
         }
     }
 
-    /// Does what the owner wants done under the lock, and notes what is left for afterwards.
+    /// Applies the owner's effects under the lock, and collects the work that must run after
+    /// unlocking.
     pub(super) fn apply(&self, transition: &mut Transition<'_, T>) {
         let Transition {
             inner,
@@ -181,7 +187,8 @@ impl<T: ResourceType> Resource<T> {
             kept,
             ..
         } = inner;
-        // Not kept for its memory: that would be more than all the rest of a resource.
+        // Do not keep the buffer for reuse, because it would be larger than the rest of the
+        // resource.
         for effect in core::mem::take(fx).drain() {
             let wake = match effect {
                 Effect::Deny { token, why } => slots.deny(token, why),
@@ -196,7 +203,7 @@ impl<T: ResourceType> Resource<T> {
                     after.on_lost(why);
                     let wake = slots.set(token, SlotState::Lost(why));
                     if let Some(index) = kept.iter().position(|&one| one == token) {
-                        // Nobody else will let go of it.
+                        // A kept hold has no caller to free its slot.
                         kept.swap_remove(index);
                         slots.remove(token);
                     }
@@ -205,7 +212,7 @@ impl<T: ResourceType> Resource<T> {
                 Effect::Send { to, message } => {
                     after.on_sending(to, &message);
                     if matches!(message, Message::Grant(_)) {
-                        // What is lent leaves, too.
+                        // Lent credit also counts as leaving the node.
                         after.wake.extend(slots.depart());
                     }
                     let item = self.item_of(message, released_by.as_ref());
@@ -231,7 +238,7 @@ impl<T: ResourceType> Resource<T> {
         self.set_timer(inner, after);
     }
 
-    /// Sets the timer, if the owner's next deadline is earlier than the one that it is set for.
+    /// Sets the timer if the owner's next deadline is earlier than the one already registered.
     fn set_timer(&self, inner: &mut ResourceState<T>, after: &mut Deferred) {
         if let Some(at) = inner.owner.next_deadline()
             && inner.armed.is_none_or(|armed| at < armed.at)
@@ -243,7 +250,7 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Encodes a message of the owner for a session.
+    /// Encodes one of the owner's messages for sending over a session.
     fn item_of(
         &self,
         message: Message<T::Credit, T::Level>,
@@ -262,7 +269,8 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// The capital that a creditor is told with what is asked of it: where it is the usual one, it was told that before.
+    /// Returns the capital to include in a want or claim. Returns `None` for the type's default
+    /// capital, which the creditor already knows.
     fn said_capital(&self, message: &Message<Opaque>) -> Option<Box<Opaque>> {
         let asks = matches!(message, Message::Want(_) | Message::Claim(_));
         let capital = (self.has_own_capital && asks).then(|| Opaque::of(&self.capital));
@@ -271,7 +279,8 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
-/// Returns whether a message can tell who let go of what it is about.
+/// Returns `true` if the message transfers credit and can therefore name the holder that released
+/// it.
 const fn moves_credit<C, L>(message: &Message<C, L>) -> bool {
     matches!(message, Message::Grant(_) | Message::Return { .. })
 }

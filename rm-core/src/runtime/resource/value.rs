@@ -1,6 +1,6 @@
-//! The value of a resource, as its holders read and write it.
+//! Reading and writing a resource's value.
 //!
-//! Both look first for what is due: a hold whose lease ran out reads and writes nothing.
+//! Both first check the lease, so a hold whose lease has expired can neither read nor write.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::resource::ResourceType;
 use crate::value::{Value, WriteError};
 
 impl<T: ResourceType> Resource<T> {
-    /// The value, as a holder may rely on it.
+    /// Returns the value for a holder that can rely on it.
     pub(in crate::runtime) fn value(
         &self,
         claim: HoldKey,
@@ -29,7 +29,7 @@ impl<T: ResourceType> Resource<T> {
         value
     }
 
-    /// The value as this node knows it, for a holder that does not keep others from writing.
+    /// Returns this node's copy of the value, for a holder that does not exclude writers.
     pub(in crate::runtime) fn known_value(
         &self,
         claim: HoldKey,
@@ -47,7 +47,7 @@ impl<T: ResourceType> Resource<T> {
         value
     }
 
-    /// Makes the value doubtful, for a holder who may write it.
+    /// Marks the value as possibly stale. The holder must be allowed to write it.
     pub(in crate::runtime) fn doubt_value(&self, claim: HoldKey) -> Result<(), WriteError> {
         if self.is_inherited() {
             return Err(LostReason::Inherited.into());
@@ -62,7 +62,7 @@ impl<T: ResourceType> Resource<T> {
         doubted
     }
 
-    /// Writes the value for a holder of everything.
+    /// Writes the value on behalf of an exclusive holder.
     pub(in crate::runtime) fn set_value(
         &self,
         claim: HoldKey,
@@ -81,7 +81,8 @@ impl<T: ResourceType> Resource<T> {
         written
     }
 
-    /// The number of bytes that the value has, if the creditor would doubt it without this node and can be told.
+    /// Returns the size of the value in bytes, if it can be returned to the creditor and would
+    /// otherwise become possibly stale when this node leaves.
     pub(in crate::runtime) fn unreturned_bytes(&self) -> Option<usize> {
         self.with_owner(Owner::unreturned_bytes)
     }

@@ -1,27 +1,29 @@
-//! The queue of the resources that are to be connected over one session with a creditor.
+//! The queue of resources waiting to be connected over one creditor session.
 
 use std::collections::VecDeque;
 
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
-/// The most that claims over one session may weigh which are not answered. About as much comes back with the answers.
+/// Maximum total size of the unanswered claims on one session. The answers have about the same
+/// size.
 const CLAIMS_BYTES_MAX: u64 = 16 << 20;
-/// The resources that are to be connected over one session.
+/// The resources waiting to be connected over one session.
 pub(in crate::runtime) struct ConnectQueue<R> {
     list: Mutex<ConnectList<R>>,
-    /// The weight of the claims that are not answered.
+    /// The total size of the unanswered claims, in bytes.
     pub(super) claims: AtomicU64,
 }
 
 struct ConnectList<R> {
-    /// Somebody holds or waits there.
+    /// Resources with a holder or a waiter.
     used: VecDeque<R>,
-    /// Something is cached.
+    /// Resources that only have cached credit.
     unused: VecDeque<R>,
     is_under_way: bool,
-    /// So many still list resources.
+    /// The number of scans that are still adding resources.
     listings: usize,
-    /// The view by which all have been listed, until the creditor is told.
+    /// The epoch of the view for which all resources have been queued. Cleared when the creditor is
+    /// notified.
     listed: Option<u32>,
 }
 
@@ -49,14 +51,14 @@ impl<R> ConnectQueue<R> {
         queue.push_back(resource);
     }
 
-    /// Somebody begins to list resources.
+    /// Registers the start of a scan that adds resources.
     pub(super) fn begin_listing(&self) {
         let mut list = self.list.lock();
         list.listings += 1;
         list.listed = None;
     }
 
-    /// Somebody has listed all there are. `epoch` is the view by which they go.
+    /// Registers the end of a scan. `epoch` identifies the view that the resources use.
     pub(in crate::runtime) fn end_listing(&self, epoch: u32) {
         let mut list = self.list.lock();
         list.listings -= 1;
@@ -65,24 +67,28 @@ impl<R> ConnectQueue<R> {
         }
     }
 
-    /// Returns whether the caller is to begin.
+    /// Returns `true` if the caller must start the connection job, because there is work and no job
+    /// is running.
     pub(in crate::runtime) fn begin(&self) -> bool {
         let mut list = self.list.lock();
         let is_needed = list.listed.is_some() || !list.used.is_empty() || !list.unused.is_empty();
         is_needed && !core::mem::replace(&mut list.is_under_way, true)
     }
 
-    /// The next, if there is one.
+    /// Takes the next resource, preferring those in use.
     pub(in crate::runtime) fn next(&self) -> Option<R> {
         let mut list = self.list.lock();
         list.used.pop_front().or_else(|| list.unused.pop_front())
     }
 
-    /// Ends the job if there is nothing left to do: everything is connected, and every claim answered, or the session `is_over`.
-    /// Returns the view by which all is claimed, if that is news.
+    /// Ends the job if all resources are connected and either all claims are answered or the
+    /// session has ended (`is_over`).
+    ///
+    /// Returns `None` if work remains. Otherwise the inner value is the epoch of the view for which
+    /// all claims are complete, if that has not been reported yet.
     pub(in crate::runtime) fn finish(&self, is_over: bool) -> Option<Option<u32>> {
         let mut list = self.list.lock();
-        // Acquire pairs with the release of the last that was answered.
+        // Acquire pairs with the release when the last claim is answered.
         let has_claims = !is_over && self.claims.load(Ordering::Acquire) > 0;
         if has_claims || !list.used.is_empty() || !list.unused.is_empty() {
             return None;
@@ -91,14 +97,14 @@ impl<R> ConnectQueue<R> {
         Some(list.listed.take())
     }
 
-    /// Returns whether the creditor has still to be told that everything is claimed.
+    /// Returns `true` if the creditor has yet to be notified that all claims are complete.
     pub(in crate::runtime) fn is_busy(&self) -> bool {
         let list = self.list.lock();
         list.listings > 0 || list.listed.is_some() || list.is_under_way
     }
 
     pub(in crate::runtime) fn has_room(&self) -> bool {
-        // Relaxed: as in `OpenClaim::new`.
+        // Relaxed: see `OpenClaim::new`.
         self.claims.load(Ordering::Relaxed) < CLAIMS_BYTES_MAX
     }
 }
@@ -114,20 +120,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_is_claimed_once_everything_that_anybody_lists_is_connected_and_answered() {
+    fn claims_complete_once_all_scans_end_and_all_claims_are_answered() {
         let queue = ConnectQueue::<u8>::default();
         queue.begin_listing();
         queue.begin_listing();
         queue.add(1, true);
         queue.end_listing(7);
         assert!(queue.begin());
-        assert_eq!(queue.finish(false), None, "one is not connected");
+        assert_eq!(queue.finish(false), None, "one resource is not connected");
         assert!(queue.next().is_some());
         assert_eq!(queue.finish(false), Some(None), "a view is being adopted");
         queue.end_listing(8);
         assert!(queue.begin() && !queue.begin());
         queue.claims.store(1, Ordering::Relaxed);
-        assert_eq!(queue.finish(false), None, "a claim is not answered");
+        assert_eq!(queue.finish(false), None, "a claim is unanswered");
         queue.claims.store(0, Ordering::Relaxed);
         assert_eq!(queue.finish(false), Some(Some(8)));
         assert!(!queue.begin());

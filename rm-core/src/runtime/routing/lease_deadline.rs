@@ -1,4 +1,4 @@
-//! The deadline of a lease, at its debtor: until when what was borrowed over a session may be used.
+//! A debtor's lease deadline: the time until which credit borrowed over a session is valid.
 
 use std::sync::{Arc, Weak};
 
@@ -6,42 +6,48 @@ use crate::error::LostReason;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 
-/// In place of a deadline: it ran out.
+/// Sentinel stored in place of the deadline when the lease has expired.
 const RAN_OUT: u64 = 0;
-/// In place of a deadline: the session ended before it.
+/// Sentinel stored in place of the deadline when the session ended before the lease expired.
 const ENDED: u64 = 1;
 
-/// The debtor's view of one lease: a deadline that acknowledgements push on, until it is over for good.
+/// The debtor's view of one lease: a deadline that each acknowledgment extends, until the lease
+/// ends permanently.
 ///
-/// It is shared by the session's driver, which extends it, and by every use of what was borrowed, which asks
-/// it. One word: the deadline in nanoseconds, or why it is over.
+/// The session's driver extends the deadline, and every use of the borrowed credit checks it. A
+/// single atomic word holds either the deadline in nanoseconds or the reason that the lease ended.
 #[derive(Debug)]
 pub struct LeaseDeadline {
     deadline: AtomicU64,
     dependents: Mutex<Dependents>,
 }
 
-/// The dependents of a lease. Seldom needed, so apart from the deadline.
+/// The state that depends on a lease. It is rarely needed, so it is kept separate from the
+/// deadline.
 #[derive(Debug, Default)]
 struct Dependents {
-    /// Whom to tell at the end, and the number of the session there.
+    /// The record to update when the lease ends, and this session's number in that record.
     told: Option<(Arc<EndedSessions>, u64)>,
-    /// What ends with it: claims that went over its session.
+    /// The leases that end together with this one, because their loans were claimed over its
+    /// session.
     along: Vec<Weak<LeaseDeadline>>,
-    /// While some of what rests on it is about to leave it, extensions wait here.
+    /// The latest deferred extension. Extensions are deferred while some of the lease's loans are
+    /// being moved to another root.
     held: Option<Time>,
 }
 
-/// A record of the sessions with the creditor that have ended, for those who cannot look at their lease: who enters by a
-/// [gate](crate::runtime::fast_path) has no lock, and must not read what another session may replace.
+/// A record of which creditor sessions have ended, for callers that cannot access their lease. A
+/// caller on the [fast path](crate::runtime::fast_path) holds no lock, so it must not read state
+/// that a new session may replace.
 ///
-/// The sessions of a domain have [`SessionNumbers`], and [`LANES`] words. Each word is the highest of its sessions that has ended. So
-/// where more sessions live than there are words, an earlier one of the same word counts as ended, too: who enters then has to ask
-/// the lock, which knows better.
+/// A domain numbers its sessions with [`SessionNumbers`] and maps them to [`LANES`] words. Each
+/// word holds the highest number among its sessions that have ended. If there are more live
+/// sessions than words, an earlier session that shares a word may wrongly appear to have ended. The
+/// caller then falls back to the mutex, where the lease is checked exactly.
 #[derive(Debug)]
 pub(in crate::runtime) struct EndedSessions([AtomicU64; LANES]);
 
-/// More than there usually are sessions with creditors at once.
+/// The number of words, which exceeds the usual number of concurrent creditor sessions.
 const LANES: usize = if crate::sync::IS_MODELLED { 2 } else { 128 };
 
 impl EndedSessions {
@@ -50,12 +56,13 @@ impl EndedSessions {
     }
 
     pub(in crate::runtime) fn has_ended(&self, session: u64) -> bool {
-        // Relaxed: whoever saw in the lease that it is over saw it after this was raised, and sees no earlier value here.
+        // Relaxed: this word is raised before the lease is marked as ended, so a thread that has
+        // seen the ended lease cannot read an older value here.
         self.lane(session).load(Ordering::Relaxed) >= session
     }
 
     fn end(&self, session: u64) {
-        // Relaxed: the word of the lease releases it.
+        // Relaxed: the subsequent update of the lease's word releases this write.
         self.lane(session).fetch_max(session, Ordering::Relaxed);
     }
 
@@ -64,14 +71,16 @@ impl EndedSessions {
     }
 }
 
-/// The numbers of a domain's sessions: each is given once, and its remainder by [`LANES`] is its word of [`EndedSessions`].
+/// Allocates a domain's session numbers. Each number is used once, and the number modulo [`LANES`]
+/// selects the session's word in [`EndedSessions`].
 ///
-/// For each word, the last number that belongs to it and whose it is.
+/// For each word, this stores the last number issued and that session's lease.
 #[derive(Debug, Default)]
 pub(super) struct SessionNumbers(Vec<(u64, Weak<LeaseDeadline>)>);
 
 impl SessionNumbers {
-    /// The number of a session that begins. It has a word that no living session has, if there is one. Never 0.
+    /// Returns the number for a new session, which is never 0. If possible, the number selects a
+    /// word that no live session uses.
     pub(in crate::runtime) fn next(&mut self, lease: &Arc<LeaseDeadline>) -> u64 {
         let is_over = |last: &Weak<LeaseDeadline>| {
             last.upgrade().is_none_or(|last| last.why_over().is_some())
@@ -82,7 +91,7 @@ impl SessionNumbers {
                 self.0.push((self.0.len() as u64, Weak::new()));
                 return self.0.len() - 1;
             }
-            // The one that has the oldest session, as numbers go.
+            // Share the word whose session has the lowest number.
             let oldest = (0..LANES).min_by_key(|&lane| self.0[lane].0);
             oldest.unwrap_or_default()
         });
@@ -94,7 +103,7 @@ impl SessionNumbers {
 }
 
 impl LeaseDeadline {
-    /// A lease that is good until `deadline`.
+    /// Creates a lease that is valid until `deadline`.
     #[must_use]
     pub fn until(deadline: Time) -> Self {
         Self {
@@ -103,13 +112,15 @@ impl LeaseDeadline {
         }
     }
 
-    /// From now on `ended` hears of its end, as of that of the session with that number. Where it is over already, no gate
-    /// opens on it: whoever opens one looks first.
+    /// Arranges for the end of this lease to be recorded in `ended` under the number `session`. If
+    /// the lease has already ended, no fast path can open on it, because opening checks the lease
+    /// first.
     pub(in crate::runtime) fn tell(&self, ended: Arc<EndedSessions>, session: u64) {
         self.dependents.lock().told = Some((ended, session));
     }
 
-    /// Lets what rests on `other` share the fate of this session, since it was claimed over it.
+    /// Makes the lease `other` end when this one does, because its loans were claimed over this
+    /// session.
     pub(super) fn take_along(&self, other: &Arc<Self>) {
         let mut dependents = self.dependents.lock();
         if self.why_over().is_some() {
@@ -119,39 +130,41 @@ impl LeaseDeadline {
         dependents.along.push(Arc::downgrade(other));
     }
 
-    /// Another that is good for as long as this one is now, and is never extended.
+    /// Returns a new lease with this lease's current deadline, which is never extended.
     pub(super) fn frozen(&self) -> Self {
         Self::until(self.deadline().unwrap_or(Time::ZERO))
     }
 
-    /// From now on extensions wait until [`resume`](Self::resume).
+    /// Defers extensions until [`resume`](Self::resume) is called.
     pub(in crate::runtime) fn hold(&self) {
         self.dependents.lock().held.get_or_insert(Time::ZERO);
     }
 
-    /// Extensions count again, and those that came meanwhile.
+    /// Stops deferring extensions, and applies any that arrived in the meantime.
     pub(in crate::runtime) fn resume(&self) {
         let held = self.dependents.lock().held.take();
         if let Some(deadline) = held.filter(|&held| held > Time::ZERO) {
-            // If it is over by now, whoever extends it next finds out.
+            // If the lease has ended by now, the next call to `extend` reports it.
             let _ = self.extend(deadline);
         }
     }
 
-    /// Returns whether the lease is good at `now`. Once it is not, it never is again.
+    /// Returns `true` if the lease is valid at `now`. An invalid lease never becomes valid again.
     pub fn is_good(&self, now: Time) -> bool {
-        // The loss sticks before anybody is told of it: an acknowledgement that arrives in between either comes
-        // first, and the lease is good, or too late.
+        // Record the expiry atomically before reporting it. A concurrent acknowledgment either wins
+        // the race and keeps the lease valid, or arrives too late.
         let now = now.as_nanos();
         let word = self.update(|word| (is_deadline(word) && word <= now).then_some(RAN_OUT));
         is_deadline(word)
     }
 
-    /// Pushes the deadline on; never back, and not once it is over. Returns whether it is not.
+    /// Extends the deadline, unless the lease has ended or already has a later deadline. Returns
+    /// `true` if the lease has not ended.
     ///
-    /// Where it is over, somebody found the former deadline past before this extension came: then the session
-    /// must end as well ([`DebtorSession::lapse`](crate::session::DebtorSession::lapse)).
-    #[must_use = "a session whose lease is over must end"]
+    /// A `false` result means that the previous deadline was found to have passed before this
+    /// extension arrived. The caller must then end the session too
+    /// ([`DebtorSession::lapse`](crate::session::DebtorSession::lapse)).
+    #[must_use = "the session must be ended if its lease has ended"]
     pub fn extend(&self, deadline: Time) -> bool {
         let mut dependents = self.dependents.lock();
         if let Some(held) = &mut dependents.held {
@@ -162,11 +175,13 @@ impl LeaseDeadline {
         is_deadline(self.update(|word| (is_deadline(word) && word < wanted).then_some(wanted)))
     }
 
-    /// Ends the lease, because the session is over.
+    /// Ends the lease because its session has ended.
     pub fn end(&self) {
-        // Held to the end: who begins to listen meanwhile finds it over.
+        // Hold the lock throughout, so that a concurrent registration finds the lease already
+        // ended.
         let dependents = self.dependents.lock();
-        // First: who sees that it is over must find no gate open on it.
+        // Do this first. A thread that sees the lease as ended must not find a fast path that still
+        // accepts it.
         if let Some((ended, session)) = &dependents.told {
             ended.end(*session);
         }
@@ -175,13 +190,13 @@ impl LeaseDeadline {
         self.update(|word| is_deadline(word).then_some(ENDED));
     }
 
-    /// The deadline; `None` once it is over.
+    /// Returns the deadline, or `None` if the lease has ended.
     pub fn deadline(&self) -> Option<Time> {
         let word = self.deadline.load(Ordering::Acquire);
         is_deadline(word).then_some(Time::from_nanos(word))
     }
 
-    /// The reason why it is over, if it is.
+    /// Returns the reason that the lease ended, or `None` if it has not.
     pub fn why_over(&self) -> Option<LostReason> {
         match self.deadline.load(Ordering::Acquire) {
             RAN_OUT => Some(LostReason::LeaseExpired),
@@ -190,9 +205,11 @@ impl LeaseDeadline {
         }
     }
 
-    /// Replaces the word by what `next` makes of it, if it makes anything of it, and returns what then stands.
+    /// Atomically replaces the word with the result of `next`, unless that is `None`. Returns the
+    /// resulting value.
     fn update(&self, next: impl Fn(u64) -> Option<u64>) -> u64 {
-        // Acquire pairs with the release below: whoever sees the longer deadline sees the session live.
+        // Acquire pairs with the release below, so a thread that sees the extended deadline also
+        // sees the session as live.
         let mut present = self.deadline.load(Ordering::Acquire);
         while let Some(wanted) = next(present) {
             let swap = self.deadline.compare_exchange(
@@ -223,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_moves_on_but_never_back() {
+    fn deadline_only_moves_forward() {
         let lease = LeaseDeadline::until(at(10));
         assert!(lease.extend(at(20)));
         assert!(lease.extend(at(15)));
@@ -232,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn it_tells_whether_the_lease_ran_out_or_the_session_ended_first() {
+    fn reports_whether_lease_expiry_or_session_end_came_first() {
         let (first, second) = (LeaseDeadline::until(at(10)), LeaseDeadline::until(at(10)));
         assert_eq!(first.why_over(), None);
         assert!(!first.is_good(at(10)));
@@ -244,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn however_many_sessions_end_the_others_do_not_count_as_ended() {
+    fn ended_sessions_do_not_mark_live_sessions_as_ended() {
         let (ended, mut numbers) = (Arc::new(EndedSessions::new()), SessionNumbers::default());
         let mut begin = || {
             let lease = Arc::new(LeaseDeadline::until(at(10)));
@@ -260,7 +277,8 @@ mod tests {
             assert!(ended.has_ended(number));
         }
         assert!(living.iter().all(|(_, number)| !ended.has_ended(*number)));
-        // One more than there are words: it shares one, and its end is known all the same.
+        // With one more session than there are words, the last session shares a word, and its end
+        // is still detected.
         let (_last, _) = begin();
         let (lease, number) = begin();
         assert!(!ended.has_ended(number));
@@ -269,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_lost_stays_lost() {
+    fn expired_lease_cannot_be_extended() {
         let lease = LeaseDeadline::until(at(10));
         assert!(!lease.is_good(at(10)));
         assert!(!lease.extend(at(100)));

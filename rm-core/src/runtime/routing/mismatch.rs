@@ -1,4 +1,5 @@
-//! Debtors that go by other resource types than this node, and the words for it.
+//! Tracking of debtors whose resource types differ from this node's, and the error messages for
+//! such mismatches.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +10,24 @@ use crate::message::{Blocker, BlockerKind, Blockers};
 use crate::resource::ResourceType;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
-/// The debtors that have told their capitals, each with the types of which this node has another one.
+/// The debtors that have announced their capitals, each with the types whose capital differs from
+/// this node's.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct ToldCapitals {
     others: Mutex<BTreeMap<PeerId, Vec<TypeId>>>,
-    /// How many types that are, so that messages look for none where there is none.
+    /// The total number of mismatched types. When it is zero, message handling skips the lookup.
     count: AtomicU64,
 }
 
 impl ToldCapitals {
-    /// Returns whether a debtor says its capitals.
+    /// Returns `true` if the debtor has announced its capitals.
     pub(in crate::runtime) fn has(&self, debtor: PeerId) -> bool {
         self.others.lock().contains_key(&debtor)
     }
 
-    /// Returns whether a debtor goes by another capital of that type.
+    /// Returns `true` if the debtor uses a different capital for the type.
     pub(in crate::runtime) fn has_other(&self, debtor: PeerId, type_id: TypeId) -> bool {
-        // Relaxed: a debtor is compared before its first message is read.
+        // Relaxed: a debtor's capitals are compared before its first message is read.
         self.count.load(Ordering::Relaxed) > 0
             && self
                 .others
@@ -34,7 +36,7 @@ impl ToldCapitals {
                 .is_some_and(|types| types.contains(&type_id))
     }
 
-    /// Notes the types for which a debtor has told other capitals than this node's.
+    /// Records the types for which a debtor announced a different capital than this node's.
     pub(in crate::runtime) fn add(&self, debtor: PeerId, types: impl Iterator<Item = TypeId>) {
         let types: Vec<_> = types.collect();
         let mut others = self.others.lock();
@@ -42,7 +44,7 @@ impl ToldCapitals {
         self.forget(others.insert(debtor, types));
     }
 
-    /// The session with that debtor is over.
+    /// Removes a debtor whose session has ended.
     pub(in crate::runtime) fn remove(&self, debtor: PeerId) {
         let gone = self.others.lock().remove(&debtor);
         self.forget(gone);
@@ -54,21 +56,21 @@ impl ToldCapitals {
     }
 }
 
-/// The resource whose capital a hello tells for all of a type.
+/// Returns the key of the resource whose capital represents its whole type in the hello message.
 pub(in crate::runtime) fn any_resource() -> ResourceKey {
-    ResourceKey::new(b"any").expect("a name of three bytes")
+    ResourceKey::new(b"any").expect("a three-byte name is valid")
 }
 
-/// What tells the two kinds of disagreement apart on the way to who asked.
+/// Tags that tell the requester which of the two kinds of mismatch occurred.
 const CAPITAL: &str = "capital";
 const TYPE: &str = "type";
 
-/// Returns why nothing is lent of a type that is not registered here.
+/// Returns the blocker for a request whose type is not registered on this node.
 pub(in crate::runtime) fn unknown_type() -> Blockers {
     blocker(TYPE, "")
 }
 
-/// Returns why nothing is lent to a debtor that takes the capital for another one than it is `here`.
+/// Returns the blocker for a debtor whose capital differs from this node's capital, `here`.
 pub(in crate::runtime) fn other_capital(here: &str) -> Blockers {
     blocker(CAPITAL, here)
 }
@@ -82,7 +84,7 @@ fn blocker(what: &str, here: &str) -> Blockers {
     }]
 }
 
-/// The disagreement that a creditor has told, with what this node goes by.
+/// Describes a mismatch that a creditor reported, including this node's own capital.
 pub(in crate::runtime) fn in_words<T: ResourceType>(
     blockers: &Blockers,
     (key, capital): (&ResourceKey, &T::Credit),
@@ -92,11 +94,15 @@ pub(in crate::runtime) fn in_words<T: ResourceType>(
     let (name, number) = (T::NAME, T::ID.0);
     match rule.filter(|rule| rule.mode == CAPITAL) {
         Some(rule) => format!(
-            "the capital of {key}, type {name}, is {} there and {capital:?} here: register the type with the same on every node",
+            "the capital of {key} (type {name}) is {} on the server but {capital:?} on this \
+             node; register the type with the same capital on every node",
             rule.label
         ),
         None => {
-            format!("it does not know the type {name} (number {number}): register it there too")
+            format!(
+                "the server does not know the type {name} (number {number}); register the type \
+             on the server too"
+            )
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The events of a node that concern many of its resources, as data: from the domain to each table, and on to each resource.
+//! Node-wide events that affect many resources. The domain passes them to each table, which passes
+//! them to its resources.
 
 use std::sync::Arc;
 
@@ -6,25 +7,25 @@ use super::routes::{Adoption, CreditorLink};
 use crate::error::LostReason;
 use crate::id::PeerId;
 
-/// An event of the whole node. A table finds the resources that it concerns; a resource tells its owner.
+/// A node-wide event. Each table finds the affected resources, and each resource informs its owner.
 #[derive(Clone, Copy)]
 pub(in crate::runtime) enum NodeEvent<'a> {
     /// A view was adopted.
     Adopted(&'a Adoption),
-    /// The session with a creditor is over.
+    /// The session with a creditor has ended.
     CreditorDown(PeerId, LostReason),
-    /// The next creditor is another than the last.
+    /// The next creditor is different from the previous one.
     CreditorReplaced,
-    /// There is a session with a creditor.
+    /// A session with a creditor was established.
     CreditorUp(&'a Arc<CreditorLink>),
-    /// A debtor that was silent is heard again.
+    /// An unresponsive debtor is responding again.
     DebtorHeard(PeerId),
-    /// A debtor may not hear this node.
+    /// A debtor has become unresponsive.
     DebtorSilent(PeerId),
-    /// The root enters that epoch.
+    /// The root has entered the given epoch.
     Epoch(u32),
     /// The lease of a session or of an orphan has ended.
     LeaseEnded,
-    /// The node stops.
+    /// The node is shutting down.
     ShutDown,
 }

@@ -1,16 +1,19 @@
-//! The routes from a debtor's resources to their roots: the view, and the sessions with its members.
+//! The routes from a debtor's resources to their roots, consisting of the cluster view and the
+//! sessions with its members.
 //!
-//! Without a view there is one creditor of everything: whoever there is a session with. With one, each resource is
-//! borrowed from its root, over the session with that member.
+//! Without a view, all resources have the same creditor, which is the peer of the only session.
+//! With a view, each resource is borrowed from its root over the session with that member.
 //!
-//! # When a view is adopted
+//! # Adopting a view
 //!
-//! What was borrowed of a resource whose root changed becomes an *orphan*: it may be used until the deadline that it had,
-//! which nothing extends, and is claimed from its new root. So extensions of every session are held back while resources
-//! are visited ([`LeaseDeadline::hold`]), and an orphan rests on a `LeaseDeadline` of its own, with the same time.
+//! When a resource's root changes, its loan becomes an *orphan* and is claimed from the new root.
+//! An orphan stays valid until its existing deadline, which is never extended. To ensure this,
+//! lease extensions on all sessions are deferred while the resources are visited
+//! ([`LeaseDeadline::hold`]), and the orphan gets a separate `LeaseDeadline` with the same time.
 //!
-//! A claim shares the fate of the session it goes over. So the orphans that go from one session to one new root have one
-//! `LeaseDeadline`, and that ends with the session of the new root ([`LeaseDeadline::take_along`]).
+//! A claim ends with the session that it was sent over. All orphans that move from one session to
+//! the same new root therefore share one `LeaseDeadline`, which ends when the new root's session
+//! does ([`LeaseDeadline::take_along`]).
 //!
 //! # Expiry
 //!
@@ -28,34 +31,34 @@ use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::view::{RootId, View};
 
-/// What each counts beside its value.
+/// The size that each claim is charged in addition to its value, in bytes.
 const CLAIM_WEIGHT: u64 = 1 << 10;
 
-/// A resource as its sessions with a creditor see it, whatever its type.
+/// The type-erased interface through which a creditor session accesses a resource.
 pub(in crate::runtime) trait Connect: Send + Sync {
-    /// There is a session with a creditor: perhaps with that of this resource.
+    /// Connects the resource over `link`, if that session leads to the resource's creditor.
     fn connect_over(&self, link: &Arc<CreditorLink>);
 
-    /// Counts the guards that hold what was borrowed or claimed over that session.
+    /// Counts the guards whose credit was borrowed or claimed over the session with `peer`.
     fn holds_over(&self, peer: PeerId) -> u64;
 }
 
-/// A session with a creditor, as resources see it; or what an orphan rests on.
+/// A creditor session as seen by resources. Orphans also use a link to carry their lease.
 #[derive(Debug)]
 pub(in crate::runtime) struct CreditorLink {
     pub(in crate::runtime) peer: PeerId,
-    /// Which member it is; without a view, nobody in particular.
+    /// The cluster member at the other end. Without a view, this is a placeholder.
     pub(in crate::runtime) root: RootId,
     pub(in crate::runtime) lease: Arc<LeaseDeadline>,
-    /// The number of that session in the domain.
+    /// The session's number within the domain.
     pub(in crate::runtime) session: u64,
-    /// Resources that are to be connected over it.
+    /// The resources waiting to be connected over this session.
     pub(in crate::runtime) connects: ConnectQueue<Weak<dyn Connect>>,
-    /// Where somebody was last found to hold what was borrowed over it.
+    /// The resource most recently found to have a hold on credit from this session.
     pub(in crate::runtime) held: HeldResource,
 }
 
-/// A claim that is not answered.
+/// An unanswered claim.
 #[derive(Debug)]
 pub(in crate::runtime) struct OpenClaim {
     link: Arc<CreditorLink>,
@@ -63,10 +66,10 @@ pub(in crate::runtime) struct OpenClaim {
 }
 
 impl OpenClaim {
-    /// One over that session, with a value of so many bytes.
+    /// Registers a claim on `link` that carries a value of `value_bytes` bytes.
     pub(in crate::runtime) fn new(link: Arc<CreditorLink>, value_bytes: usize) -> Self {
         let weight = CLAIM_WEIGHT + value_bytes as u64;
-        // Relaxed: a limit that is passed by a few does no harm.
+        // Relaxed: slightly exceeding the limit is harmless.
         link.connects.claims.fetch_add(weight, Ordering::Relaxed);
         Self { link, weight }
     }
@@ -80,12 +83,12 @@ impl Drop for OpenClaim {
     }
 }
 
-/// A resource of which somebody was found to hold what was borrowed over one session.
+/// A cached reference to a resource that had a hold on credit from one session.
 #[derive(Default)]
 pub(in crate::runtime) struct HeldResource(Mutex<Option<Weak<dyn Connect>>>);
 
 impl HeldResource {
-    /// Returns whether somebody still does.
+    /// Returns `true` if the resource still has such a hold.
     pub(in crate::runtime) fn is_still_so(&self, peer: PeerId) -> bool {
         let resource = self.0.lock().as_ref().and_then(Weak::upgrade);
         resource.is_some_and(|resource| resource.holds_over(peer) > 0)
@@ -102,27 +105,28 @@ impl core::fmt::Debug for HeldResource {
     }
 }
 
-/// The sessions of a debtor, and what leads where.
+/// A debtor's sessions, and the view that maps resources to them.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Routes {
     view: Option<Arc<View>>,
     links: SmallVec<[Arc<CreditorLink>; 1]>,
-    /// Links whose root left the view, while their resources are told.
+    /// Links whose root has left the view. They are kept until all resources have been notified.
     leaving: Vec<Arc<CreditorLink>>,
-    /// The links that orphans rest on, by the session they had and their new root.
+    /// The links of orphans, keyed by their previous session and their new root.
     orphans: Vec<(u64, RootId, Arc<CreditorLink>)>,
     /// The links whose end has not been reported to the resources.
     watched: Vec<Weak<CreditorLink>>,
     numbers: SessionNumbers,
-    /// Resources are being told of the view.
+    /// Whether resources are currently being notified of a new view.
     is_adopting: bool,
 }
 
-/// The facts about an adopted view that a resource must know.
+/// The information that a resource needs about an adopted view.
 #[derive(Debug)]
 pub(in crate::runtime) struct Adoption {
     pub(in crate::runtime) view: Arc<View>,
-    /// The former view was the one before: a root that is the same was never another in between.
+    /// Whether this view directly follows the previous one. If so, an unchanged root cannot have
+    /// changed in between.
     pub(in crate::runtime) is_next: bool,
 }
 
@@ -131,12 +135,13 @@ impl Routes {
         self.view.as_ref()
     }
 
-    /// Since when this node is sure of the present roots of new resources.
+    /// Returns the epoch of the current view, or 0 without a view. The roots of new resources are
+    /// known to be current as of this epoch.
     pub(in crate::runtime) fn epoch(&self) -> u32 {
         self.view.as_ref().map_or(0, |view| view.epoch())
     }
 
-    /// The session over which a resource is borrowed, if there is one.
+    /// Returns the session over which a resource is borrowed, if there is one.
     pub(in crate::runtime) fn find(
         &self,
         type_id: TypeId,
@@ -151,41 +156,42 @@ impl Routes {
         }
     }
 
-    /// The session with that peer, also while its root leaves.
+    /// Returns the session with `peer`, even if its root is leaving the view.
     pub(in crate::runtime) fn find_peer(&self, peer: PeerId) -> Option<&Arc<CreditorLink>> {
         let all = self.links.iter().chain(&self.leaving);
         all.into_iter().find(|link| link.peer == peer)
     }
 
-    /// All sessions, but for those whose root leaves.
+    /// Returns all sessions except those whose root is leaving the view.
     pub(in crate::runtime) fn links(&self) -> SmallVec<[Arc<CreditorLink>; 1]> {
         self.links.clone()
     }
 
-    /// Returns whether something is still to be claimed of a root that there is no session with yet.
+    /// Returns `true` if an orphan must still be claimed from a root with which there is no session
+    /// yet.
     pub(in crate::runtime) fn lacks_root(&self) -> bool {
         let mut orphans = self.orphans.iter();
         orphans.any(|(_, to, orphan)| {
-            // Nothing rests any more on what only this list knows.
+            // If only this list refers to the link, no resource depends on it.
             Arc::strong_count(orphan) > 1
                 && orphan.lease.why_over().is_none()
                 && !self.links.iter().any(|link| link.root == *to)
         })
     }
 
-    /// The peers of all sessions.
+    /// Returns the peers of all sessions.
     pub(in crate::runtime) fn peers(&self) -> SmallVec<[PeerId; 4]> {
         let all = self.links.iter().chain(&self.leaving);
         all.map(|link| link.peer).collect()
     }
 
-    /// All lease deadlines that anything borrowed may rest on.
+    /// Returns all leases that borrowed credit may depend on.
     pub(in crate::runtime) fn lease_deadlines(
         &mut self,
     ) -> impl Iterator<Item = &Arc<LeaseDeadline>> {
         self.remove_unused_orphans();
         let orphans = self.orphans.iter().map(|(_, _, link)| link);
-        // Until it is told of the view, a resource rests on what it had.
+        // A resource keeps using its old link until it is notified of the view.
         let all = self.links.iter().chain(&self.leaving);
         all.chain(orphans).map(|link| &link.lease)
     }
@@ -217,7 +223,8 @@ impl Routes {
             .retain(|(_, _, link)| Arc::strong_count(link) > 1);
     }
 
-    /// There is a session with that member, or without a view, with the creditor. The caller is to list what is connected over it.
+    /// Adds a session with a member, or with the only creditor if there is no view. The caller must
+    /// then queue the resources to connect over it.
     pub(in crate::runtime) fn add(
         &mut self,
         root: RootId,
@@ -228,7 +235,7 @@ impl Routes {
         let link = self.link(root, peer, lease, ended);
         link.connects.begin_listing();
         if self.is_adopting {
-            // What has not heard of the view yet is listed when it has.
+            // Resources that have not seen the view yet are queued when they are notified of it.
             link.connects.begin_listing();
         }
         for (_, to, orphan) in &self.orphans {
@@ -236,7 +243,8 @@ impl Routes {
                 link.lease.take_along(&orphan.lease);
             }
         }
-        // Word of one that has left may come late: nothing leads there any more.
+        // The session may be reported after its member has left the view. Nothing is routed to it
+        // in that case.
         if self.view.as_ref().is_none_or(|view| view.has(root)) {
             self.links.push(Arc::clone(&link));
         }
@@ -274,7 +282,8 @@ impl Routes {
         Some(link)
     }
 
-    /// Takes a view, if it is newer. From here until [`adopted`](Self::adopted) nothing is extended.
+    /// Starts adopting a view, if it is newer. Lease extensions are deferred until
+    /// [`adopted`](Self::adopted) is called.
     pub(in crate::runtime) fn adopt(&mut self, view: &Arc<View>) -> Option<Adoption> {
         let former = self.epoch();
         if view.epoch() <= former {
@@ -289,7 +298,7 @@ impl Routes {
         self.is_adopting = true;
         let is_next = former != 0 && view.epoch() == former + 1;
         self.view = Some(Arc::clone(view));
-        // Those of an earlier view whose root stays are still under way.
+        // Orphans from an earlier view whose root is unchanged may still be in use.
         self.remove_unused_orphans();
         let links = core::mem::take(&mut self.links);
         let (links, leaving): (Vec<_>, Vec<_>) =
@@ -300,7 +309,7 @@ impl Routes {
         Some(Adoption { view, is_next })
     }
 
-    /// Returns what an orphan rests on that had `former` and goes to `root`.
+    /// Returns the link for an orphan that was borrowed over `former` and is moving to `root`.
     pub(in crate::runtime) fn orphan(
         &mut self,
         former: &CreditorLink,
@@ -324,7 +333,8 @@ impl Routes {
         orphan
     }
 
-    /// All resources have been told of the view. Returns the sessions with those who left it.
+    /// Finishes adopting a view after all resources have been notified. Returns the peers that have
+    /// left the view.
     pub(in crate::runtime) fn adopted(&mut self) -> Vec<PeerId> {
         for link in &self.links {
             link.lease.resume();

@@ -1,18 +1,24 @@
-//! The hottest resources, by moves of credit: a Space-Saving sketch of fixed size for a whole domain, for people.
+//! Diagnostic tracking of the resources with the most credit transfers, using one fixed-size
+//! Space-Saving sketch per domain.
 //!
-//! A counter in each resource would cost memory where nothing moves. This is the algorithm *Space-Saving* (Metwally,
-//! Agrawal and El Abbadi, "Efficient computation of frequent and top-k elements in data streams", 2005): [`SLOTS`]
-//! counters, and a resource that has none takes over the smallest one, with its count as its own uncertainty. So of the moves
-//! that are counted, a resource with more than one part in `SLOTS` is in it. Its true number is at least `grants + recalls`,
-//! which begin at zero with the slot, and at most `uncertain` more; both but for the moves that were not counted (see
-//! *Threads*). What moves in turn with many others can lose its slot, and then begins anew.
+//! A counter in each resource would waste memory on idle resources, so this uses the *Space-Saving*
+//! algorithm (Metwally, Agrawal and El Abbadi, "Efficient computation of frequent and top-k
+//! elements in data streams", 2005). There are [`SLOTS`] counters. A resource without a counter
+//! takes over the smallest one and inherits its count as uncertainty. Every resource with more than
+//! `1 / SLOTS` of the counted transfers is therefore in the sketch.
 //!
-//! **Cost.** Nothing where no message is sent: what is served out of a cache is not counted. Else a look into a hash
-//! table, and for a newcomer a few steps of a hand that goes round. With each of its turns the smallest count has grown, and that
-//! is never more than one part in `SLOTS` of all moves.
+//! A resource's true count is at least `grants + recalls`, which start at zero when it gets its
+//! slot, and exceeds that by at most `uncertain`. Both bounds ignore transfers that were not
+//! counted (see *Threads*). A resource whose transfers are interleaved with those of many others
+//! can lose its slot, and then starts over.
 //!
-//! **Threads.** Who meets another in it does not wait, and is not counted: a count for people is not worth a wait under
-//! the lock of a resource.
+//! **Cost.** Cache hits send no message, are not counted and cost nothing. A transfer costs one
+//! hash table lookup. A new resource also costs a few steps of a clock hand that searches for the
+//! smallest counter. The smallest count grows with each revolution of the hand, and never exceeds
+//! `1 / SLOTS` of all transfers.
+//!
+//! **Threads.** If the sketch is locked, the transfer is not counted. A diagnostic counter does not
+//! justify waiting while a resource's lock is held.
 
 use std::sync::Mutex;
 
@@ -23,32 +29,33 @@ use crate::id::{ResourceKey, TypeId};
 use crate::inspect::HotResource;
 use crate::resource::ResourceType;
 
-/// How many resources are counted at a time.
+/// The number of resources that are tracked at a time.
 const SLOTS: usize = 256;
 
-/// The moves of credit that one input caused.
+/// The credit transfers caused by one input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::runtime) struct Moved {
-    /// Loans that were given or raised.
+    /// The number of loans that were opened or increased.
     pub(in crate::runtime) grants: u64,
-    /// Recalls that were sent.
+    /// The number of recalls sent.
     pub(in crate::runtime) recalls: u64,
 }
 
-/// The sketch. It takes memory when something moves first.
+/// The sketch of the hottest resources. It allocates memory at the first transfer.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct HotKeys(Mutex<Sketch>);
 
 #[derive(Debug, Default)]
 struct Sketch {
-    /// The slots, by their hashes.
+    /// Slot indices, keyed by resource hash.
     index: HashTable<usize>,
-    /// All moves that a slot counts, those included that were another's.
+    /// The total count of each slot, including transfers inherited from previous resources.
     weights: Vec<u64>,
     resources: Vec<CountedResource>,
-    /// No weight is smaller.
+    /// A lower bound on all weights.
     floor: u64,
-    /// The slots before this one weigh more than the floor.
+    /// The position of the search for the smallest weight. All earlier slots have a weight above
+    /// `floor`.
     hand: usize,
 }
 
@@ -59,12 +66,12 @@ struct CountedResource {
     type_id: TypeId,
     type_name: &'static str,
     key: ResourceKey,
-    /// The moves since it has the slot.
+    /// The transfers since the resource got this slot.
     moved: Moved,
 }
 
 impl HotKeys {
-    /// Credit of that resource has moved.
+    /// Counts credit transfers for a resource.
     pub(in crate::runtime) fn count<T: ResourceType>(&self, key: &ResourceKey, moved: Moved) {
         if moved == Moved::default() {
             return;
@@ -74,7 +81,8 @@ impl HotKeys {
         }
     }
 
-    /// The resources that move, most first, of those whose name starts with `prefix`.
+    /// Returns the tracked resources whose name starts with `prefix`, in descending order of
+    /// transfers.
     pub(in crate::runtime) fn hottest(&self, prefix: &[u8]) -> Vec<HotResource> {
         let sketch = self.0.lock().unpoisoned();
         let slots = sketch.resources.iter().zip(&sketch.weights);
@@ -122,7 +130,7 @@ impl Sketch {
         self.resources[slot].moved.recalls += moved.recalls;
     }
 
-    /// A slot for a resource that has none.
+    /// Assigns a slot to an untracked resource.
     fn take_slot(&mut self, resource: CountedResource) -> usize {
         let hash = resource.hash;
         let mut slot = self.resources.len();
@@ -140,7 +148,7 @@ impl Sketch {
         slot
     }
 
-    /// The first of the slots with the smallest weight.
+    /// Returns the first slot with the smallest weight.
     fn lightest(&mut self) -> usize {
         while self.weights[self.hand] > self.floor {
             self.hand = (self.hand + 1) % SLOTS;
@@ -166,12 +174,12 @@ mod tests {
     }
 
     fn count(hot_keys: &HotKeys, number: usize, moved: Moved) {
-        let mut sketch = hot_keys.0.lock().expect("nobody panicked");
+        let mut sketch = hot_keys.0.lock().expect("the mutex is not poisoned");
         sketch.count((TypeId(1), "t"), &key(number), moved);
     }
 
     #[test]
-    fn what_moves_most_is_found_among_many_more_than_there_are_slots() {
+    fn hottest_resource_is_found_when_resources_outnumber_slots() {
         let hot_keys = HotKeys::default();
         for round in 0..20 * SLOTS {
             count(&hot_keys, round, GRANT);
@@ -181,13 +189,18 @@ mod tests {
         assert_eq!(hot[0].key, key(3));
         assert!(hot[0].grants + hot[0].uncertain >= 20 * SLOTS as u64);
         assert_eq!(
-            hot_keys.0.lock().expect("nobody panicked").resources.len(),
+            hot_keys
+                .0
+                .lock()
+                .expect("the mutex is not poisoned")
+                .resources
+                .len(),
             SLOTS
         );
     }
 
     #[test]
-    fn a_newcomer_says_how_much_of_its_place_may_be_its_own() {
+    fn new_resource_reports_inherited_count_as_uncertainty() {
         let hot_keys = HotKeys::default();
         for number in 0..SLOTS {
             count(&hot_keys, number, GRANT);
@@ -207,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_with_the_prefix_are_told() {
+    fn only_names_with_the_prefix_are_returned() {
         let hot_keys = HotKeys::default();
         count(&hot_keys, 1, GRANT);
         assert_eq!(hot_keys.hottest(b"x"), []);

@@ -1,37 +1,40 @@
-//! The observer of a node's requests and holds: the face that metrics are built on.
+//! The observer interface for a node's requests and holds, on which metrics are built.
 //!
-//! **Cost.** Whoever passes the gate is not seen here: how often that was, the gate knows itself
-//! ([`Totals::cached_acquires`](crate::runtime::Totals::cached_acquires)). A domain whose host has no observer asks for no time and
-//! calls nobody.
+//! **Cost.** Fast-path requests are not reported to the observer. The fast path counts them itself
+//! ([`Totals::cached_acquires`](crate::runtime::Totals::cached_acquires)). If the host has no
+//! observer, the domain makes no clock reads or calls for it.
 //!
-//! **Locks.** An observer is called while no lock is held, by the thread that made the request or released the hold.
+//! **Locking.** The observer is called with no lock held, on the thread that made the request or
+//! released the hold.
 
 use core::time::Duration;
 
 use crate::id::ResourceKey;
 use crate::runtime::error::AcquireError;
 
-/// An observer, which hears what becomes of requests and holds.
+/// An observer that is notified of completed requests and released holds.
 ///
-/// It may do what it likes, but whoever waits for a lock waits for it, too.
+/// Its methods may do any work, but they run on the caller's thread and so delay the caller.
 pub trait Observer: Send + Sync + 'static {
-    /// A request, or a hold's conversion, is over that was not served from the cache. `waited` is what passed since its first
-    /// poll.
+    /// Called when a request or conversion that was not served from the cache completes. `waited`
+    /// is the time since its first poll.
     fn on_request(&self, subject: Subject<'_>, outcome: Outcome, waited: Duration);
 
-    /// A hold was released after so long. Not told of holds that came or left by the gate, and of those that were lost.
+    /// Called when a hold is released, with the duration for which it was held. This is not called
+    /// for fast-path holds or lost holds.
     fn on_release(&self, subject: Subject<'_>, held: Duration);
 }
 
-/// The subject of an observation: what a request or a hold is for.
+/// The resource and mode that an observed request or hold refers to.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Subject<'a> {
     /// The name of the resource's type.
     pub type_name: &'static str,
-    /// The mode, as its type calls it.
+    /// The name of the mode, as defined by the resource type.
     pub mode: &'static str,
-    /// The resource. There may be very many: no label of a metric.
+    /// The resource's key. Do not use it as a metric label, because its cardinality can be very
+    /// high.
     pub key: &'a ResourceKey,
 }
 
@@ -39,32 +42,32 @@ pub struct Subject<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// The request makes no sense.
+    /// The request was invalid.
     BadRequest,
-    /// A `try`, and somebody was in the way.
+    /// A `try` request was blocked.
     Busy,
-    /// Its future was dropped.
+    /// The request's future was dropped.
     Cancelled,
-    /// It was granted.
+    /// The request was granted.
     Granted,
-    /// It was granted, and lost before the caller looked.
+    /// The request was granted, but the hold was lost before the caller received it.
     Lost,
-    /// A rule of the server forbids it.
+    /// An access rule on the server forbids the request.
     NotAllowed,
-    /// A limit was reached.
+    /// A limit was reached, or the resource type does not match the server's.
     Refused,
-    /// The node or its server is stopping.
+    /// The node or its server is shutting down.
     ShuttingDown,
-    /// It waited as long as it was told to.
+    /// The request timed out.
     Timeout,
     /// There was no session with the server.
     Unavailable,
-    /// Two holders that ask for more waited for each other.
+    /// The request was chosen as the victim of a deadlock.
     WouldDeadlock,
 }
 
 impl Outcome {
-    /// All of them.
+    /// All outcomes.
     pub const ALL: [Self; 11] = [
         Self::BadRequest,
         Self::Busy,
@@ -79,7 +82,7 @@ impl Outcome {
         Self::WouldDeadlock,
     ];
 
-    /// The name of the outcome in spans and counters.
+    /// Returns the name of the outcome as used in spans and counters.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

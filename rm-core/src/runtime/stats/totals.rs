@@ -1,4 +1,4 @@
-//! The counters of a domain, for people and metrics.
+//! A domain's counters, for diagnostics and metrics.
 
 use core::time::Duration;
 
@@ -11,50 +11,51 @@ use crate::resource::ResourceType;
 use crate::sync::{AtomicU64, Ordering};
 use crate::wait_histogram::Waits;
 
-/// Sums over all resources of a domain.
+/// Totals over all resources of a domain. Event counts are cumulative since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Totals {
-    /// Resources with any state.
+    /// The number of resources that have state on this node.
     pub resources: u64,
-    /// Local holds.
+    /// The number of local holds.
     pub holds: u64,
-    /// Requests that wait here.
+    /// The number of requests waiting at this node.
     pub waiting: u64,
-    /// Loans to debtors.
+    /// The number of loans to debtors.
     pub loans: u64,
-    /// Local requests since the start that were served out of the cache: without a message or a wait.
+    /// The number of local requests served from the cache, without a message or a wait.
     pub cached_acquires: u64,
-    /// Local requests since the start that were not.
+    /// The number of local requests that missed the cache.
     pub asked_acquires: u64,
-    /// The number of times since the start that credit went home because there was no room for more.
+    /// The number of times that credit was returned because the cache was full.
     pub evictions: u64,
-    /// The number of times since the start that credit went home because it had not been used for long.
+    /// The number of times that credit was returned because it had been idle for too long.
     pub idle_returns: u64,
-    /// Messages since the start of a type that is not registered here, and that were dropped for it.
+    /// The number of messages dropped because their resource type is not registered on this node.
     pub unknown: u64,
-    /// The decisions of the policies since the start.
+    /// Counts of the decisions made by lending policies.
     pub decisions: Decisions,
-    /// Holds of this node that were lost since the start, by cause.
+    /// Counts of this node's lost holds, by cause.
     pub losses: Losses,
-    /// Claims of debtors since the start that this node confirmed as a new root.
+    /// The number of debtors' claims that this node confirmed as a new root.
     pub claims_confirmed: u64,
-    /// Claims of debtors since the start that it did not confirm: those credits were lost.
+    /// The number of debtors' claims that this node refused. The debtors lost that credit.
     pub claims_refused: u64,
-    /// Grants since the start that were sent to debtors.
+    /// The number of grants sent to debtors.
     pub grants: u64,
-    /// Recalls since the start that were sent to debtors.
+    /// The number of recalls sent to debtors.
     pub recalls_sent: u64,
-    /// Recalls since the start that came from creditors.
+    /// The number of recalls received from creditors.
     pub recalls_received: u64,
-    /// Looks for deadlocks since the start that were sent to peers.
+    /// The number of deadlock probes sent to peers.
     pub looks: u64,
-    /// Local requests since the start that were denied as the youngest in a deadlock of transactions.
+    /// The number of local requests denied because their lock transaction was the youngest in a
+    /// deadlock.
     pub deadlocks: u64,
-    /// The age of the oldest local hold; zero where there is none. Those who hold by the gate are one hold, as old as the
-    /// gate has been open.
+    /// The age of the oldest local hold, or zero if there is none. All fast-path holders of a
+    /// resource count as one hold, which dates from the opening of the fast path.
     pub oldest_hold: Duration,
-    /// The time that the oldest request has waited that waits here; zero where none does.
+    /// How long the oldest waiting request on this node has waited, or zero if there is none.
     pub oldest_wait: Duration,
 }
 
@@ -88,12 +89,12 @@ impl Totals {
     }
 }
 
-/// The numbers of lost holds, by cause.
+/// Counts of lost holds, by cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Losses([u64; LostReason::ALL.len()]);
 
 impl Losses {
-    /// The number of holds that were lost for that cause.
+    /// Returns the number of holds that were lost for the given reason.
     #[must_use]
     pub const fn count(&self, why: LostReason) -> u64 {
         if matches!(why, LostReason::Inherited) {
@@ -103,7 +104,7 @@ impl Losses {
     }
 }
 
-/// The counters of decisions and losses of a domain's owners since the start.
+/// Cumulative counters for the decisions and losses of a domain's owners.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct DomainCounters {
     decided: [AtomicU64; Decision::ALL.len()],
@@ -115,14 +116,15 @@ pub(in crate::runtime) struct DomainCounters {
     recalls_received: AtomicU64,
     looks: AtomicU64,
     deadlocks: AtomicU64,
-    /// Grants that were waited for, by how long, and the nanoseconds of all of them.
+    /// A histogram of the wait times of grants that had to wait. `waited` is their sum in
+    /// nanoseconds.
     waits: [AtomicU64; Waits::BOUNDS.len() + 1],
     waited: AtomicU64,
 }
 
 impl DomainCounters {
-    /// Counts what the effects of one input tell, and says what of it moves credit. They stay, but for what is
-    /// to be counted.
+    /// Counts the effects of one input and returns the credit transfers among them. Removes the
+    /// pending counts from `fx` but leaves the effects.
     pub(in crate::runtime) fn count<T: ResourceType>(&self, fx: &mut Effects<T>) -> Moved {
         let mut moved = Moved::default();
         if let Some(counts) = fx.take_counts() {
@@ -159,7 +161,8 @@ impl DomainCounters {
         moved
     }
 
-    /// A want was granted as it came, with the policy's extra or without.
+    /// Counts a want that was granted on arrival. `has_extra` is whether the policy added extra
+    /// credit.
     pub(in crate::runtime) fn count_grant(&self, has_extra: bool) {
         add(&self.grants, 1);
         add(
@@ -180,31 +183,32 @@ impl DomainCounters {
         add(&self.waited, waits.sum().as_nanos() as u64);
     }
 
-    /// The waits of debtors for what they were granted. Those that did not wait are in the first bucket.
+    /// Returns the histogram of how long debtors waited for grants. Immediate grants are in the
+    /// first bucket.
     pub(in crate::runtime) fn waits(&self) -> Waits {
         let mut counts = self.waits.each_ref().map(read);
         let waited: u64 = counts.iter().sum();
-        // Both move while they are read.
+        // Saturate, because both counts can change while they are being read.
         counts[0] += read(&self.grants).saturating_sub(waited);
         Waits::new(counts, Duration::from_nanos(read(&self.waited)))
     }
 
-    /// So many looks for deadlocks were sent.
+    /// Counts sent deadlock probes.
     pub(in crate::runtime) fn count_looks(&self, sent: u64) {
         add(&self.looks, sent);
     }
 
-    /// A request was denied that was in a deadlock of transactions.
+    /// Records that a request was denied because of a deadlock between lock transactions.
     pub(in crate::runtime) fn count_victim(&self) {
         add(&self.deadlocks, 1);
     }
 
-    /// A recall has come.
+    /// Counts a received recall.
     pub(in crate::runtime) fn count_recall(&self) {
         add(&self.recalls_received, 1);
     }
 
-    /// The totals with these counters filled in, and nothing else.
+    /// Returns a `Totals` in which only these counters are filled in.
     pub(in crate::runtime) fn totals(&self) -> Totals {
         let mut decisions = Decisions::default();
         for decision in Decision::ALL {
@@ -226,12 +230,12 @@ impl DomainCounters {
 }
 
 fn add(count: &AtomicU64, more: u64) {
-    // Relaxed: a count for people.
+    // Relaxed: the counter is only for diagnostics.
     count.fetch_add(more, Ordering::Relaxed);
 }
 
 fn read(count: &AtomicU64) -> u64 {
-    // Relaxed: a count for people.
+    // Relaxed: the counter is only for diagnostics.
     count.load(Ordering::Relaxed)
 }
 
@@ -240,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_cause_of_a_loss_has_its_own_number_and_name() {
+    fn every_loss_reason_has_a_unique_index_and_name() {
         for (index, why) in LostReason::ALL.into_iter().enumerate() {
             assert_eq!(why as usize, index);
             let same = LostReason::ALL

@@ -1,7 +1,8 @@
-//! A count of the resources that the present thread has looked at, for the tests of bounds and nothing else.
+//! A count of the resources that the current thread has visited, used only by tests of complexity
+//! bounds.
 //!
-//! An input that concerns one session, or one resource, must not look at all of them. So whatever goes over the places of a
-//! shard, or locks a resource, says so here.
+//! An input for one session or one resource must not visit all resources. To check this, all code
+//! that iterates over a shard or locks a resource reports its visits here.
 
 #[cfg(feature = "testing")]
 use core::cell::Cell;
@@ -11,17 +12,17 @@ thread_local! {
     static VISITS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// So many more were looked at.
+/// Records `more` visits.
 #[cfg(feature = "testing")]
 pub(in crate::runtime) fn count(more: usize) {
     VISITS.set(VISITS.get() + more);
 }
 
-/// So many more were looked at.
+/// Does nothing, because visits are counted only with the `testing` feature.
 #[cfg(not(feature = "testing"))]
 pub(in crate::runtime) const fn count(_: usize) {}
 
-/// Counts the resources that `f` looks at.
+/// Returns the number of resources that `f` visits.
 #[cfg(feature = "testing")]
 pub(crate) fn during(f: impl FnOnce()) -> usize {
     let before = VISITS.get();

@@ -1,4 +1,4 @@
-//! The interface of a domain's tables, whatever the credit of their resources.
+//! The type-erased interface to a domain's tables.
 
 use core::any::Any;
 use core::cell::RefCell;
@@ -25,50 +25,55 @@ use crate::runtime::stats::totals::Totals;
 use crate::session::packet::Item;
 use crate::time::Time;
 
-/// The tables of all types, whatever their credit: what the wire needs.
+/// A table of any resource type. Message handling uses this interface because it does not know the
+/// credit type.
 pub(in crate::runtime) trait AnyTable:
     AnyInspect + AnyPermit + AnyRelease + AnyWaits + LenderTable + Send + Sync
 {
     fn as_any(&self) -> &dyn Any;
     fn deliver(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved>;
-    /// Hands an event to each resource that it concerns.
+    /// Passes an event to each affected resource.
     fn on_event(&self, event: NodeEvent<'_>);
     fn holds_over(&self, peer: PeerId) -> u64;
-    /// A resource of which somebody holds what was borrowed or claimed over that session.
+    /// Returns a resource that has a hold on credit borrowed or claimed over the session with
+    /// `peer`.
     fn find_hold_over(&self, peer: PeerId) -> Option<Weak<dyn Connect>>;
-    /// Takes back what a debtor has of the resources of one shard. Returns how many there were.
+    /// Reclaims a debtor's loans in one shard. Returns the number of resources affected.
     fn on_debtor_down(&self, shard: usize, peer: PeerId) -> usize;
     fn count_wants(&self, of: Option<PeerId>) -> u64;
     fn doubt_values(&self);
     fn return_values(&self);
     fn needs_epoch(&self) -> bool;
-    /// Returns whether anything was used or moved since the last time.
+    /// Runs one sweep. Returns `true` if any credit was used or transferred since the previous one.
     fn sweep(&self) -> bool;
     fn totals(&self) -> Totals;
     fn type_name(&self) -> &'static str;
-    /// The capital of a resource, as this node goes by it.
+    /// Returns this node's capital for a resource.
     fn capital_of(&self, key: &ResourceKey) -> Opaque;
-    /// Returns whether the capital of a resource is another than that of the resource `any`, and a debtor that goes by the same says so.
+    /// Returns `true` if a resource's capital differs from that of the resource `any`, so that a
+    /// debtor with the same configuration would include it in its requests.
     fn has_own_capital(&self, key: &ResourceKey) -> bool;
-    /// The capital of a resource for people.
+    /// Returns a resource's capital in human-readable form.
     fn capital_in_words(&self, key: &ResourceKey) -> String;
     fn shards(&self) -> usize;
-    /// Winds up the resources of one shard. Returns how many had anything to say to anybody.
+    /// Starts the graceful shutdown of the resources in one shard. Returns the number that produced
+    /// messages or other effects.
     fn wind_up(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize;
     fn wind_up_one(&self, key: &ResourceKey, order: Order, drain: &Arc<dyn Draining>);
-    /// Adds what keeps resources, or one, from being wound up.
+    /// Adds the shutdown blockers of the resource `key`, or of all resources, to `report`.
     fn list_in_the_way(&self, key: Option<&ResourceKey>, report: &mut WindUpReport);
 }
 
-/// The name and identity of a peer, as far as its session knows them.
+/// A function that returns a peer's name and node ID, as far as its session knows them.
 pub type PeerNames<'a> = dyn Fn(PeerId) -> (String, NodeId) + 'a;
 
-/// The filter of inspection: which resources whoever asks may know of.
+/// A filter that decides which resources the sender of a query may see.
 pub type Visible<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 
-/// The part of a table that inspection uses, whatever the type of its resources.
+/// The type-erased table operations for inspection.
 pub(in crate::runtime) trait AnyInspect {
-    /// Up to `limit` visible resources whose name starts with `prefix`, after `after`, in order.
+    /// Returns up to `limit` visible resources whose name starts with `prefix` and follows `after`,
+    /// sorted by name.
     fn list(
         &self,
         prefix: &[u8],
@@ -76,13 +81,15 @@ pub(in crate::runtime) trait AnyInspect {
         limit: usize,
         is_visible: &Visible<'_>,
     ) -> Vec<Summary>;
-    /// The resource, and all its debtors in the order of the entries of their credit: both of the same moment.
+    /// Returns a consistent snapshot of the resource and all its debtors. The debtors are in the
+    /// same order as their entries in the snapshot.
     fn show(&self, key: &ResourceKey, names: &PeerNames<'_>)
     -> Option<(ResourceView, Vec<PeerId>)>;
     fn debtors(&self, key: &ResourceKey) -> Vec<PeerId>;
     /// Returns the state of the hold with `token` at this node, and the resource's debtors.
     fn check_hold(&self, key: &ResourceKey, token: u64) -> (HoldState, Vec<PeerId>);
-    /// Adds the requests that wait here for resources whose name starts with `prefix`.
+    /// Adds to `longest` the requests that are waiting on this node for resources whose name starts
+    /// with `prefix`.
     fn waits(
         &self,
         prefix: &[u8],
@@ -92,7 +99,7 @@ pub(in crate::runtime) trait AnyInspect {
     );
 }
 
-/// The requests that have waited longest, of those seen so far.
+/// The longest-waiting requests seen so far.
 #[derive(Debug)]
 pub(in crate::runtime) struct Longest {
     pub(in crate::runtime) now: Time,
@@ -119,7 +126,7 @@ impl Longest {
         }
     }
 
-    /// Sorts them, and forgets those that are too many.
+    /// Sorts the requests by age and discards those beyond the limit.
     pub(in crate::runtime) fn trim(&mut self) {
         self.waits
             .sort_by_key(|wait| (Reverse(wait.age), wait.order));
@@ -127,51 +134,53 @@ impl Longest {
     }
 }
 
-/// The part of a table that a change of rules uses, whatever the type of its resources.
+/// The type-erased table operations for enforcing access rules.
 pub(in crate::runtime) trait AnyPermit {
-    /// Takes back what debtors may not have of the resources of one shard. Returns how many it looked at, and adds those to
-    /// `late` whose debtors cannot be told yet.
+    /// Revokes forbidden loans in one shard. Returns the number of resources visited. Resources
+    /// whose debtors cannot be notified yet are added to `late`.
     fn enforce(&self, shard: usize, late: &mut Vec<ResourceKey>) -> usize;
-    /// Enforces the rules for one resource that was late. Returns whether it still is.
+    /// Enforces the rules for one postponed resource. Returns `true` if it must be postponed again.
     fn enforce_one(&self, key: &ResourceKey) -> bool;
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>);
 }
 
-/// The part of a table that forced release uses, whatever the type of its resources.
+/// The type-erased table operations for forced release.
 pub(in crate::runtime) trait AnyRelease {
     fn force(&self, key: &ResourceKey, force: Force, reason: &Arc<str>) -> Lent;
     fn lent(&self, key: &ResourceKey) -> Lent;
 }
 
-/// The part of a table that deadlock detection uses, whatever the type of its resources.
+/// The type-erased table operations for deadlock detection.
 pub(in crate::runtime) trait AnyWaits {
     fn in_the_way(&self, from: Option<PeerId>, look: &Look) -> Obstacles<Arc<TransactionState>>;
     fn older(&self, look: &Look, request: Order) -> Older<Arc<TransactionState>>;
-    /// A local request that waits.
+    /// Returns the wait-for edge of a local request, if it is still waiting.
     fn wait(&self, key: &ResourceKey, token: Token) -> Option<Wait>;
-    /// Denies a request that waits in a circle. Returns whether it still waited.
+    /// Denies a request that is part of a deadlock. Returns `true` if the request was still
+    /// waiting.
     fn deny_in_circle(&self, key: &ResourceKey, request: Order, circle: &Arc<Circle>) -> bool;
 }
 
-/// A look-up of the debtor behind a session or a pseudo debtor.
+/// A function that maps a session or pseudo debtor to its loan holder.
 pub(crate) type Lessees<'a> = RefCell<&'a mut dyn FnMut(PeerId) -> Lessee>;
 
-/// A book that was taken out of a domain.
+/// A ledger that was removed from a domain.
 pub(crate) struct GivenUp {
     pub(crate) type_id: TypeId,
     pub(crate) key: ResourceKey,
     pub(crate) book: Book<Opaque>,
-    /// Its loans are one, and whose they were is not told.
+    /// Whether the loans were merged into one loan with an unknown holder.
     pub(crate) is_collapsed: bool,
 }
 
-/// The test whether a resource stays at this member.
+/// A predicate that returns `true` if a resource stays at this member.
 pub(crate) type IsMine<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 
-/// The part of a table that a lender uses, whatever the type of its resources.
+/// The type-erased table operations for a cluster member's lender.
 pub(in crate::runtime) trait LenderTable {
     fn give_up(&self, is_mine: &IsMine<'_>, lessee: &Lessees<'_>, books: &mut Vec<GivenUp>);
-    /// Returns whether the book could be read: else all is owed to `unknown`.
+    /// Opens a resource from a ledger. If the ledger is unreadable, records the entire capital as
+    /// lent to `unknown` and returns `false`.
     fn open(
         &self,
         key: &ResourceKey,
@@ -179,9 +188,9 @@ pub(in crate::runtime) trait LenderTable {
         peers: &[PeerId],
         unknown: PeerId,
     ) -> bool;
-    /// Opens those of one shard that wait to be. Returns how many it looked at.
+    /// Opens the recovering resources of one shard. Returns the number of resources visited.
     fn open_gathering(&self, now: Time, tenure: &History, shard: usize) -> usize;
-    /// Lets the resources of one shard go on. Returns how many there are.
+    /// Resumes lending for the resources of one shard. Returns the number of resources visited.
     fn resume(&self, shard: usize) -> usize;
     fn has_doubts(&self) -> bool;
 }

@@ -1,7 +1,10 @@
-//! The first loan of a resource, which is compact from its first moment: no live resource is made for it.
+//! An optimization for a resource's first loan, which creates the resource directly in compact
+//! form.
 //!
-//! **Invariant.** All of it happens under the shard's lock, and the grant is queued there. So a recall cannot overtake it, and
-//! whatever visits all shards after a change of the node (a view, a drain, its end) either was seen here, or finds the loan.
+//! **Invariant.** The whole operation, including queuing the grant, runs under the shard's lock. A
+//! recall therefore cannot overtake the grant. A node-wide change (a new view, a graceful shutdown
+//! or a stop) is followed by a visit to all shards, so either this code sees the change or that
+//! visit finds the loan.
 
 use super::Table;
 use crate::access::Access;
@@ -18,8 +21,8 @@ use crate::sync::Ordering;
 use crate::time::Time;
 
 impl<T: ResourceType> Table<T> {
-    /// Grants the want of a resource that is not here, if nothing is in its way. Returns whether it did; if not, nothing
-    /// has changed.
+    /// Grants a want for a resource that does not exist yet, if nothing blocks it. Returns `true`
+    /// on success. Otherwise nothing is changed.
     pub(super) fn lend_first(
         &self,
         now: Option<Time>,
@@ -69,7 +72,8 @@ impl<T: ResourceType> Table<T> {
         true
     }
 
-    /// The answer of a new owner to that want, where this node lends to that debtor at the moment.
+    /// Returns the loan that a new owner would grant for the want, if this node currently lends to
+    /// that debtor.
     fn first_loan(
         &self,
         now: Time,
@@ -94,17 +98,18 @@ impl<T: ResourceType> Table<T> {
             level: want.level.read_level::<T::Credit, T::Level>().ok()?,
             try_only: want.try_only,
             deadline: want.deadline,
-            // Only what waits is shown to people.
+            // Notes are displayed only for waiting requests.
             note: None,
         };
         let mut owner = self.new_owner(&item.key, numbers, || now);
         owner.first_loan(from, may_have, &want)
     }
 
-    /// Counts one more resource, if the table and the debtor have room for it.
+    /// Counts a new resource if both the table's limit and the debtor's quota allow it. Returns
+    /// `true` on success.
     fn take_room(&self, debtor: PeerId) -> bool {
         let own = self.context.debtor_resources_max as u64;
-        // Relaxed: a limit that is passed by a few does no harm.
+        // Relaxed: slightly exceeding the limit is harmless.
         let has_room = self.count.load(Ordering::Relaxed) < self.context.resources_max as u64
             && self.quotas.lock().entry(debtor).or_default().take(own);
         self.count.fetch_add(has_room.into(), Ordering::Relaxed);

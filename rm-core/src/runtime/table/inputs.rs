@@ -1,4 +1,4 @@
-//! The inputs of a table: what a node learns, handed to each of its resources that it concerns.
+//! A table's inputs, which dispatch messages and node events to the affected resources.
 
 use core::any::Any;
 use core::cell::Cell;
@@ -39,7 +39,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
                 return Ok(());
             }
         };
-        // It was checked by former rules, and may have come in after `enforce` had been here.
+        // A message that was checked against the old rules may arrive after `enforce` has visited
+        // the resource.
         let has_new_rules =
             || generation.is_some_and(|was| was != self.context.host.rules_generation());
         if self.lend_first(now, from, may_have, &item) {
@@ -61,7 +62,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
                     resource.enforce();
                 }
                 if is_made.get() && asks {
-                    // Most are asked for once, and then stay with who asked.
+                    // Most resources are requested once and then stay with that debtor.
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));
                 }
             }
@@ -79,7 +80,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         for shard in &self.shards {
             let mut shard = shard.lock();
             let mut lost = Vec::new();
-            // Of other events compact resources find out when they wake.
+            // Compact resources learn of other events when they are expanded.
             if let NodeEvent::Adopted(adoption) = event {
                 self.wake_moved(&mut shard, adoption);
             } else if let NodeEvent::CreditorDown(peer, _) = event {
@@ -93,7 +94,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn holds_over(&self, peer: PeerId) -> u64 {
         let mut holds = 0;
-        // Only a live resource can be held, also where its book is compact.
+        // Only a live resource can be held, although its ledger may be compact.
         self.each_live(|resource| holds += resource.holds_over(peer));
         holds
     }
@@ -136,7 +137,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         };
         match key {
             Some(key) => self.find(key).iter().for_each(add),
-            // Nothing is compacted that was told to wind up.
+            // A resource that is shutting down is never compacted.
             None => self.each_live(&mut add),
         }
     }
@@ -152,7 +153,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         };
         match of {
             Some(debtor) => self.each_awaited_by(debtor, &mut count),
-            // Nothing waits for a compact book.
+            // Compact ledgers have no waiters.
             None => self.each_awake(&mut count),
         }
         wants
@@ -166,7 +167,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn return_values(&self) {
         let mut room = VALUES_HOME_BYTES_MAX;
-        // A debtor that knows a value is not compacted.
+        // A debtor's resource that has a value is never compacted.
         self.each_awake(|resource| {
             let weight = resource
                 .unreturned_bytes()
@@ -180,7 +181,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn needs_epoch(&self) -> bool {
         let mut needs = false;
-        // A compact one needs none.
+        // A compact resource never needs a new epoch.
         self.each_awake(|resource| needs |= resource.with_owner(Owner::needs_epoch));
         needs
     }
@@ -210,7 +211,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
     fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for shard in &self.shards {
-            // All of it under the shard's lock: what is compacted meanwhile would be counted nowhere.
+            // Hold the shard's lock throughout. Otherwise a concurrently compacted resource would
+            // not be counted.
             let shard = shard.lock();
             totals.add(&shard.totals);
             shard.places().for_each(|place| totals.add(&place.totals()));
@@ -220,7 +222,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
-    /// Wakes the compact resources of a shard that have another root by a new view.
+    /// Expands the compact resources of a shard whose root may have changed in the new view.
     fn wake_moved(&self, shard: &mut Shard<T>, adoption: &Adoption) {
         let seen = core::mem::replace(&mut shard.seen, adoption.view.epoch());
         let moved = |place: &ShardEntry<T>| {
@@ -240,9 +242,10 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Takes out the compact resources of a shard that borrowed over a session that is over, to be dropped without its lock.
+    /// Removes the compact resources of a shard that borrowed over a session that has ended. The
+    /// caller must drop them after unlocking the shard.
     fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
-        // Nothing was held of it, so nobody needs to be told.
+        // These resources have no holders to notify.
         let lost = shard.take_compact(|compact| compact.book.owner.creditor() == Some(peer));
         let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
         for place in &lost {

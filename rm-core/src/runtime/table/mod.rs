@@ -4,16 +4,20 @@
 //! type-[`erased`] interface, which [`inputs`] implements. [`reclaim`] evicts idle resources,
 //! [`quota`] limits each debtor, and [`pagination`] lists resources a page at a time.
 //!
-//! A resource comes to be when it is first named here or first asked for by a peer, and vanishes when nobody
-//! uses it and nothing of its credit is out. What must not be forgotten with it, a root's fencing number and the
-//! names of loans, is kept as the highest of all that vanished from the shard.
+//! A resource is created when it is first used locally or requested by a peer. It is evicted when
+//! it is unused and none of its credit is outstanding. A root's fencing counter and the loan IDs
+//! must survive eviction, so each shard keeps their high-water marks over all its evicted
+//! resources.
 //!
-//! A resource that is not used for a while is compacted ([`shard`]); one that a debtor asks for first, and gets, is
-//! so at once. Whoever names it, and every message about it,
-//! wakes it first. What happens to all resources at once (a session ends, an epoch begins) reaches the live ones as an
-//! input, and compact ones in one of two ways: they are woken for it, where a loan of theirs is concerned; or they find
-//! out when they wake, which compares the session that they borrowed over with the present one. A resource with a handle is live,
-//! even while its [book](super::resource::compact) is compact.
+//! A resource that has been idle for a while is compacted ([`shard`]). A resource whose first
+//! request comes from a debtor and is granted is compacted immediately. Any lookup or message
+//! expands it first.
+//!
+//! Node-wide events, such as the end of a session or a new epoch, reach live resources as inputs. A
+//! compact resource is expanded for the event only if one of its loans is affected. Otherwise it
+//! catches up when it is next expanded, by comparing the session that it borrowed over with the
+//! current one. A resource with a handle is live even if its [ledger](super::resource::compact) is
+//! compact.
 
 pub(super) mod erased;
 mod first_loan;
@@ -49,45 +53,47 @@ use crate::session::packet::Item;
 use crate::sync::{AtomicU64, IS_MODELLED, Mutex, Ordering};
 use crate::time::Time;
 
-/// Few enough to walk, many enough that two threads seldom meet.
+/// The number of shards, which is small enough to iterate over and large enough to make contention
+/// rare.
 const SHARDS: usize = if IS_MODELLED { 1 } else { u64::BITS as usize };
 
-/// The most bytes of values that are sent home at once, and what each counts beside its own: more might not fit into
-/// the session's window either.
+/// Maximum total size of the values that are returned in one call, because more might not fit in
+/// the session's send window. Each value is charged `VALUE_HOME_WEIGHT` in addition to its length.
 const VALUES_HOME_BYTES_MAX: usize = 16 << 20;
 const VALUE_HOME_WEIGHT: usize = 256;
 
-/// So many compact resources are awake at once when a debtor's session has ended.
+/// Maximum number of compact resources that are expanded at a time when a debtor's session ends.
 const WOKEN_MAX: usize = 256;
 
 pub(super) struct Table<T: ResourceType> {
     resource_type: T,
-    /// The capital that debtors and creditors compare when they meet.
+    /// The type's default capital, which debtors and creditors compare when they connect.
     usual_capital: T::Credit,
     pub(super) context: Arc<DomainContext>,
-    /// Apart in memory, so that two threads in two shards do not meet in one cache line.
+    /// The shards, padded to avoid false sharing.
     pub(super) shards: Vec<CachePadded<Mutex<Shard<T>>>>,
-    /// How many resources there are: the limits need no exact number.
+    /// The number of resources. The limits do not need it to be exact.
     pub(super) count: AtomicU64,
-    /// How many of them are live.
+    /// The number of live resources.
     pub(super) live: AtomicU64,
-    /// A bit for each shard that may have resources or memory, changed under that shard's lock: a sweep passes over the others.
-    /// A hint, and so no step of a model.
+    /// One bit per shard, set if the shard may have resources or allocated memory. Sweeps skip the
+    /// other shards. A bit changes only under its shard's lock. It is only a hint, so loom does not
+    /// model it.
     pub(super) filled: UnmodelledU64,
-    /// Credit that goes home is queued, and may not have left.
+    /// Whether there are queued credit returns that may not have been flushed.
     pub(super) has_unflushed: AtomicBool,
-    /// How many were made for each debtor.
+    /// The number of resources created for each debtor.
     quotas: Mutex<BTreeMap<PeerId, Quota>>,
-    /// Lists of it that are being read.
+    /// The cursors of paginated listings in progress.
     pub(super) walks: Walks,
 }
 
-/// The reason why a table has no such resource.
+/// The reason that a resource was not created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NoResource {
-    /// There are too many.
+    /// A resource limit has been reached.
     Crowded,
-    /// What is said of it makes none.
+    /// The message is not one that creates a resource.
     Unwelcome,
 }
 
@@ -108,14 +114,15 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// The resource `key`; `None` where there are too many.
+    /// Returns the resource `key`, creating it if necessary. Returns `None` if the resource limit
+    /// has been reached.
     pub(super) fn resource(&self, key: &ResourceKey) -> Option<Arc<Resource<T>>> {
         let most = self.context.resources_max as u64;
         self.resource_within(key, most, &[], || true).ok()
     }
 
-    /// The same, however many there are: of what is lent something must be known. `debtors` are about to have something
-    /// of it.
+    /// Like `resource`, but ignores the limit, because existing loans must be recorded. `debtors`
+    /// are about to get loans of the resource.
     pub(super) fn resource_at_any_rate(
         &self,
         key: &ResourceKey,
@@ -124,8 +131,8 @@ impl<T: ResourceType> Table<T> {
         self.resource_within(key, u64::MAX, debtors, || true).ok()
     }
 
-    /// The resource `key`. It is made if it is not here, `may_be_made`, and there are no more than `most`. `debtors` are
-    /// about to be known there.
+    /// Returns the resource `key`. Creates it if it is missing, `may_be_made` returns `true` and
+    /// there are fewer than `most` resources. Records `debtors` as known to the resource.
     fn resource_within(
         &self,
         key: &ResourceKey,
@@ -145,7 +152,7 @@ impl<T: ResourceType> Table<T> {
             if !may_be_made() {
                 return Err(NoResource::Unwelcome);
             }
-            // Relaxed: a limit that is passed by a few does no harm.
+            // Relaxed: slightly exceeding the limit is harmless.
             if self.count.load(Ordering::Relaxed) >= most {
                 return Err(NoResource::Crowded);
             }
@@ -162,8 +169,9 @@ impl<T: ResourceType> Table<T> {
         Ok(resource)
     }
 
-    /// A resource that nothing is known of but the numbers of those that vanished; and who stands for those to whom all of
-    /// it may be lent. The caller holds the shard's lock.
+    /// Creates a resource from the shard's high-water marks alone. Also returns the pseudo debtor,
+    /// if any, that represents unknown holders of its entire capital. The caller must hold the
+    /// shard's lock.
     fn fresh(
         &self,
         key: &ResourceKey,
@@ -172,7 +180,8 @@ impl<T: ResourceType> Table<T> {
         let owner = self.new_owner(key, numbers, || self.context.host.now());
         let absent = owner.loans().next().map(|(peer, _)| peer);
         let resource = self.resource_of(key, owner);
-        // Under the shard's lock: whoever changes the routes changes them first, and then visits all shards.
+        // Do this under the shard's lock. A route change updates the routes first and then visits
+        // all shards, so it cannot miss this resource.
         resource.on_new();
         if self.context.is_shut() {
             resource.shut_down();
@@ -206,7 +215,8 @@ impl<T: ResourceType> Table<T> {
             is_doubtful,
         } = numbers;
         let Role::Root { epoch, grace } = self.context.role() else {
-            // Its fencing number went home with its last credit, and comes again with the next.
+            // A debtor's fencing counter was returned with its last credit and arrives again with
+            // the next grant.
             let mut owner = Owner::debtor(settings, capital, 0, LoanId::default());
             owner.lend_above(loan);
             if !is_doubtful {
@@ -227,12 +237,13 @@ impl<T: ResourceType> Table<T> {
         };
         let now = now();
         match tenure.stance(now, T::ID, key) {
-            // A new root is what gathering and a free opening come to.
+            // A new root owner is already in the state that recovering and then opening as free
+            // would produce.
             Stance::Active(MissingBook::Free) if loan.epoch <= epoch => {}
             Stance::Active(absent) => {
                 owner.gather(epoch);
                 let opening = self.opening_without_book(key, absent);
-                // Nobody has asked for anything yet, so nothing is to be said.
+                // There are no requests yet, so there are no effects to apply.
                 owner.activate(now, epoch, opening, &mut Effects::new());
             }
             Stance::Gathering | Stance::NotMine => {
@@ -253,9 +264,10 @@ impl<T: ResourceType> Table<T> {
             .unwrap_or(self.context.owner_settings.policy)
     }
 
-    /// The resource in a place of a shard whose lock the caller holds.
+    /// Returns the resource in a shard entry, expanding it if it is compact. The caller must hold
+    /// the shard's lock.
     ///
-    /// `seen` is the view by which the compact ones of that shard go.
+    /// `seen` is the epoch of the view that the shard's compact resources use.
     pub(super) fn wake(&self, place: &mut ShardEntry<T>, seen: u32) -> Arc<Resource<T>> {
         let compact = match place {
             ShardEntry::Live(resource, _) => return Arc::clone(resource),
@@ -264,7 +276,7 @@ impl<T: ResourceType> Table<T> {
         let creditor = compact.book.owner.creditor();
         let link = creditor.and_then(|peer| self.context.routes().find_peer(peer).cloned());
         let resource = if creditor.is_some() && link.is_none() {
-            // The session is over, and what was borrowed is lost.
+            // The session has ended, so the borrowed credit is lost.
             let numbers = HighWaterMarks::of_compact(&compact.book.owner);
             self.fresh(&compact.key, numbers).0
         } else {
@@ -288,7 +300,7 @@ impl<T: ResourceType> Table<T> {
         shard.find(key).map(|place| self.wake(place, seen))
     }
 
-    /// Visits all live resources, none of them under a shard's lock.
+    /// Calls `f` for every live resource, without holding a shard's lock.
     pub(super) fn each_live(&self, mut f: impl FnMut(&Arc<Resource<T>>)) {
         for shard in &self.shards {
             let live = shard.lock().live();
@@ -296,7 +308,8 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// The same without those whose book is compact: nothing waits for them, and no value is known there.
+    /// Like `each_live`, but skips resources with a compact ledger, which have no waiters and no
+    /// value.
     pub(super) fn each_awake(&self, mut f: impl FnMut(&Arc<Resource<T>>)) {
         self.each_live(|resource| {
             if resource.is_awake() {
@@ -305,7 +318,8 @@ impl<T: ResourceType> Table<T> {
         });
     }
 
-    /// Visits all resources: the compact ones under their shard's lock, the live ones not.
+    /// Calls `f` for every resource. The shard's lock is held for compact resources but not for
+    /// live ones.
     pub(super) fn each(&self, mut f: impl FnMut(&ShardEntry<T>)) {
         for shard in &self.shards {
             let live = {
@@ -319,9 +333,9 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Visits all resources of one shard that know `peer` as a debtor, none of them under the shard's lock, and forgets it.
-    /// The others stay as they are: they go on sleeping, and the reclaimer takes it for no use of them. Returns how many
-    /// there were.
+    /// Removes the debtor `peer` from all resources in one shard that know it. The resources are
+    /// notified without the shard's lock. Other resources stay compact and are not marked as used.
+    /// Returns the number of resources affected.
     fn forget_debtor(&self, shard: &Mutex<Shard<T>>, peer: PeerId) -> usize {
         let names = shard.lock().forget(peer);
         let mut count = 0;
@@ -348,7 +362,7 @@ impl<T: ResourceType> Table<T> {
         count
     }
 
-    /// Visits all resources in which a debtor waits, none of them under a shard's lock.
+    /// Calls `f` for every resource that a debtor is waiting for, without holding a shard's lock.
     fn each_awaited_by(&self, debtor: PeerId, f: impl FnMut(&Arc<Resource<T>>)) {
         let awaited = self
             .shards
@@ -357,7 +371,7 @@ impl<T: ResourceType> Table<T> {
         awaited.collect::<Vec<_>>().iter().for_each(f);
     }
 
-    /// Wakes all resources of one shard, and visits them, not under its lock.
+    /// Expands all resources of one shard and calls `f` for each, without holding the shard's lock.
     fn each_of(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) {
         let all: Vec<_> = {
             let mut shard = self.shards[shard].lock();
@@ -372,17 +386,17 @@ impl<T: ResourceType> Table<T> {
         &self.shards[shard_of(key)]
     }
 
-    /// Notes that a resource has come into its shard, whose lock the caller holds.
+    /// Marks the shard of `key` as non-empty. The caller must hold the shard's lock.
     fn note_filled(&self, key: &ResourceKey) {
         let bit = 1 << shard_of(key);
-        // Relaxed, both: the shard's lock orders the changes of its bit.
+        // Both accesses are relaxed, because the shard's lock orders the changes to its bit.
         if self.filled.load(Ordering::Relaxed) & bit == 0 {
             self.filled.fetch_or(bit, Ordering::Relaxed);
         }
     }
 
-    /// The resource that a message is about. Some make it, if there are not too many, nor too many of that debtor; then `is_made`
-    /// says so.
+    /// Returns the resource that a message refers to. Some messages create a missing resource,
+    /// subject to the table's limit and the debtor's quota. `is_made` is set in that case.
     fn found_or_made(
         &self,
         from: PeerId,
@@ -391,7 +405,7 @@ impl<T: ResourceType> Table<T> {
     ) -> Result<Arc<Resource<T>>, NoResource> {
         let is_debtors = matches!(item.message, Message::Want(_) | Message::Claim(_));
         let own = self.context.debtor_resources_max as u64;
-        // Under a shard's lock: so nothing is counted anew there.
+        // This runs under a shard's lock, so it must not recount the quota.
         let take = || self.quotas.lock().entry(from).or_default().take(own);
         let most = self.context.resources_max as u64;
         let debtors = if is_debtors { &[from][..] } else { &[] };
@@ -425,22 +439,25 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// In how many resources a debtor has anything.
+    /// Returns the number of resources in which a debtor has or wants credit.
     fn resources_of(&self, debtor: PeerId) -> u64 {
         let shards = self.shards.iter();
         let counts = shards.map(|shard| shard.lock().count_of(debtor) as u64);
         counts.sum()
     }
 
-    /// Returns whether this node lends it, as far as it knows: a member's lender only what the view gives it. What is said of the
-    /// others went astray between two views, and is said again to whom it concerns.
+    /// Returns `true` if this node is responsible for lending the resource, as far as it knows. A
+    /// member's lender is responsible only for the resources that the view assigns to it. A message
+    /// about any other resource was misrouted during a view change and will be resent to the
+    /// correct root.
     fn is_mine(&self, key: &ResourceKey) -> bool {
         let tenure = self.context.tenure();
         tenure.is_none_or(|tenure| tenure.is_mine(T::ID, key))
     }
 
-    /// Only these make a resource: a want or a claim of a debtor, and a grant of the creditor, which must not get lost. Anything
-    /// else about a resource that is not here is late, and says nothing.
+    /// Returns `true` if the message creates a missing resource. Only a debtor's want or claim
+    /// does, or a creditor's grant, which must not be lost. Any other message about a missing
+    /// resource is stale and can be ignored.
     fn makes_a_resource(&self, item: &Item) -> bool {
         match item.message {
             Message::Want(_) => self.is_mine(&item.key),
@@ -451,7 +468,8 @@ impl<T: ResourceType> Table<T> {
     }
 }
 
-/// The number of the shard of a name, from bits of its hash that place nothing within a shard.
+/// Returns the shard index for a name. It uses hash bits that are not used for placement within the
+/// shard.
 fn shard_of(key: &ResourceKey) -> usize {
     ((key.hash() >> 32) % SHARDS as u64) as usize
 }

@@ -1,13 +1,15 @@
-//! Pagination: lists that are read a page at a time, by name.
+//! Pagination of resource listings, sorted by name.
 //!
-//! The resources of a table stand in no order, so the first names after a given one are found by a look at all of them. Whoever
-//! reads page after page would pay for that look each time. So one look finds the names of many pages, and what the present page
-//! does not need of them is kept for the next: a list of `n` resources costs a few looks, not `n / page`.
+//! A table is unordered, so finding the first names after a given name requires a full scan. To
+//! avoid one scan per page, each scan collects the names for many pages and caches those that the
+//! current page does not need. Listing `n` resources then takes a few scans instead of `n / page`.
 //!
-//! Only names are kept; what is said of each is looked up for its page. A name that comes up while a list is being read may be
-//! missing in it. Whoever asks for the same page again gets a fresh look.
+//! Only names are cached. The details of each resource are looked up when its page is requested. A
+//! resource created during a listing may be missing from it. Requesting the same page again
+//! triggers a new scan.
 //!
-//! **Bound.** [`WALKS_MAX`] lists of [`PAGES_AHEAD`] pages of names, for [`GOOD_FOR`].
+//! **Limits.** The cache holds at most [`WALKS_MAX`] listings of [`PAGES_AHEAD`] pages each, for at
+//! most [`GOOD_FOR`].
 
 use core::time::Duration;
 
@@ -15,32 +17,33 @@ use crate::id::ResourceKey;
 use crate::sync::Mutex;
 use crate::time::Time;
 
-/// One look finds the names of so many pages.
+/// The number of pages of names that one scan collects.
 const PAGES_AHEAD: usize = 256;
-/// So many lists are read at once without a further look; a further one takes the place of the oldest.
+/// Maximum number of cached listings. A further listing replaces the oldest.
 const WALKS_MAX: usize = 4;
-/// After so long there is a further look.
+/// How long the result of a scan is reused.
 const GOOD_FOR: Duration = Duration::from_secs(10);
 
-/// The lists of one table that are being read.
+/// The cursors of one table's listings in progress.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Walks(Mutex<Vec<ListCursor>>);
 
-/// The names that come next in a list.
+/// The upcoming names of a listing.
 #[derive(Debug)]
 pub(in crate::runtime) struct ListCursor {
     prefix: Vec<u8>,
-    /// The last name of the page before.
+    /// The last name of the previous page.
     after: Option<ResourceKey>,
-    /// The last one comes next.
+    /// The names in descending order, so the next one is at the end.
     names: Vec<ResourceKey>,
-    /// There are more behind them.
+    /// Whether more names follow those in `names`.
     is_cut: bool,
     looked_at: Time,
 }
 
 impl Walks {
-    /// The list that goes on after that name, if it is being read.
+    /// Takes the cursor that continues after the name `after`, if one is cached and has not
+    /// expired.
     pub(in crate::runtime) fn take(
         &self,
         now: Time,
@@ -55,7 +58,7 @@ impl Walks {
         Some(walk).filter(|walk| walk.is_good(now))
     }
 
-    /// Keeps a list for the next page, which is the one after that name.
+    /// Caches a cursor for the next page, which starts after the name `after`.
     pub(in crate::runtime) fn keep(&self, mut walk: ListCursor, after: ResourceKey) {
         walk.after = Some(after);
         let mut walks = self.0.lock();
@@ -68,11 +71,11 @@ impl Walks {
         let former = place.map(|place| walks.swap_remove(place));
         walks.push(walk);
         drop(walks);
-        // Many names are not dropped under the lock.
+        // The cursor may have many names, so drop it after releasing the lock.
         drop(former);
     }
 
-    /// Forgets those that nobody goes on with.
+    /// Discards expired cursors.
     pub(super) fn tidy(&self, now: Time) {
         let mut over = Vec::new();
         let mut walks = self.0.lock();
@@ -84,17 +87,17 @@ impl Walks {
 }
 
 impl ListCursor {
-    /// The next name; `None`: there is none that is known.
+    /// Returns the next name, or `None` if no cached names remain.
     pub(in crate::runtime) fn next(&mut self) -> Option<ResourceKey> {
         self.names.pop()
     }
 
-    /// Puts back what was taken last.
+    /// Puts back the name that was taken last.
     pub(in crate::runtime) fn put_back(&mut self, name: ResourceKey) {
         self.names.push(name);
     }
 
-    /// Returns whether there are more names than were known.
+    /// Returns `true` if the scan found more names than it kept.
     pub(in crate::runtime) const fn is_cut(&self) -> bool {
         self.is_cut
     }
@@ -104,19 +107,19 @@ impl ListCursor {
     }
 }
 
-/// A look at all names: it keeps the first ones.
+/// A scan over all names that keeps the first ones in sort order.
 #[derive(Debug)]
 pub(in crate::runtime) struct NameScan<'a> {
     prefix: &'a [u8],
     after: Option<&'a ResourceKey>,
     most: usize,
     names: Vec<ResourceKey>,
-    /// None behind this one is among the first.
+    /// The cutoff. Names from this one on cannot be among the first.
     last: Option<ResourceKey>,
 }
 
 impl<'a> NameScan<'a> {
-    /// For a list in pages of that length.
+    /// Creates a scan for a listing with `page` entries per page.
     pub(in crate::runtime) const fn new(
         prefix: &'a [u8],
         after: Option<&'a ResourceKey>,
@@ -131,7 +134,7 @@ impl<'a> NameScan<'a> {
         }
     }
 
-    /// Here is one.
+    /// Adds a name to the scan.
     pub(in crate::runtime) fn add(&mut self, name: &ResourceKey) {
         let is_past = self.after.is_none_or(|after| name > after);
         let is_near = self.last.as_ref().is_none_or(|last| name < last);
@@ -144,7 +147,7 @@ impl<'a> NameScan<'a> {
         }
     }
 
-    /// Forgets those that are too many.
+    /// Discards the names beyond the limit.
     fn trim(&mut self) {
         if self.names.len() > self.most {
             let (_, last, _) = self.names.select_nth_unstable(self.most);
@@ -153,7 +156,7 @@ impl<'a> NameScan<'a> {
         }
     }
 
-    /// Ends the scan, after all names were seen, and returns the cursor over them.
+    /// Finishes the scan after all names have been added, and returns a cursor over the result.
     pub(in crate::runtime) fn finish(mut self, now: Time) -> ListCursor {
         self.trim();
         self.names.sort_unstable_by(|one, other| other.cmp(one));
@@ -177,13 +180,13 @@ mod tests {
 
     fn walk(count: usize, after: Option<&ResourceKey>) -> ListCursor {
         let mut look = NameScan::new(b"x", after, 1);
-        // In no order: 7 has no divisor in common with the counts below.
+        // Shuffle the names. 7 is coprime with the counts used below.
         (0..count).for_each(|number| look.add(&name(number * 7 % count)));
         look.finish(Time::ZERO)
     }
 
     #[test]
-    fn a_look_finds_the_first_names_in_order_whatever_order_they_come_in() {
+    fn scan_returns_first_names_sorted_regardless_of_input_order() {
         let mut found = walk(10 * PAGES_AHEAD, Some(&name(4)));
         assert!(found.is_cut());
         for number in 5..5 + PAGES_AHEAD {
@@ -194,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_goes_on_once_and_only_where_it_ended() {
+    fn cursor_resumes_once_and_only_at_its_position() {
         let walks = Walks::default();
         walks.keep(walk(100, None), name(3));
         assert!(walks.take(Time::ZERO, b"x", &name(4)).is_none());
@@ -204,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_are_old_or_too_many_are_forgotten() {
+    fn expired_and_excess_cursors_are_discarded() {
         let walks = Walks::default();
         for number in 0..2 * WALKS_MAX {
             walks.keep(walk(100, None), name(number));

@@ -1,27 +1,28 @@
-//! Quotas: the limits on how much of a node one debtor may take up.
+//! Quotas, which limit how much of a node's capacity one debtor may use.
 //!
-//! What a debtor takes up comes and goes in many places. So it is counted roughly, always too high, never too low, and
-//! counted anew where the rough count reaches the limit. To count anew goes over all resources, so it happens no more often than
-//! once a second: until then a debtor at its limit is refused, even if some of what it had is gone.
+//! A debtor's usage changes in many places, so a quota keeps only an upper bound. When that bound
+//! reaches the limit, the usage is recounted exactly. A recount visits all resources and therefore
+//! runs at most once per second. Until then, a debtor at its limit is refused even if its actual
+//! usage has dropped.
 
 use core::time::Duration;
 
 use crate::time::Time;
 
-/// So long a debtor at its limit waits until it is counted anew.
+/// The minimum interval between two recounts for a debtor at its limit.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// The approximate count of what one debtor takes up of one kind.
+/// An approximate count of one debtor's usage of one kind of capacity.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Quota {
-    /// At least what it has.
+    /// An upper bound on the debtor's usage.
     count: u64,
-    /// When it may be counted anew.
+    /// The earliest time for the next recount.
     again: Time,
 }
 
 impl Quota {
-    /// Takes one more, if there seems to be no more than `most` then.
+    /// Takes one unit if the count is below `most`. Returns `true` on success.
     #[must_use]
     pub const fn take(&mut self, most: u64) -> bool {
         let has_room = self.count < most;
@@ -29,24 +30,25 @@ impl Quota {
         has_room
     }
 
-    /// Takes one more, however many there are: one that is refused, until its answer gives it back as that of any other.
+    /// Takes one unit regardless of the limit, for a request that is being refused. Its reply gives
+    /// the unit back, like the reply to any other request.
     pub const fn take_to_refuse(&mut self) {
         self.count += 1;
     }
 
-    /// Returns whether the quota may be counted anew.
+    /// Returns `true` if the usage may be recounted.
     #[must_use]
     pub fn is_due(&self, now: Time) -> bool {
         now >= self.again
     }
 
-    /// Replaces the count by one that was taken anew.
+    /// Replaces the count with the result of a recount.
     pub fn recount(&mut self, now: Time, count: u64) {
         self.again = now.after(AGAIN);
         self.count = count;
     }
 
-    /// One is gone, of those that were taken.
+    /// Gives back one unit.
     pub const fn give_back(&mut self) {
         self.count = self.count.saturating_sub(1);
     }
@@ -61,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_back_unseen_is_found_by_counting_anew() {
+    fn recount_finds_unreported_releases() {
         let mut quota = Quota::default();
         assert!(quota.take(2) && quota.take(2) && !quota.take(2));
         assert!(quota.is_due(at(0)));
@@ -70,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_at_the_limit_is_refused_and_counted_once_a_second() {
+    fn debtor_at_limit_is_refused_and_recounted_once_per_second() {
         let mut quota = Quota::default();
         assert!(quota.take(1));
         quota.recount(at(0), 1);
@@ -79,19 +81,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_makes_no_room() {
+    fn refused_request_frees_no_capacity() {
         let mut quota = Quota::default();
         assert!(quota.take(2) && quota.take(2));
         for _ in 0..4 {
             assert!(!quota.take(2));
             quota.take_to_refuse();
-            // Its denial.
+            // The denial gives the unit back.
             quota.give_back();
         }
     }
 
     #[test]
-    fn what_is_given_back_makes_room_at_once() {
+    fn giving_back_frees_capacity_immediately() {
         let mut quota = Quota::default();
         assert!(quota.take(1));
         quota.give_back();

@@ -1,26 +1,37 @@
-//! Eviction by sampled LRU with a CLOCK hand: what vanishes, what is compacted, and whose credit goes home.
+//! The reclaimer, which evicts resources, compacts them and returns their credit, using sampled LRU
+//! with a CLOCK hand.
 //!
-//! A hand goes round over the resources of each shard. Where it comes by,
+//! A clock hand cycles through the resources of each shard. At each resource, it applies these
+//! rules:
 //!
-//! * what nobody uses and nothing is lent of **vanishes**. Its numbers stay with the shard;
-//! * credit of a debtor that was not used for [`idle_time`](crate::runtime::DomainSettings::idle_time) goes **home**;
-//! * where a debtor is over its budget, the credit that was used longest ago goes home (below);
-//! * what was not used since the hand's last visit is **compacted**: a fifth of the memory, or a third while somebody has a
-//!   handle. A [compact book](crate::runtime::resource::compact) is left to the shard at the first visit that finds neither handle nor hold.
+//! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks.
+//! * A debtor **returns** credit that has not been used for
+//!   [`idle_time`](crate::runtime::DomainSettings::idle_time).
+//! * A debtor that exceeds its cache limits returns the least recently used credit (see below).
+//! * A resource that has not been used since the last visit is **compacted** to a fifth of its
+//!   memory, or a third while a handle exists. The [compact
+//!   ledger](crate::runtime::resource::compact) moves into the shard at the first visit that finds
+//!   neither a handle nor a hold.
 //!
-//! What is held, waited for or watched by a caller is in use, and its credit stays.
+//! A resource with a holder, waiter or watcher is in use and keeps its credit.
 //!
-//! **Which credit goes first.** Of the places that the hand passed in one run, the least recently used; that is a random
-//! sample, since names are dealt to places by their hash, and the oldest of a dozen is nearly the oldest of all. The
-//! hand learns of a use at its next visit, so ages are exact to a turn. If at that visit the cache was found to have
-//! served a request, that halves the age, up to `eviction::REUSES_MAX` times. So names that were used once (in a scan over very
-//! many) go before the working set, and that in its turn once it has not been used for long. A list in true order of
-//! use would have to be moved at every use, by all threads at once, and would lose the working set to a scan; here
-//! a use costs the mark that it sets anyway.
+//! **Eviction order.** The reclaimer picks the least recently used of the entries that the hand
+//! passed in one run. These entries are a random sample because they are placed by hash, and the
+//! oldest of a dozen is close to the oldest overall. The hand detects a use only at its next visit,
+//! so ages are accurate to one revolution.
 //!
-//! **What it costs.** The hand moves [`VISITS_AT_INSERT`] places when a new name comes in, [`VISITS_OVER_BUDGET`] where
-//! that is one too many, and [`VISITS_AT_SWEEP`] in each shard about once a second. So the work is bounded, and no
-//! flood of new names outruns it: a turn over `n` resources takes at most `n / VISITS_AT_INSERT` new ones.
+//! Each visit that finds a cache hit halves the resource's effective age, up to
+//! `eviction::REUSES_MAX` times. Resources that were used only once, as in a large scan, are
+//! therefore evicted before the working set. The working set is evicted too once it has been idle
+//! for long enough. An exact LRU list would have to be updated by every thread on every use, and a
+//! scan would flush the working set out of it. Here, a use only sets a flag that it would set
+//! anyway.
+//!
+//! **Cost.** The hand visits [`VISITS_AT_INSERT`] entries when a resource is inserted, or
+//! [`VISITS_OVER_BUDGET`] if the cache is over its limit. It also visits [`VISITS_AT_SWEEP`]
+//! entries per shard about once per second. The work is therefore bounded, and a flood of new names
+//! cannot outrun the hand. One revolution over `n` resources takes at most `n / VISITS_AT_INSERT`
+//! insertions.
 
 use std::sync::Arc;
 
@@ -39,37 +50,39 @@ use crate::runtime::settings::Role;
 use crate::runtime::stats::totals::Totals;
 use crate::sync::{IS_MODELLED, Mutex, Ordering};
 
-/// Resources that are looked at when a new one comes in.
+/// The number of resources visited per insertion.
 const VISITS_AT_INSERT: usize = 2;
 
-/// The same where there are more than the budget allows.
+/// The number of resources visited per insertion when the cache is over its limit.
 const VISITS_OVER_BUDGET: usize = 16;
 
-/// How many go home for one that comes in: more than one, so that a crowd shrinks.
+/// Maximum number of resources that return their credit per insertion. It is more than one so that
+/// an overfull cache shrinks.
 const HOME_AT_INSERT: u64 = 2;
 
-/// Resources of each shard that one sweep looks at. Over all shards these are few enough that the returns of all of them
-/// fit into a session's window.
+/// The number of resources per shard that one sweep visits. It is small enough that the returns
+/// from all shards fit in a session's send window.
 const VISITS_AT_SWEEP: usize = 256;
 
-/// Live resources are few while they are no more than one in so many.
+/// Live resources count as few while they are at most `1 / LIVE_FEW` of all resources.
 const LIVE_FEW: u64 = 16;
 
-/// The hand passes over so many empty places for each visit.
+/// Maximum number of buckets that the hand advances per visit while skipping empty ones.
 const STEPS_PER_VISIT: usize = 8;
 
 impl<T: ResourceType> Table<T> {
-    /// What a live resource takes, in bytes: itself, its counts of references, its book, its place, and the room beside it.
-    /// One whose book is compact counts as much, though it takes a third.
+    /// The size of a live resource in bytes, including its reference counts, its ledger, its shard
+    /// entry and the hash table's overhead. A live resource with a compact ledger is charged the
+    /// same, although it uses only a third.
     const LIVE_BYTES: u64 =
         (size_of::<Resource<T>>() + 16 + size_of::<ResourceState<T>>() + Self::PLACE_BYTES) as u64;
-    /// The same for a compact resource: a name and a book.
+    /// The size of a compact resource in bytes, consisting of its name, ledger and shard entry.
     const COMPACT_BYTES: u64 = (size_of::<CompactResource<T>>() + Self::PLACE_BYTES) as u64;
     const PLACE_BYTES: usize = (size_of::<ShardEntry<T>>() + 1) * 3 / 2;
 
-    /// The number of resources beyond what the budget allows.
+    /// Returns the number of resources by which the cache exceeds its limits.
     fn excess(&self, budget: &CacheBudget) -> u64 {
-        // Relaxed: the budget needs no exact numbers.
+        // Relaxed: the limits do not need exact counts.
         let count = self.count.load(Ordering::Relaxed);
         let live = self.live.load(Ordering::Relaxed).min(count);
         let bytes = live * Self::LIVE_BYTES + (count - live) * Self::COMPACT_BYTES;
@@ -96,7 +109,7 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// A new resource came into `shard`.
+    /// Runs the reclaimer after a resource was inserted into `shard`.
     pub(super) fn on_insert(&self, shard: &Mutex<Shard<T>>) {
         let mut round = self.round();
         let visits = if round.excess == 0 {
@@ -108,21 +121,22 @@ impl<T: ResourceType> Table<T> {
         self.reclaim(shard, visits, &mut round);
     }
 
-    /// A new resource came into `shard` in its compact form. Only a live one can vanish at a root, so the hand stays while
-    /// those are few.
+    /// Runs the reclaimer after a compact resource was inserted into `shard`. At a root only live
+    /// resources can be evicted, so this does nothing while there are few of them.
     pub(super) fn on_insert_compact(&self, shard: &Mutex<Shard<T>>) {
-        // Relaxed: no exact numbers are needed.
+        // Relaxed: exact counts are not needed.
         if self.live.load(Ordering::Relaxed) > self.count.load(Ordering::Relaxed) / LIVE_FEW {
             self.on_insert(shard);
         }
     }
 
-    /// One sweep. Returns whether something was used or moved since the last one.
+    /// Runs one sweep. Returns `true` if any credit was used or transferred since the previous one.
     pub(super) fn reclaim_all(&self) -> bool {
         let mut round = self.round();
         let share = round.excess.div_ceil(self.shards.len() as u64);
         let mut left = round.excess;
-        // Relaxed: what comes in meanwhile is for the next sweep. Models are to see a sweep meet it.
+        // Relaxed: a concurrently inserted resource is left for the next sweep. Loom models always
+        // visit the shard, so that they explore this race.
         let filled = self.filled.load(Ordering::Relaxed) | u64::from(IS_MODELLED);
         let shards = self.shards.iter().enumerate();
         for (number, shard) in shards.filter(|(number, _)| filled & 1 << number != 0) {
@@ -131,13 +145,14 @@ impl<T: ResourceType> Table<T> {
             self.reclaim(shard, VISITS_AT_SWEEP, &mut round);
             left -= mine - round.excess;
             if !self.flush_returns() {
-                // Returns with values are large. The others go home with a later sweep.
+                // The send queue is full, because returns with values are large. Leave the
+                // remaining returns to a later sweep.
                 round.budget = None;
             }
             let mut shard = shard.lock();
             shard.trim();
             if shard.len() == 0 {
-                // Relaxed: the shard's lock orders the changes of its bit.
+                // Relaxed: the shard's lock orders the changes to its bit.
                 self.filled.fetch_and(!(1 << number), Ordering::Relaxed);
             }
         }
@@ -145,7 +160,7 @@ impl<T: ResourceType> Table<T> {
         round.is_busy
     }
 
-    /// Sends the returns that are queued, if there are any. Returns whether more may follow at once.
+    /// Flushes any queued returns. Returns `true` if more can be queued immediately.
     fn flush_returns(&self) -> bool {
         // Acquire pairs with the release in `send_home`.
         if !self.has_unflushed.swap(false, Ordering::Acquire) {
@@ -157,15 +172,16 @@ impl<T: ResourceType> Table<T> {
         creditors.iter().all(|&peer| host.has_room(peer))
     }
 
-    /// Moves the hand over `visits` resources of a shard.
+    /// Advances the hand over `visits` resources of a shard.
     fn reclaim(&self, shard: &Mutex<Shard<T>>, visits: usize, round: &mut Round) {
         let mut homeward = Vec::new();
-        // Dropped without the lock.
+        // These are dropped after the lock is released.
         let (mut gone, mut emptied) = (Vec::new(), Vec::new());
         let creditors;
         {
             let mut shard = shard.lock();
-            // Under the shard's lock: what is compact here has borrowed over this session, or over one that has ended.
+            // Read this under the shard's lock, so that every compact resource has borrowed either
+            // over one of these sessions or over one that has ended.
             creditors = self.context.routes().peers();
             let seen = shard.seen;
             let mut crowd: SmallVec<[(u32, usize); VISITS_OVER_BUDGET]> = SmallVec::new();
@@ -200,7 +216,7 @@ impl<T: ResourceType> Table<T> {
                     }
                 }
             }
-            // The oldest first.
+            // Evict the oldest first.
             crowd.sort_unstable_by_key(|&(age, _)| core::cmp::Reverse(age));
             for (_, place) in crowd.into_iter().take(round.excess as usize) {
                 homeward.extend(shard.at(place).map(|place| self.wake(place, seen)));
@@ -212,8 +228,9 @@ impl<T: ResourceType> Table<T> {
         self.send_home(homeward, shard);
     }
 
-    /// Queues the returns. Nobody waits for them, so they cost no packet of their own: they leave with the next one, which
-    /// is mostly the want of the newcomer, or with the next sweep. A written value leaves at once.
+    /// Queues the messages that return credit. No request is waiting for them, so they do not get
+    /// their own packet. They are sent with the next packet, usually the new resource's want, or by
+    /// the next sweep. A return that carries a written value is sent immediately.
     fn send_home(&self, homeward: Vec<Arc<Resource<T>>>, shard: &Mutex<Shard<T>>) {
         if homeward.is_empty() {
             return;
@@ -223,7 +240,8 @@ impl<T: ResourceType> Table<T> {
             has_value |= resource.unreturned_bytes().is_some();
             resource.send_home();
         }
-        // Release pairs with the swap of the sweep, which then flushes what was queued above.
+        // Release pairs with the swap in `flush_returns`, which then flushes the messages queued
+        // above.
         self.has_unflushed.store(true, Ordering::Release);
         if has_value {
             let creditors = self.context.routes().peers();
@@ -234,7 +252,7 @@ impl<T: ResourceType> Table<T> {
         self.compact_again(shard, homeward.into());
     }
 
-    /// Decides what becomes of the resource in a place.
+    /// Decides what to do with the resource in a shard entry.
     fn judge(
         &self,
         place: &mut ShardEntry<T>,
@@ -243,19 +261,21 @@ impl<T: ResourceType> Table<T> {
     ) -> EvictionVerdict<T::Credit> {
         let resource = match place {
             ShardEntry::Live(resource, _) => resource,
-            // It has a debtor, and no creditor: a look at it would be a cache miss for nothing.
+            // At a root, a compact resource has a debtor and no creditor, so reading it would be a
+            // pointless cache miss.
             ShardEntry::Compact(..) if round.is_root => return EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
                 let former = compact.book.owner.creditor();
                 return if former.is_some_and(|peer| !creditors.contains(&peer)) {
-                    // What it had went with that session.
+                    // Its credit was lost when that session ended.
                     EvictionVerdict::Vanish
                 } else {
                     compact.book.verdict(round)
                 };
             }
         };
-        // Nobody else can get at it: the one reference is the shard's, whose lock we have.
+        // A count of 1 means that only the shard refers to the resource. We hold the shard's lock,
+        // so no other thread can reach it.
         let is_free = Arc::strong_count(resource) == 1;
         if let Some(verdict) = resource.judge_compact(round, is_free) {
             return verdict;
@@ -269,7 +289,7 @@ impl<T: ResourceType> Table<T> {
                 return EvictionVerdict::CompactInCell;
             }
             if found.used != Use::No {
-                // Not for one that is held all the while.
+                // A resource that is held continuously does not count as activity.
                 round.is_busy |= found.used == Use::Lately;
                 age.on_use(found, round.now);
                 return EvictionVerdict::Stay;
@@ -288,7 +308,7 @@ impl<T: ResourceType> Table<T> {
         })
     }
 
-    /// A resource was taken out: keeps what must not be forgotten.
+    /// Updates the counters and high-water marks after a resource was removed from its shard.
     pub(in crate::runtime) fn on_gone(&self, shard: &mut Shard<T>, place: &ShardEntry<T>) {
         self.count.fetch_sub(1, Ordering::Relaxed);
         shard.totals.add(&counted(place));
@@ -303,7 +323,8 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Evicts or compacts resources that were woken for something that is done, unless somebody uses them by now.
+    /// Evicts or compacts resources that were expanded for an operation that has finished, unless
+    /// they are now in use.
     pub(in crate::runtime) fn compact_again(
         &self,
         shard: &Mutex<Shard<T>>,
@@ -319,7 +340,7 @@ impl<T: ResourceType> Table<T> {
                 gone.extend(self.compact_one_again(&mut shard, resource));
             }
         }
-        // Dropped without the lock.
+        // Drop these after releasing the lock.
         drop((gone, woken));
     }
 
@@ -330,7 +351,7 @@ impl<T: ResourceType> Table<T> {
     ) -> Option<ShardEntry<T>> {
         let place = shard.find(resource.key())?;
         let is_same = matches!(place, ShardEntry::Live(live, _) if Arc::ptr_eq(live, resource));
-        // The shard's reference and ours.
+        // The two expected references are the shard's and ours.
         if !is_same || Arc::strong_count(resource) > 2 {
             return None;
         }
@@ -357,7 +378,7 @@ impl<T: ResourceType> Table<T> {
     }
 }
 
-/// Compacts the book of a resource that stays. Returns what it had.
+/// Compacts the ledger of a resource that stays live. Returns its previous state.
 fn compact_in_cell<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
     match place {
         ShardEntry::Live(resource, _) => resource.compact_in_cell(),
@@ -365,7 +386,8 @@ fn compact_in_cell<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<Resourc
     }
 }
 
-/// Puts the compact form of a resource in its place. Returns the resource, with all its counts.
+/// Replaces a shard entry with its compact form. Returns the previous entry, which still has all
+/// its counts.
 fn compact_in_shard<T: ResourceType>(
     place: &mut ShardEntry<T>,
     owner: CompactOwner<T::Credit>,
@@ -376,7 +398,8 @@ fn compact_in_shard<T: ResourceType>(
     core::mem::replace(place, compact)
 }
 
-/// The counts of a resource that vanishes or is compacted, without what it is.
+/// Returns the cumulative counters of a resource that is being evicted or compacted, without the
+/// counts of its current state.
 fn counted<T: ResourceType>(place: &ShardEntry<T>) -> Totals {
     Totals {
         resources: 0,

@@ -1,13 +1,16 @@
-//! One shard of a table: the resources whose names hash to it, each live or compact.
+//! One shard of a table, which stores the resources whose names hash to it.
 //!
-//! A place in the shard holds a *live* resource, which callers and messages can use, or what is left of a *compact* one:
-//! its name and its [compact book](crate::runtime::resource::compact), in a fifth of the memory. The table wakes it before anybody meets it.
+//! Each entry is either a *live* resource, which callers and messages can use, or a *compact*
+//! resource. A compact resource consists of its name and its [compact
+//! ledger](crate::runtime::resource::compact) and takes a fifth of the memory. The table expands it
+//! before any use.
 //!
-//! A hand goes round over the places, for the reclaimer. A table that grows deals its places anew; then the hand may
-//! come to some a turn early or late, which only the reclaimer's guesses notice.
+//! The reclaimer's clock hand cycles through the entries. When the hash table grows, its entries
+//! move, so the hand may reach some of them one revolution early or late. This affects only the
+//! reclaimer's heuristics.
 //!
-//! **Determinism.** The hash is a fixed function of the name, so the same names in the same sequence give the same
-//! order of places in every run.
+//! **Determinism.** The hash is a fixed function of the name, so inserting the same names in the
+//! same sequence always gives the same entry order.
 
 use std::sync::Arc;
 
@@ -25,19 +28,20 @@ use crate::runtime::resource::debtor_index::{Concern, DebtorIndex, ShortName};
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::stats::visits;
 
-/// A shard gives memory back when it has room for this many times what is in it.
+/// A shard shrinks when its capacity is at least this multiple of its length.
 const ROOMY: usize = 16;
 
-/// Places there is always room for.
+/// The minimum number of entries that a shard keeps capacity for when it shrinks.
 const ROOM_MIN: usize = 64;
 
-/// One resource, and its short name. That takes no room beside the tag, and a table that grows need not read the resources.
+/// One resource and its name hash. The hash fits in the padding next to the enum tag, and lets the
+/// table grow without reading the resources.
 pub(in crate::runtime) enum ShardEntry<T: ResourceType> {
     Live(Arc<Resource<T>>, ShortName),
     Compact(Box<CompactResource<T>>, ShortName),
 }
 
-/// A compact resource: a compact book under its name.
+/// A compact resource, consisting of a name and a compact ledger.
 pub(in crate::runtime) struct CompactResource<T: ResourceType> {
     pub(in crate::runtime) key: ResourceKey,
     pub(in crate::runtime) book: CompactBook<T>,
@@ -73,7 +77,8 @@ impl<T: ResourceType> ShardEntry<T> {
         }
     }
 
-    /// Returns whether the resource concerns that debtor. Wakes nobody, and is no use.
+    /// Returns `true` if the debtor has the given relation to the resource. This neither expands
+    /// the ledger nor counts as a use.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
         match self {
             Self::Live(resource, _) => resource.concerns(debtor, concern),
@@ -89,16 +94,19 @@ impl<T: ResourceType> ShardEntry<T> {
     }
 }
 
-/// The highest numbers of all resources that vanished, which must not be forgotten with them.
+/// The highest counter values of all evicted resources, which must survive their eviction.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::runtime) struct HighWaterMarks {
-    /// The fencing clock. A debtor's went home with its last credit, and comes again with the next.
+    /// The fencing clock. A debtor does not keep it, because the clock is returned with the last
+    /// credit and arrives again with the next grant.
     pub(in crate::runtime) fence: u64,
-    /// The last loan that was opened.
+    /// The ID of the last loan that was opened.
     pub(in crate::runtime) loan: LoanId,
-    /// A value that is not known here may have been written and lost: by a debtor of a root's resource that vanished,
-    /// or in a former life. Which one is not kept, so the values of all new resources of the shard are doubtful.
-    /// At a debtor it means that a receipt was evicted, so new resources start without one.
+    /// At a root, whether a value may have been written and lost, either by a debtor of an evicted
+    /// resource or in a previous process incarnation. The shard does not record which resource was
+    /// affected, so the values of all its new resources are possibly stale.
+    ///
+    /// At a debtor, whether a receipt was evicted. New resources then start without one.
     pub(in crate::runtime) is_doubtful: bool,
 }
 
@@ -112,7 +120,7 @@ impl HighWaterMarks {
         }
     }
 
-    /// The marks of a compact debtor whose session is over.
+    /// Returns the high-water marks of a debtor's compact resource whose session has ended.
     pub(super) fn of_compact<C: Credit>(owner: &CompactOwner<C>) -> Self {
         Self {
             loan: owner.last_loan(),
@@ -129,15 +137,16 @@ impl HighWaterMarks {
 
 pub(in crate::runtime) struct Shard<T: ResourceType> {
     places: HashTable<ShardEntry<T>>,
-    /// Which of them concern which debtor.
+    /// The index from debtors to their resources.
     debtors: DebtorIndex,
-    /// The place that was visited last.
+    /// The bucket that the reclaimer visited last.
     hand: usize,
-    /// The view by which the compact ones go.
+    /// The epoch of the view that the compact resources use.
     pub(in crate::runtime) seen: u32,
-    /// Of resources that vanished.
+    /// The high-water marks of evicted resources.
     pub(in crate::runtime) numbers: HighWaterMarks,
-    /// What resources that vanished or are compact had counted, and how often credit was sent home.
+    /// The accumulated counters of evicted and compacted resources, and the counts of credit
+    /// returns.
     pub(in crate::runtime) totals: Totals,
 }
 
@@ -162,7 +171,7 @@ impl<T: ResourceType> Shard<T> {
         })
     }
 
-    /// Adds a resource that is not in it.
+    /// Inserts a resource, which must not already be in the shard.
     pub(in crate::runtime) fn insert(&mut self, place: ShardEntry<T>) {
         let hash = spread(place.name());
         self.places.insert_unique(hash, place, rehash);
@@ -175,33 +184,36 @@ impl<T: ResourceType> Shard<T> {
         Some(found.ok()?.remove().0)
     }
 
-    /// Notes that these debtors are about to be known in a resource.
+    /// Records that these debtors are about to become known to a resource.
     pub(in crate::runtime) fn note_known(&mut self, key: &ResourceKey, debtors: &[PeerId]) {
         for &debtor in debtors {
             self.note(debtor, Concern::Known, key);
         }
     }
 
-    /// Notes how a debtor is concerned with a resource. As known it is noted first, and told to the resource then; as
-    /// waiting, the other way round.
+    /// Records a debtor's relation to a resource. `Known` must be recorded before the resource
+    /// receives the debtor's message, and `Waits` afterwards.
     pub(in crate::runtime) fn note(&mut self, debtor: PeerId, concern: Concern, key: &ResourceKey) {
         let name = short_name(key);
         let places = &self.places;
         self.debtors
             .note(debtor, concern, name, places.len(), |other| {
-                // What is noted of a pseudo debtor comes from several threads, and is not true yet everywhere. It goes with it.
+                // A pseudo debtor's entries are added by several threads and may not all be valid
+                // yet. Keep them until the pseudo debtor is removed.
                 other == name
                     || is_pseudo_debtor(debtor)
                     || named(places, other).any(|place| place.concerns(debtor, concern))
             });
     }
 
-    /// Forgets a debtor. The resources that know it are among those that are [so named](Self::named).
+    /// Removes a debtor from the index. Returns name hashes that cover all resources that know it,
+    /// for use with [`named`](Self::named).
     pub(in crate::runtime) fn forget(&mut self, debtor: PeerId) -> SmallVec<[ShortName; 5]> {
         self.debtors.remove(debtor)
     }
 
-    /// The resources of that name: one, but for a rare chance.
+    /// Returns the resources with the given name hash. There is more than one only in a rare hash
+    /// collision.
     pub(in crate::runtime) fn named(
         &mut self,
         name: ShortName,
@@ -210,7 +222,7 @@ impl<T: ResourceType> Shard<T> {
         places.filter(move |place| is_named(place, name))
     }
 
-    /// The resources in which a debtor waits.
+    /// Returns the resources that a debtor is waiting for.
     pub(super) fn awaited_by(&mut self, debtor: PeerId) -> Vec<Arc<Resource<T>>> {
         let mut awaited = Vec::new();
         let places = &self.places;
@@ -227,7 +239,7 @@ impl<T: ResourceType> Shard<T> {
         awaited
     }
 
-    /// In how many resources a debtor has anything.
+    /// Returns the number of resources in which a debtor has or wants credit.
     pub(super) fn count_of(&mut self, debtor: PeerId) -> usize {
         let places = &self.places;
         let knows = |place: &ShardEntry<T>| place.concerns(debtor, Concern::Known);
@@ -237,7 +249,7 @@ impl<T: ResourceType> Shard<T> {
         known.len()
     }
 
-    /// Moves the hand on to the next place with a resource; `None` after `steps` places without one.
+    /// Advances the hand to the next occupied bucket. Returns `None` after `steps` empty buckets.
     pub(in crate::runtime) fn next(&mut self, steps: usize) -> Option<&mut ShardEntry<T>> {
         let buckets = self.places.num_buckets();
         for _ in 0..steps.min(buckets) {
@@ -253,12 +265,12 @@ impl<T: ResourceType> Shard<T> {
         self.at(self.hand)
     }
 
-    /// The place of the hand: good for [`at`](Self::at) until something is inserted.
+    /// Returns the hand's position, which is valid for [`at`](Self::at) until the next insertion.
     pub(in crate::runtime) const fn hand(&self) -> usize {
         self.hand
     }
 
-    /// The resource there, if there still is one.
+    /// Returns the entry at the position `hand`, if it still exists.
     pub(in crate::runtime) fn at(&mut self, hand: usize) -> Option<&mut ShardEntry<T>> {
         self.places.get_bucket_mut(hand)
     }
@@ -291,12 +303,12 @@ impl<T: ResourceType> Shard<T> {
         self.places.iter_mut()
     }
 
-    /// Clones of all that are live.
+    /// Returns references to all live resources.
     pub(in crate::runtime) fn live(&self) -> Vec<Arc<Resource<T>>> {
         self.places().filter_map(ShardEntry::live).collect()
     }
 
-    /// Takes out the compact ones for which `is_over` holds.
+    /// Removes and returns the compact resources for which `is_over` returns `true`.
     pub(super) fn take_compact(
         &mut self,
         is_over: impl Fn(&CompactResource<T>) -> bool,
@@ -313,7 +325,7 @@ impl<T: ResourceType> Shard<T> {
             .collect()
     }
 
-    /// Gives memory back that it no longer needs.
+    /// Releases excess capacity.
     pub(in crate::runtime) fn trim(&mut self) {
         let needed = self.places.len().max(ROOM_MIN);
         if self.places.capacity() / ROOMY >= needed {
@@ -343,12 +355,13 @@ fn short_name(key: &ResourceKey) -> ShortName {
     ShortName(key.hash() as u32)
 }
 
-/// The hash by which the table of a shard finds its place.
+/// Returns the hash that locates `key` in the shard's hash table.
 fn place_of(key: &ResourceKey) -> u64 {
     spread(short_name(key))
 }
 
-/// The table takes the low and the highest bits.
+/// Spreads a name hash over 64 bits, because the hash table uses both the lowest and the highest
+/// bits.
 const fn spread(name: ShortName) -> u64 {
     (name.0 as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
