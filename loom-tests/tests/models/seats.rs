@@ -104,14 +104,24 @@ rm_loom::models! { mod bench for lock Bench }
 #[test]
 fn the_guide_shows_the_code_as_it_is() {
     let guide = include_str!("../../../docs/tutorial/loom.md");
-    let code = include_str!("seats.rs");
+    let readme = include_str!("../../../README.md");
+    let code = without_comments(include_str!("seats.rs"));
+    // The README marks its model as `rs`, so that rustdoc does not compile it as a doctest.
+    assert!(readme.contains("```rs\n"), "the README shows a model");
     let shown = guide.split("```rust\n").skip(1);
+    let shown = shown.chain(readme.split("```rs\n").skip(1));
     let shown: Vec<_> = shown.filter_map(|rest| rest.split("```").next()).collect();
     assert!(shown.len() >= 4, "the guide shows code");
     for block in shown {
         assert!(
-            code.contains(block.trim_end()),
+            code.contains(without_comments(block).trim()),
             "this is not there:\n{block}"
         );
     }
+}
+
+/// Removes comment lines, so that the manual can word its comments differently from the source.
+fn without_comments(code: &str) -> String {
+    let is_code = |line: &&str| !line.trim_start().starts_with("//");
+    code.lines().filter(is_code).collect::<Vec<_>>().join("\n")
 }

@@ -13,4 +13,5 @@ mod scenarios;
 mod terminal;
 #[cfg(all(feature = "top", target_os = "linux"))]
 mod top;
+mod tutorial;
 mod why;

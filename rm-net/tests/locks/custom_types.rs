@@ -104,11 +104,19 @@ fn the_guide_shows_the_code_as_it_is() {
         include_str!("custom_types.rs"),
         include_str!("../../../tests/tests/guide.rs"),
     ];
+    let code = code.map(without_comments);
     let shown = guide.split("```rust\n").skip(1);
     let shown: Vec<_> = shown.filter_map(|rest| rest.split("```").next()).collect();
     assert!(shown.len() >= 6, "the guide shows code");
     for block in shown {
-        let is_there = code.iter().any(|file| file.contains(block.trim_end()));
+        let block = without_comments(block);
+        let is_there = code.iter().any(|file| file.contains(block.trim()));
         assert!(is_there, "no file has this:\n{block}");
     }
+}
+
+/// Removes comment lines, so that the manual can word its comments differently from the source.
+fn without_comments(code: &str) -> String {
+    let is_code = |line: &&str| !line.trim_start().starts_with("//");
+    code.lines().filter(is_code).collect::<Vec<_>>().join("\n")
 }
