@@ -1,12 +1,14 @@
-//! A bit set as credit, ready for types whose parts have names.
+//! A ready-made bit set credit, for resources with individually identified parts.
 
 use core::fmt;
 
 use super::{Credit, Malformed};
 
-/// A set of up to 64 things, one bit for each, of which whoever asks says which: seats, ports, the disks of a shelf.
+/// A set of up to 64 items, such as seats, ports or the disks in a shelf, with one bit per item.
+/// Each request specifies which items it needs.
 ///
-/// Two requests conflict where they have a member in common. For larger sets there is `Ids` in `rm-types`.
+/// Two requests conflict if they have an item in common. For larger sets, use `Ids` from
+/// `rm-types`.
 ///
 /// ```
 /// use rm_core::credit::{Bits, Credit};
@@ -17,11 +19,14 @@ use super::{Credit, Malformed};
 /// assert!(window.conflicts(&row, &row));
 /// ```
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a set, and nothing else")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "a newtype that will not gain fields"
+)]
 pub struct Bits(pub u64);
 
 impl fmt::Debug for Bits {
-    /// The bits alone: traces are full of them.
+    /// Prints only the bits, to keep traces short.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:#b}", self.0)
     }
@@ -60,7 +65,7 @@ impl Credit for Bits {
         Self((self.0 | other.0) & capital.0)
     }
 
-    /// Each member is a component of its own.
+    /// Returns the intersection, because each item is a separate component.
     fn restrict(&self, to: &Self) -> Self {
         self.meet(to)
     }
@@ -69,14 +74,14 @@ impl Credit for Bits {
         self.0 & other.0 != 0
     }
 
-    /// The lowest members.
+    /// Returns one in `parts` of the items, starting with the lowest bits.
     fn slice(&self, parts: u32) -> Self {
         let count = self.0.count_ones() / parts.max(1);
         let rest = (0..count).fold(self.0, |rest, _| rest & (rest - 1));
         Self(self.0 & !rest)
     }
 
-    /// Eight bytes, big-endian.
+    /// Appends the set as eight big-endian bytes.
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend(self.0.to_be_bytes());
     }

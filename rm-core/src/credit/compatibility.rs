@@ -1,27 +1,29 @@
-//! The level of types whose modes have colours.
+//! A request level for resource types with compatibility classes.
 
 use super::{Colour, Credit, Level, Malformed};
 
-/// An amount of credit in a colour, or in any: the level of a type whose modes share with their own kind and not with each
-/// other.
+/// An amount of credit with an optional compatibility class. Use it for resource types in which two
+/// modes conflict with each other, but each mode is compatible with itself.
 ///
-/// Such a type takes it as its [`Level`](crate::resource::ResourceType::Level), and answers
-/// [`coloured`](crate::resource::ResourceType::coloured), [`colour_of`](crate::resource::ResourceType::colour_of) and
+/// Such a type uses this struct as its [`Level`](crate::resource::ResourceType::Level), and
+/// implements [`coloured`](crate::resource::ResourceType::coloured),
+/// [`colour_of`](crate::resource::ResourceType::colour_of) and
 /// [`in_colour`](crate::resource::ResourceType::in_colour).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
-    reason = "an amount and its colour, and nothing else"
+    reason = "a plain pair that will not gain fields"
 )]
 pub struct InColour<C> {
-    /// The amount.
+    /// The amount of credit.
     pub amount: C,
-    /// Its colour: holders of another one are excluded. `None`: any will do.
+    /// The compatibility class, which excludes holders in any other class. `None` accepts any
+    /// class.
     pub colour: Option<Colour>,
 }
 
 impl<C> InColour<C> {
-    /// So much, in that colour.
+    /// Creates a level for `amount` in the given compatibility class.
     #[must_use]
     pub const fn new(amount: C, colour: Colour) -> Self {
         Self {
@@ -30,7 +32,7 @@ impl<C> InColour<C> {
         }
     }
 
-    /// So much, in whatever colour it is.
+    /// Creates a level for `amount` in any compatibility class.
     #[must_use]
     pub const fn any(amount: C) -> Self {
         Self {
@@ -47,9 +49,10 @@ impl<C> InColour<C> {
     }
 }
 
-/// The last byte of a level that has a colour, which stands before it.
+/// The last byte of an encoded level that has a compatibility class. The preceding byte is the
+/// class.
 const TINTED: u8 = 1;
-/// The last byte of one that has none.
+/// The last byte of an encoded level that has no compatibility class.
 const PLAIN: u8 = 0;
 
 impl<C: Credit> Level<C> for InColour<C> {

@@ -1,14 +1,16 @@
-//! The algebra of credit.
+//! The [`Credit`] trait, which describes how the right to use a resource is split and combined.
 //!
-//! A resource has a fixed *capital* of credit, which is split, moved and merged, never made, copied or
-//! destroyed. That one law gives exclusion: whoever holds all of the capital is alone.
+//! A resource has a fixed total amount of credit, its *capital*. Credit can be split, moved and
+//! merged, but never created, copied or destroyed. Mutual exclusion follows from this rule: while
+//! one request holds the entire capital, no other request can hold any credit.
 //!
-//! A credit type is a cancellative partial commutative monoid (`join`, `empty`) ordered by "is part of"
-//! (`covers`), with the lattice operations of that order (`meet`, `sup`) and a difference (`less`): a
-//! separation algebra with a greatest common part. Counts, sets of intervals, maps from intervals to counts
-//! and vectors of them all fit. `rm_core::testing::laws` checks every law below on a type of yours.
+//! Formally, a credit type is a separation algebra with greatest lower bounds. It is a cancellative
+//! partial commutative monoid (`join`, `empty`), ordered by inclusion (`covers`), with the lattice
+//! operations of that order (`meet`, `sup`) and a difference (`less`). Counts, interval sets, maps
+//! from intervals to counts, and vectors of these all qualify. Use `rm_core::testing::laws` to test
+//! your own type against all the laws.
 //!
-//! Two are ready-made: [`Units`], a count, and [`Bits`], a small set.
+//! This module provides two implementations: [`Units`] (a count) and [`Bits`] (a small set).
 
 mod bits;
 mod compatibility;
@@ -23,143 +25,227 @@ pub use self::bits::Bits;
 pub use self::compatibility::InColour;
 pub use self::units::Units;
 
-/// An amount of credit.
+/// An amount of credit: the right to use part of a resource.
+///
+/// Implement this trait for a new resource type if neither [`Units`] (a count) nor [`Bits`] (a
+/// small set) fits. The framework uses these operations to split, lend and recall credit.
+///
+/// # Examples
+///
+/// A set of seats, in which two requests conflict if they ask for the same seat:
+///
+/// ```
+/// use rm_core::credit::{Credit, Malformed};
+///
+/// /// A set of seats, with one bit per seat.
+/// #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// struct Seats(u64);
+///
+/// impl Credit for Seats {
+///     fn empty() -> Self {
+///         Self(0)
+///     }
+///     fn is_empty(&self) -> bool {
+///         self.0 == 0
+///     }
+///     fn join(&self, other: &Self) -> Option<Self> {
+///         // Each seat exists only once, so overlapping sets have no sum.
+///         (self.0 & other.0 == 0).then_some(Self(self.0 | other.0))
+///     }
+///     fn covers(&self, part: &Self) -> bool {
+///         part.0 & !self.0 == 0
+///     }
+///     fn meet(&self, other: &Self) -> Self {
+///         Self(self.0 & other.0)
+///     }
+///     fn sup(&self, other: &Self) -> Self {
+///         Self(self.0 | other.0)
+///     }
+///     fn less(&self, other: &Self) -> Self {
+///         Self(self.0 & !other.0)
+///     }
+///     fn raise(&self, other: &Self, capital: &Self) -> Self {
+///         Self((self.0 | other.0) & capital.0)
+///     }
+///     fn restrict(&self, to: &Self) -> Self {
+///         self.meet(to)
+///     }
+///     fn conflicts(&self, other: &Self, _capital: &Self) -> bool {
+///         self.0 & other.0 != 0
+///     }
+///     fn slice(&self, _parts: u32) -> Self {
+///         Self::empty()
+///     }
+///     fn encode(&self, out: &mut Vec<u8>) {
+///         out.extend(self.0.to_be_bytes());
+///     }
+///     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+///         let bytes = bytes.try_into().map_err(|_| Malformed)?;
+///         Ok(Self(u64::from_be_bytes(bytes)))
+///     }
+/// }
+///
+/// let (window, aisle, row) = (Seats(0b01), Seats(0b10), Seats(0b11));
+/// assert_eq!(window.join(&aisle), Some(row));
+/// assert_eq!(row.less(&window), aisle);
+/// assert!(!window.conflicts(&aisle, &row));
+/// assert!(window.conflicts(&row, &row));
+/// ```
+///
+/// The tutorial in `docs/tutorial/resource-type.md` builds a complete resource type. To test an
+/// implementation against the laws below, use `rm_core::testing::laws::check_credit`, which
+/// requires the `testing` feature.
 ///
 /// # Laws
 ///
-/// Written `+` for [`join`](Self::join) where it is defined, `<=` for "is part of", `-` for
-/// [`less`](Self::less):
+/// In these laws, `+` stands for [`join`](Self::join) where it is defined, `<=` for "is part of",
+/// and `-` for [`less`](Self::less).
 ///
-/// * `+` is commutative, associative and cancellative, and `empty` is its identity. Both sides of each are
-///   defined, or neither is;
-/// * `<=` is a partial order, `empty` its least element, `a <= a + b`, and `b <= a` exactly if
-///   `b + (a - b) == a`, and exactly if `b - a` is empty;
-/// * `meet` and `sup` are greatest lower and least upper bound, and `sup(a, b) == a + (b - a)`;
-/// * `(a - b) + meet(a, b) == a`, and `(a + b) - b == a`;
-/// * `raise(a, b)` is `meet(a + b, capital)`. Where `a + b` is not defined, it is the least part of the
-///   capital that the type can tell, not below `meet(a, capital)` or `meet(b, capital)`;
-/// * `restrict(a, b) <= a`, `restrict(a, empty)` is empty, `restrict(a, a) == a`,
-///   `a - b <= restrict(a, a - b)`, and `restrict(a, b) == restrict(a, c)` where `b` and `c` have the same
-///   components, that is where `restrict(b, c) == b` and `restrict(c, b) == c`;
-/// * `conflicts` is symmetric, `empty` conflicts with nothing, and where `a` and `b` conflict, `a + b` is not part
-///   of the capital: that is why two that conflict are never held at once;
-/// * what two requests ask for conflicts where together it is more than the capital: they follow each other, and the later
-///   one needs a larger token;
-/// * `restrict(a, b)` is empty where `meet(a, b)` is: what has nothing in common has no component in common;
-/// * `slice(a, n) <= a`;
-/// * `decode(encode(a)) == a`, and `encode` only appends. `decode` of any other bytes is an error, never a panic.
+/// * `+` is commutative, associative and cancellative, and `empty` is its identity. In each of
+///   these equations, either both sides are defined or neither is.
+/// * `<=` is a partial order with `empty` as its least element, and `a <= a + b`. The statements
+///   `b <= a`, `b + (a - b) == a` and "`b - a` is empty" are equivalent.
+/// * `meet` is the greatest lower bound, `sup` is the least upper bound, and
+///   `sup(a, b) == a + (b - a)`.
+/// * `(a - b) + meet(a, b) == a`, and `(a + b) - b == a`.
+/// * `raise(a, b)` is `meet(a + b, capital)`. If `a + b` is undefined, the result is the smallest
+///   part of the capital that the type can determine, and is at least `meet(a, capital)` and
+///   `meet(b, capital)`.
+/// * `restrict(a, b) <= a`, `restrict(a, empty)` is empty, `restrict(a, a) == a`, and
+///   `a - b <= restrict(a, a - b)`. Also, `restrict(a, b) == restrict(a, c)` if `b` and `c` have
+///   the same components, that is, if `restrict(b, c) == b` and `restrict(c, b) == c`.
+/// * `conflicts` is symmetric, and `empty` conflicts with nothing. If `a` and `b` conflict, then
+///   `a + b` is not part of the capital, so conflicting credits can never be held at the same time.
+/// * Two requests conflict if together they exceed the capital. They are granted one after the
+///   other, and the later one needs a larger fencing token.
+/// * `restrict(a, b)` is empty if `meet(a, b)` is empty: disjoint credits have no component in
+///   common.
+/// * `slice(a, n) <= a`.
+/// * `decode(encode(a)) == a`, and `encode` only appends. For any other bytes, `decode` returns an
+///   error and never panics.
 ///
-/// Methods run under the lock of their resource: they must not block, and must not panic.
+/// The framework calls these methods while it holds the resource's internal lock, so they must not
+/// block or panic.
 pub trait Credit: Clone + Debug + Eq + Hash + Send + Sync + 'static {
-    /// The credit that authorises nothing.
+    /// Returns the empty credit, which grants no rights.
     fn empty() -> Self;
 
-    /// Returns whether this credit authorises nothing.
+    /// Returns `true` if this credit grants no rights.
     fn is_empty(&self) -> bool;
 
-    /// Both together; `None` where they are not one credit (a count that does not fit).
+    /// Returns the sum of both credits, or `None` if the sum is undefined, for example because a
+    /// count overflows.
     fn join(&self, other: &Self) -> Option<Self>;
 
-    /// Returns whether `part` is part of this.
+    /// Returns `true` if this credit includes all of `part`.
     fn covers(&self, part: &Self) -> bool;
 
-    /// The most that is part of both.
+    /// Returns the largest credit that is part of both `self` and `other`.
     fn meet(&self, other: &Self) -> Self;
 
-    /// The least that covers both.
+    /// Returns the smallest credit that covers both `self` and `other`.
     fn sup(&self, other: &Self) -> Self;
 
-    /// Returns what this has beyond `other`; empty where it has no more.
+    /// Subtracts `other` from this credit. The result is empty if `other` covers `self`.
     fn less(&self, other: &Self) -> Self;
 
-    /// [`join`](Self::join), cut off at the capital.
+    /// Returns the sum of both credits, like [`join`](Self::join), but capped at `capital`.
     fn raise(&self, other: &Self, capital: &Self) -> Self;
 
-    /// Returns what this has in the components in which `to` has anything.
+    /// Returns `self` restricted to the components in which `to` is not empty.
     ///
-    /// A type with one count has one component. A vector has one for each of its counts, a map from keys
-    /// to counts one for each key.
+    /// A single count has one component. A vector has one component per count, and a map from keys
+    /// to counts has one per key.
     fn restrict(&self, to: &Self) -> Self;
 
-    /// Returns whether two parties that asked for these may not hold them at once.
+    /// Returns `true` if requests for `self` and `other` must not be granted at the same time.
     ///
-    /// It speaks of what was *asked for*, never of the size of a piece.
+    /// Both arguments are *requested* amounts, never arbitrary fragments of credit.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool;
 
-    /// About one part in `parts` of this, rounded down: what the policy `Slice` gives on top.
+    /// Returns about `1 / parts` of this credit, rounded down. The `Slice` policy adds this amount
+    /// to a grant.
     ///
-    /// Never more than this. A type that has no use for a slice returns `empty`.
+    /// The result must not exceed `self`. Return `empty` if slices are not useful for your type.
     fn slice(&self, parts: u32) -> Self;
 
-    /// Appends the bytes of this for the wire.
+    /// Appends the wire encoding of this credit to `out`.
     fn encode(&self, out: &mut Vec<u8>);
 
-    /// Reads what [`encode`](Self::encode) wrote.
+    /// Decodes a credit that was written by [`encode`](Self::encode).
     ///
     /// # Errors
-    /// [`Malformed`] for all bytes that `encode` does not write: they come from a peer. A length in them is a claim: look
-    /// whether so much follows before memory is set aside for it.
+    ///
+    /// Returns [`Malformed`] for any bytes that `encode` does not produce. The bytes come from a
+    /// peer and are untrusted. If they contain a length, check it against the remaining input
+    /// before you allocate memory.
     fn decode(bytes: &[u8]) -> Result<Self, Malformed>;
 }
 
 /// The amount that a request asks for.
 ///
-/// For nearly every type it is the credit itself: *this* share, *those* bytes. Where units have names and a request
-/// does not care which ones it gets, it is a size: "any five identifiers" is no credit, but every credit has a
-/// size. What is lent, held and recalled is credit; what is asked for is a level.
+/// For most resource types, the level is the credit itself, such as a specific share or byte range.
+/// If units are individually identified but a request accepts any of them, the level is a size
+/// instead. For example, "any five identifiers" is not a credit, but every credit has a size.
+/// Loans, holds and recalls are expressed as credit, and requests are expressed as levels.
 ///
 /// # Laws
 ///
-/// * a level obeys the laws of [`Credit`], by other names: `reaches` is `covers`, `at_least` is `sup`, `beyond` is
-///   `less`, `plus` is `raise`, `only_where` is `restrict`;
-/// * `of` keeps the order and the sums: `of(a + b)` is `of(a)` plus `of(b)`, and `of(empty)` is zero;
-/// * `draw(c) <= c`, this level reaches `of(draw(c))`, and `draw(c)` is as much as there is: if `of(c)` reaches this
-///   level, so does `of(draw(c))`;
-/// * `read(write(a)) == a`, and `read` of any other bytes is an error.
+/// * A level obeys the laws of [`Credit`] under different names: `reaches` is `covers`, `at_least`
+///   is `sup`, `beyond` is `less`, `plus` is `raise`, and `only_where` is `restrict`.
+/// * `of` preserves order and sums: `of(a + b)` is `of(a)` plus `of(b)`, and `of(empty)` is zero.
+/// * `draw(c) <= c`, and this level reaches `of(draw(c))`. `draw(c)` takes as much as is available:
+///   if `of(c)` reaches this level, so does `of(draw(c))`.
+/// * `read(write(a)) == a`. For any other bytes, `read` returns an error.
 ///
-/// Methods run under the lock of their resource: they must not block, and must not panic.
+/// The framework calls these methods while it holds the resource's internal lock, so they must not
+/// block or panic.
 pub trait Level<C: Credit>: Clone + Debug + Eq + Hash + Send + Sync + 'static {
-    /// The amount of a credit.
+    /// Returns the level that corresponds to `credit`.
     fn of(credit: &C) -> Self;
 
-    /// Returns whether this level is nothing.
+    /// Returns `true` if this level is zero.
     fn is_zero(&self) -> bool;
 
-    /// Returns whether `other` is no more than this.
+    /// Returns `true` if this level is at least `other`.
     fn reaches(&self, other: &Self) -> bool;
 
-    /// The least that reaches both.
+    /// Returns the smallest level that reaches both `self` and `other`.
     fn at_least(&self, other: &Self) -> Self;
 
-    /// Returns what this has beyond `other`.
+    /// Returns the amount by which this level exceeds `other`.
     fn beyond(&self, other: &Self) -> Self;
 
-    /// The sum, cut off at the capital.
+    /// Returns the sum of both levels, capped at `capital`.
     fn plus(&self, other: &Self, capital: &C) -> Self;
 
-    /// Returns what this has in the components in which `to` has anything.
+    /// Returns `self` restricted to the components in which `to` is not empty.
     fn only_where(&self, to: &Self) -> Self;
 
-    /// The part of `credit` that serves this level: as much of it as there is, and no more than it takes.
+    /// Returns as much of `credit` as this level needs. The result may fall short if `credit` is
+    /// insufficient.
     fn draw(&self, credit: &C) -> C;
 
-    /// The part of `credit` that serves this level, if it serves all of it.
+    /// Returns the part of `credit` that fully satisfies this level, or `None` if `credit` is
+    /// insufficient.
     fn draw_all(&self, credit: &C) -> Option<C> {
         let drawn = self.draw(credit);
         Self::of(&drawn).reaches(self).then_some(drawn)
     }
 
-    /// Appends the bytes of this for the wire.
+    /// Appends the wire encoding of this level to `out`.
     fn write(&self, out: &mut Vec<u8>);
 
-    /// Reads what [`write`](Self::write) wrote.
+    /// Decodes a level that was written by [`write`](Self::write).
     ///
     /// # Errors
-    /// [`Malformed`] for bytes that are no level. Any bytes are answered so: they come from a peer.
+    ///
+    /// Returns [`Malformed`] if the bytes do not encode a level. The bytes come from a peer, so the
+    /// method must handle arbitrary input.
     fn read(bytes: &[u8]) -> Result<Self, Malformed>;
 }
 
-/// A credit asks for itself.
+/// Every credit type can serve as its own level.
 impl<C: Credit> Level<C> for C {
     fn of(credit: &C) -> Self {
         credit.clone()
@@ -206,24 +292,29 @@ impl<C: Credit> Level<C> for C {
     }
 }
 
-/// A colour of credit: a mark that all coloured credit of a resource has in common.
+/// A compatibility class: a tag shared by all class-tagged credit of a resource.
 ///
-/// It tells apart requests that never conflict with their own kind and always with one another, which counts alone
-/// cannot: see [`ResourceType::coloured`](crate::resource::ResourceType::coloured). The numbers mean what the type says.
+/// Requests in the same class are compatible, and requests in different classes always conflict.
+/// Counts alone cannot express this. See
+/// [`ResourceType::coloured`](crate::resource::ResourceType::coloured). The resource type defines
+/// the meaning of each number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a number, and nothing else")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "a newtype that will not gain fields"
+)]
 pub struct Colour(pub u8);
 
-/// The error of bytes that are no credit of the type they were sent for.
+/// The error returned when bytes are not a valid encoding of the expected credit type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Error)]
-#[error("the bytes are no credit of this type")]
+#[error("invalid credit encoding for this resource type")]
 pub struct Malformed;
 
-/// The bytes of a credit or a level whose type is not known here.
+/// An encoded credit or level, for code that does not know the resource type.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub struct Opaque(pub smallvec::SmallVec<[u8; 16]>);
 
-// The derived one copies byte by byte.
+// The derived implementation would copy one byte at a time.
 impl Clone for Opaque {
     #[inline]
     fn clone(&self) -> Self {
@@ -232,13 +323,13 @@ impl Clone for Opaque {
 }
 
 impl Opaque {
-    /// The bytes of `credit`.
+    /// Encodes `credit`.
     #[must_use]
     pub fn of<C: Credit>(credit: &C) -> Self {
         Self::written(|out| credit.encode(out))
     }
 
-    /// The bytes of `level`, which measures credit of type `C`.
+    /// Encodes `level`, which measures credit of type `C`.
     #[must_use]
     pub fn of_level<C: Credit, L: Level<C>>(level: &L) -> Self {
         Self::written(|out| level.write(out))
@@ -246,10 +337,10 @@ impl Opaque {
 
     fn written(write: impl FnOnce(&mut Vec<u8>)) -> Self {
         thread_local! {
-            /// The room to write into, so that a short credit asks nothing of the allocator.
+            /// A reusable buffer, so that encoding a small credit does not allocate.
             static ROOM: core::cell::Cell<Vec<u8>> = const { core::cell::Cell::new(Vec::new()) };
         }
-        // A thread that is being torn down has none any more.
+        // The buffer is unavailable while the thread is being torn down.
         let mut bytes = ROOM.try_with(core::cell::Cell::take).unwrap_or_default();
         bytes.clear();
         write(&mut bytes);
@@ -260,18 +351,20 @@ impl Opaque {
         written
     }
 
-    /// The credit with these bytes.
+    /// Decodes the bytes as a credit.
     ///
     /// # Errors
-    /// [`Malformed`] where there is none.
+    ///
+    /// Returns [`Malformed`] if the bytes do not encode a credit of type `C`.
     pub fn read<C: Credit>(&self) -> Result<C, Malformed> {
         C::decode(&self.0)
     }
 
-    /// The level with these bytes, which measures credit of type `C`.
+    /// Decodes the bytes as a level that measures credit of type `C`.
     ///
     /// # Errors
-    /// [`Malformed`] where there is none.
+    ///
+    /// Returns [`Malformed`] if the bytes do not encode a level of type `L`.
     pub fn read_level<C: Credit, L: Level<C>>(&self) -> Result<L, Malformed> {
         L::read(&self.0)
     }

@@ -1,19 +1,33 @@
-//! A count as credit, ready for types that need no more.
+//! A ready-made counting credit.
 
 use core::fmt;
 
 use super::{Credit, Malformed};
 use crate::number;
 
-/// A number of units, of which whoever asks says how many: the credit of a semaphore, and of any type that only counts.
+/// A number of interchangeable units, as in a semaphore. Each request specifies how many units it
+/// needs.
 ///
-/// Two requests conflict where together they want more units than there are.
+/// Two requests conflict if together they need more units than the resource has.
+///
+/// # Examples
+///
+/// ```
+/// use rm_core::credit::{Credit, Units};
+///
+/// let capital = Units(10);
+/// assert!(!Units(4).conflicts(&Units(6), &capital));
+/// assert!(Units(5).conflicts(&Units(6), &capital));
+/// ```
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a count, and nothing else")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "a newtype that will not gain fields"
+)]
 pub struct Units(pub u64);
 
 impl fmt::Debug for Units {
-    /// The number alone: traces are full of them.
+    /// Prints only the number, to keep traces short.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -56,7 +70,7 @@ impl Credit for Units {
         if to.is_empty() { Self::empty() } else { *self }
     }
 
-    /// Two that together want more units than there are.
+    /// Returns `true` if both requests are nonempty and together exceed `capital`.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
         !self.is_empty() && !other.is_empty() && self.0.saturating_add(other.0) > capital.0
     }
@@ -65,7 +79,7 @@ impl Credit for Units {
         Self(self.0 / u64::from(parts.max(1)))
     }
 
-    /// One number.
+    /// Appends the count as a single encoded number.
     fn encode(&self, out: &mut Vec<u8>) {
         number::encode(self.0, out);
     }

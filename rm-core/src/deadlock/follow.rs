@@ -1,8 +1,9 @@
-//! The way of a look at one node: what it meets here, and where it goes on.
+//! Deadlock probe routing within one node.
 //!
-//! A function of what the node knows ([`Ground`]). All that is in the way at this node is worked off at once; what is elsewhere
-//! gets a copy of the look. A look ends silently wherever there is nothing in the way, where that does not wait itself, and at a
-//! transaction that is younger than the one that looks.
+//! Routing depends only on the node's view of its own state ([`Ground`]). Local blockers are
+//! processed immediately, and a copy of the probe is sent toward each remote blocker. A probe is
+//! dropped if the request has no blocker, if the blocker is not itself waiting, or if it reaches a
+//! transaction younger than its sender.
 
 use std::sync::Arc;
 
@@ -10,52 +11,58 @@ use super::{DEBTORS_MAX, Link, Look, PATH_MAX};
 use crate::credit::Opaque;
 use crate::id::{Note, Order, Party, PeerId, ResourceKey, TypeId};
 
-/// The most copies of one look that leave a node at once.
+/// Maximum number of copies of one probe that a node sends in one step.
 const COPIES_MAX: usize = DEBTORS_MAX + PATH_MAX;
 
-/// The knowledge of a node that looks go by.
+/// The view of a node's state that is used to route deadlock probes.
 pub trait Ground {
-    /// A transaction at this node.
+    /// A lock transaction on this node.
     type Transaction;
 
-    /// The sure obstacles of the request at which the look is, as far as they are known here. `from` is the neighbour that it
-    /// comes from; `None`: the request was made here.
+    /// Returns the locally known, definite blockers of the probe's current request. `from` is the
+    /// neighbor that sent the probe, or `None` if the request is local.
     fn obstacles(&self, from: Option<PeerId>, look: &Look) -> Obstacles<Self::Transaction>;
 
-    /// The older request of that order, if it is in the way of the one at which the look is.
+    /// Locates the older request `request`, if it blocks the probe's current request.
     fn older(&self, look: &Look, request: Order) -> Older<Self::Transaction>;
 
-    /// The present state of a transaction.
+    /// Returns the current state of a transaction.
     fn standing(&self, of: &Self::Transaction) -> Standing;
 
-    /// The run at the other end of a session.
+    /// Returns the process incarnation at the other end of a session.
     fn run_of(&self, peer: PeerId) -> Option<Party>;
 
-    /// Returns whether a first look goes on with that request. Each look does so once at a node.
+    /// Returns `true` if an initial probe may continue through `request`. Each probe visits a
+    /// request at most once per node.
     fn admits(&self, look: &Look, request: Order) -> bool;
 
-    /// Returns whether a first look goes to that neighbour. It asks each the same once, for whichever request; a creditor is also told by
-    /// which `want` the request stands there.
+    /// Returns `true` if an initial probe may be sent to the neighbor `to`. A probe sends the same
+    /// query to a neighbor only once, even on behalf of different requests. For a creditor, the
+    /// query includes the `want` that represents the request there.
     fn admits_to(&self, look: &Look, to: PeerId, want: Option<&Order>) -> bool;
 
-    /// A first look of this node is back. Returns whether a second one is to follow.
+    /// Handles an initial probe that has returned to this node. Returns `true` if a confirmation
+    /// probe should be sent.
     fn on_first_back(&self, look: &Look) -> bool;
 
-    /// A second look is back. Returns whether it is one that this node has sent.
+    /// Handles a returning confirmation probe. Returns `true` if this node sent it.
     fn on_second_back(&self, look: &Look) -> bool;
 }
 
-/// The obstacles of a request at one node.
+/// The blockers of a request on one node.
 #[derive(Clone, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "made by the ground")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "constructed by implementors of the trait"
+)]
 pub struct Obstacles<T> {
-    /// Transactions with a hold here that is in the way.
+    /// Transactions that have a conflicting hold on this node.
     pub holders: Vec<T>,
-    /// Older requests that stand here, and are perhaps in the way.
+    /// Older requests that are queued on this node and may block the request.
     pub older: Vec<Order>,
-    /// Debtors that may have holders in the way.
+    /// Debtors that may have conflicting holders.
     pub debtors: Vec<PeerId>,
-    /// The creditor, and the want by which the request stands there.
+    /// The creditor, and the want that represents the request there.
     pub creditor: Option<(PeerId, Order)>,
 }
 
@@ -70,44 +77,54 @@ impl<T> Default for Obstacles<T> {
     }
 }
 
-/// The place of an older request.
+/// The location of an older request.
 #[derive(Clone, Debug)]
-#[expect(clippy::exhaustive_enums, reason = "made by the ground")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "constructed by implementors of the trait"
+)]
 pub enum Older<T> {
-    /// It was made below this debtor.
+    /// The request came from this debtor or from a node below it.
     Below(PeerId),
-    /// It is over, or not in the way.
+    /// The request has ended, or is not a blocker.
     Gone,
-    /// It was made here. These are in the way, each with its transaction, if it names one: that request, and others of this node for
-    /// which it stands elsewhere.
+    /// The request is local. The list contains the blocking requests, each with its transaction, if
+    /// any. They include the request itself and other local requests that it represents on other
+    /// nodes.
     Here(Vec<(Option<T>, Wait)>),
 }
 
-/// The state of a transaction at its node.
+/// The state of a lock transaction on its own node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "made by the ground")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "constructed by implementors of the trait"
+)]
 pub struct Standing {
-    /// Its birth, which is its name and its age.
+    /// The order assigned when the transaction began, which serves as both its ID and its age.
     pub born: Order,
-    /// The number of times that it has given anything back.
+    /// The number of releases that the transaction has performed.
     pub given_back: u64,
-    /// The requests that it waits for.
+    /// The transaction's pending requests.
     pub waits: Vec<Wait>,
 }
 
-/// A request that waits at the node where it was made.
+/// A pending request, as seen by the node that issued it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "made by the ground")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "constructed by implementors of the trait"
+)]
 pub struct Wait {
-    /// Its place.
+    /// The order of the request, which also identifies it.
     pub request: Order,
     /// The type of the resource.
     pub type_id: TypeId,
     /// The name of the resource.
     pub key: ResourceKey,
-    /// The amount that it asks for.
+    /// The requested amount.
     pub level: Opaque,
-    /// For people.
+    /// A human-readable description of the request.
     pub note: Option<Arc<Note>>,
 }
 
@@ -125,7 +142,7 @@ impl Wait {
     }
 }
 
-/// The first look of a transaction that waits.
+/// Creates the initial probe for a waiting transaction.
 #[must_use]
 pub fn begin(number: u64, transaction: &Standing, wait: &Wait) -> Look {
     Look {
@@ -138,16 +155,18 @@ pub fn begin(number: u64, transaction: &Standing, wait: &Wait) -> Look {
     }
 }
 
-/// Takes a look as far as it gets at this node. What goes on elsewhere is put into `out`.
+/// Advances a probe as far as possible on this node, and appends the probes for other nodes to
+/// `out`.
 ///
-/// Returns the path of a circle that a second look has confirmed: the first request in it is to be denied.
+/// Returns the path of a cycle if a confirmation probe has confirmed one. The caller must deny the
+/// first request in the path.
 pub fn follow<G: Ground>(
     ground: &G,
     from: Option<PeerId>,
     look: Look,
     out: &mut Vec<(PeerId, Look)>,
 ) -> Option<Vec<Link>> {
-    // What a stranger says may be nonsense.
+    // A probe from an untrusted peer may be malformed.
     if look.looker().is_none() || look.path.len() > PATH_MAX {
         return None;
     }
@@ -164,10 +183,10 @@ pub fn follow<G: Ground>(
     None
 }
 
-/// A look at one node.
+/// The state of a probe's traversal of one node.
 struct Way<'a, G> {
     ground: &'a G,
-    /// The looks that are still to be worked off here.
+    /// Probes that remain to be processed on this node.
     open: Vec<(Option<PeerId>, Look)>,
     out: &'a mut Vec<(PeerId, Look)>,
 }
@@ -194,11 +213,11 @@ impl<G: Ground> Way<'_, G> {
             }
         }
         if look.again.is_some() && self.open.len() > before {
-            // It has found what it expects.
+            // The confirmation probe has found the expected next edge.
             return None;
         }
         let is_sought = |older: &Order| match look.expected() {
-            // It may stand here by an older one of its node.
+            // An older request from the same node may represent the expected request here.
             Some(next) => {
                 let is_its = older.party == next.request.party && *older <= next.request;
                 look.is_at_end() || (next.is_older && is_its)
@@ -232,8 +251,8 @@ impl<G: Ground> Way<'_, G> {
         None
     }
 
-    /// Something is in the way of the request at which the look is: a hold of that transaction or, where `older` is given,
-    /// that request.
+    /// Follows an edge from the probe's current request to a blocker. The blocker is the request
+    /// `older` if that is given, and otherwise a hold of `transaction`.
     fn meet(
         &mut self,
         look: &Look,
@@ -247,7 +266,7 @@ impl<G: Ground> Way<'_, G> {
             return self.close(look, &standing?);
         }
         match look.expected() {
-            // The youngest finds the circle.
+            // Only the probe of the youngest transaction may complete the cycle.
             None if born > look.looker() => return None,
             None => {}
             Some(next) => {
@@ -289,7 +308,7 @@ impl<G: Ground> Way<'_, G> {
         None
     }
 
-    /// The look is back at its transaction.
+    /// Handles a probe that has returned to the transaction that sent it.
     fn close(&mut self, look: &Look, standing: &Standing) -> Option<Vec<Link>> {
         let first = look.path.first()?;
         let mut waits = standing.waits.iter();
@@ -323,7 +342,8 @@ impl<G: Ground> Way<'_, G> {
 }
 
 impl Look {
-    /// Returns whether a second look is at the last wait of its path: behind it comes the first one again.
+    /// Returns `true` if this is a confirmation probe at the last edge of its path, so the next
+    /// edge is the first one again.
     fn is_at_end(&self) -> bool {
         self.again.is_some() && self.place() + 1 == self.path.len()
     }

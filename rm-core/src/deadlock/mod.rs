@@ -1,29 +1,33 @@
-//! Deadlock detection over resources of all types, by looks that follow who waits for whom.
+//! Distributed deadlock detection by edge chasing, across resources of all types.
 //!
-//! A *transaction* can be in a circle: while a request of it waits, it gives nothing back. A request that has waited for
-//! a while looks: the look goes to what is surely in its way, and on with whatever that waits for itself. Where it comes back to
-//! its own transaction there is a circle, if all of it stood at one moment. So a second look follows that path alone: what both
-//! have seen lasted from the one to the other.
+//! A request that belongs to a lock transaction sends a *probe* after it has waited for one second.
+//! The probe follows wait-for edges across resources and nodes. If it returns to the transaction
+//! that sent it, a second probe (the *confirmation probe*) retraces the path to confirm the cycle,
+//! and the request fails with `AcquireError::WouldDeadlock`.
 //!
-//! | file | has |
-//! |---|---|
-//! | this one | what a look says |
-//! | [`follow`] | where it goes, as a function of what a node knows |
-//! | [`schedule`] | when a request looks, and the limits of a node |
+//! This module defines the probe. [`follow`] routes it, and [`schedule`] decides when to send it.
 //!
-//! **One victim.** Of the transactions in a circle only the youngest gets round: the others' looks end at a younger one.
+//! # Guarantees
 //!
-//! **No phantom.** An obstacle is *sure*: while it lasts, the request cannot be granted. Requests have orders that are never used
-//! again, and a transaction counts what it gives back. So a path that stood twice stood in between, and all of it at once.
+//! - **One victim per cycle.** A probe stops when it reaches a transaction younger than its sender,
+//!   so only the probe of the youngest transaction completes the cycle.
+//! - **No false positives.** A probe follows only *definite* blockers, which prevent the grant for
+//!   as long as they exist. Request IDs are never reused, and each transaction counts its releases.
+//!   If both probes see the same IDs and counts, all edges existed at the same time.
+//! - **Lost probes are harmless.** The deadlock persists, and the request probes again. There is no
+//!   central detector that could fail.
 //!
-//! **Looks may be lost.** A circle stays, and its youngest looks again. No node has a part in it that could die.
+//! # Assumptions and limits
 //!
-//! **Bounds.** A path of [`PATH_MAX`] waits, [`DEBTORS_MAX`] debtors that one look goes to from a node.
+//! A transaction must not release a lock while one of its requests is waiting.
 //!
-//! **Rate limits.** A node examines [`EXAMINED_MAX`] probes per second from its debtors and its own
-//! requests, and sends [`LOOKS_MAX`] per second to its creditors. Both budgets guarantee each
-//! session a fair share. The second is the smaller one, so that a relay divides the probes among
-//! its clients before its creditor, which cannot tell them apart, has to drop any.
+//! A path has at most [`PATH_MAX`] edges. A node forwards each probe to at most [`DEBTORS_MAX`]
+//! debtors.
+//!
+//! A node examines [`EXAMINED_MAX`] probes per second from its debtors and its own requests, and
+//! sends [`LOOKS_MAX`] per second to its creditors. Both budgets guarantee each session a fair
+//! share. The second budget is smaller, so that a relay divides the probes among its clients before
+//! its creditor, which cannot tell them apart, has to drop any.
 
 mod budget;
 pub mod follow;
@@ -40,10 +44,11 @@ pub use self::schedule as patrol;
 use crate::credit::Opaque;
 use crate::id::{Note, Order, ResourceKey, TypeId};
 
-/// The most waits in one path.
+/// Maximum number of edges in a probe's path.
 pub const PATH_MAX: usize = 16;
 
-/// The most debtors of a resource to which one look goes from one node. The next look takes others.
+/// Maximum number of a resource's debtors to which a node forwards one probe. The next probe
+/// selects different debtors.
 pub const DEBTORS_MAX: usize = 64;
 
 /// Number of probes per second that a node sends to its creditors, before fair shares apply.
@@ -54,104 +59,119 @@ pub const LOOKS_MAX: u32 = 1_000;
 /// can overlap one second here.
 pub const EXAMINED_MAX: u32 = 5_000;
 
-/// One wait in the path of a look: a request, and the transaction that waits for it.
+/// One edge in a probe's path: a waiting request and its transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "every field is part of the wire format"
+)]
 pub struct Link {
-    /// The transaction, by its birth. `None`: the request names none, and the look only passes through it.
+    /// The transaction's ID. `None` if the request has no transaction, in which case the probe only
+    /// passes through it.
     pub transaction: Option<Order>,
-    /// The number of times that it had given anything back.
+    /// The transaction's release count when the probe visited it.
     pub given_back: u64,
-    /// The request.
+    /// The order of the waiting request.
     pub request: Order,
-    /// It is in the way of the wait before as an older request; else its transaction holds what that one asks for.
+    /// `true` if this request blocks the previous one in the path because it is older. `false` if
+    /// its transaction holds credit that the previous request needs.
     pub is_older: bool,
-    /// The type of the resource that it waits for.
+    /// The type of the requested resource.
     pub type_id: TypeId,
-    /// The name of that resource.
+    /// The name of the requested resource.
     pub key: ResourceKey,
-    /// For people.
+    /// A human-readable description of the request.
     pub note: Option<Arc<Note>>,
 }
 
-/// A look on its way: outside the sequence of a session, and of no harm where it is lost.
+/// A deadlock probe in transit. Probes are sent outside a session's message sequence, and losing
+/// one is harmless.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "the wire carries each field")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "every field is part of the wire format"
+)]
 pub struct Look {
-    /// Its number among those of the node that looks.
+    /// The probe's sequence number on the node that started it.
     pub number: u64,
-    /// The waits that it came by: first that of the transaction that looks. At most [`PATH_MAX`], and at least one.
+    /// The edges traversed so far, starting with the sender's own request. The path has between 1
+    /// and [`PATH_MAX`] entries.
     pub path: Vec<Link>,
-    /// Of a second look: the place in `path` of the wait at which it is. `None`: a first one, which is at the last.
+    /// For a confirmation probe, the index of the current edge in `path`. `None` for an initial
+    /// probe, whose current edge is the last one.
     pub again: Option<u32>,
-    /// The amount that the request asks for at which it is.
+    /// The amount that the current request asks for.
     pub level: Opaque,
-    /// The want by which that request stands at the creditor.
+    /// The want that represents the current request at the creditor.
     pub want: Order,
-    /// The older request in the way to which it goes. `None`: to whoever holds what is asked for.
+    /// The older blocking request that the probe is routed to. If `None`, the probe is routed to
+    /// the holders of the requested credit.
     pub behind: Option<Order>,
 }
 
 impl Look {
-    /// The place in the path of the wait at which it is.
+    /// Returns the index of the current edge in the path.
     fn place(&self) -> usize {
         let last = self.path.len().saturating_sub(1);
         self.again.map_or(last, |place| (place as usize).min(last))
     }
 
-    /// The wait at which it is.
+    /// Returns the probe's current edge.
     ///
     /// # Panics
-    /// If its path is empty, which no look's is.
+    ///
+    /// Panics if the path is empty, which never happens for a valid probe.
     #[must_use]
     pub fn at(&self) -> &Link {
         &self.path[self.place()]
     }
 
-    /// Of a second look: the wait that it expects next, which is the first one again at the end of the path.
+    /// Returns the edge that a confirmation probe expects next, wrapping around at the end of the
+    /// path. Returns `None` for an initial probe.
     fn expected(&self) -> Option<&Link> {
         self.again?;
         let next = (self.place() + 1) % self.path.len();
         Some(&self.path[next])
     }
 
-    /// The transaction that looks.
+    /// Returns the transaction that started the probe.
     #[must_use]
     pub fn looker(&self) -> Option<Order> {
         self.path.first().and_then(|link| link.transaction)
     }
 }
 
-/// A circle of waits, as the transaction is told that was denied for it.
+/// A deadlock cycle, as reported to the transaction whose request was denied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Circle {
-    /// The others in it: each is in the way of the one before, the first in that of the denied request. Where there are none, the
-    /// denied one itself.
+    /// The other participants in the cycle. The first blocks the denied request, and each later one
+    /// blocks its predecessor. If the transaction blocks itself, it is the only entry.
     pub others: Vec<Member>,
 }
 
-/// One of those in a circle beside the one that was denied.
+/// A participant in a deadlock cycle, other than the denied request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Member {
-    /// The description that its request gave of itself.
+    /// The description attached to the participant's request.
     pub note: Option<Arc<Note>>,
-    /// It asked earlier for what the one before asks for; else it holds that.
+    /// `true` if the participant blocks its predecessor with an older request, and `false` if it
+    /// does so with a hold.
     pub is_older: bool,
-    /// The resource at which it is in the way.
+    /// The resource on which the participant blocks its predecessor.
     pub at: Named,
-    /// The resource that it waits for.
+    /// The resource that the participant waits for.
     pub waits_for: Named,
 }
 
-/// A resource by the name of its type and its own.
+/// A resource, identified by its type name and its own name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Named {
-    /// The name of its type; empty where it is not known here.
+    /// The name of the resource type, or an empty string if this node does not know the type.
     pub type_name: &'static str,
-    /// Its name.
+    /// The name of the resource.
     pub key: ResourceKey,
 }
 
@@ -165,13 +185,13 @@ impl fmt::Display for Named {
 }
 
 impl Circle {
-    /// The circle that a second look has confirmed.
+    /// Builds the cycle from the path of a confirmation probe.
     pub(crate) fn of(path: &[Link], type_name: impl Fn(TypeId) -> &'static str) -> Self {
         let named = |link: &Link| Named {
             type_name: type_name(link.type_id),
             key: link.key.clone(),
         };
-        // Who is alone in it is in its own way.
+        // A path with one edge means that the transaction blocks itself.
         let next = if path.len() == 1 { 0 } else { 1 };
         let pairs = path.iter().zip(path.iter().skip(next));
         let others = pairs.map(|(before, link)| Member {

@@ -1,4 +1,5 @@
-//! The rhythm of looks, and the limits of one node: how often a request looks, and how many looks the node passes on.
+//! Deadlock probe scheduling: how often a request sends a probe, and how many probes a node
+//! forwards.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,59 +11,60 @@ use super::{EXAMINED_MAX, LOOKS_MAX, Link, Look};
 use crate::id::{Order, PeerId};
 use crate::time::Time;
 
-/// A request that has waited for so long looks for the first time.
+/// How long a request waits before it sends its first probe.
 pub const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
-/// The longest pause between two looks of one request.
+/// Maximum interval between two probes of the same request.
 pub const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The looks that a node remembers, so that each goes on with a request once.
+/// Maximum number of probes that a node remembers in order to avoid visiting a request twice.
 const SEEN_MAX: usize = 1_024;
 
-/// The requests that one look goes on with at a node.
+/// Maximum number of requests that one probe visits on a node.
 const REQUESTS_MAX: usize = 256;
 
-/// The questions that one look asks of a node's neighbours.
+/// Maximum number of queries that one probe sends to a node's neighbors.
 const QUESTIONS_MAX: usize = 1_024;
 
-/// The second looks of a node that may be under way.
+/// Maximum number of confirmation probes that a node can have in flight.
 const SECONDS_MAX: usize = 256;
 
-/// The pause before the next look of a request that has looked so many times: 1 s, then 2, 4, 8, 16, and 30 s from then on.
+/// Returns the delay before a request's next probe, given how many it has already sent. The delays
+/// are 1, 2, 4, 8 and 16 seconds, and then 30 seconds.
 #[must_use]
 pub fn pause(looks: u32) -> Duration {
     let pause = FIRST_PAUSE.saturating_mul(1 << looks.min(5));
     pause.min(PAUSE_MAX)
 }
 
-/// The memory of one node about looks: a pure state machine.
+/// A node's bookkeeping for deadlock probes, as a pure state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Patrol {
-    /// The last look that began here.
+    /// The number of the last probe that this node started.
     number: u64,
     /// The budget for probes of debtors and of this node's own requests.
     examined: ProbeBudget<EXAMINED_MAX>,
     /// The budget for probes that go to a creditor.
     upstream: ProbeBudget<LOOKS_MAX>,
-    /// The places where first looks have been, by who looks and the number of the look.
+    /// The visits of recent initial probes, keyed by sending transaction and probe number.
     seen: BTreeMap<(Order, u64), LookTrail>,
-    /// The same looks, oldest first.
+    /// The keys of `seen`, oldest first.
     ages: VecDeque<(Order, u64)>,
-    /// Second looks of this node that are under way, oldest first.
+    /// This node's in-flight confirmation probes, oldest first.
     seconds: VecDeque<(u64, Vec<Link>)>,
 }
 
-/// The way of one look at a node.
+/// The record of one probe's visits on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct LookTrail {
-    /// The requests with which it has gone on.
+    /// The requests that the probe has visited.
     requests: SmallVec<[Order; 2]>,
-    /// Hashes of the questions that it has asked of neighbours.
+    /// Hashes of the queries that the probe has sent to neighbors.
     asked: BTreeSet<u64>,
 }
 
 impl Patrol {
-    /// The number of the next look that begins here.
+    /// Allocates a number for a new probe from this node.
     pub const fn next_number(&mut self) -> u64 {
         self.number += 1;
         self.number
@@ -84,7 +86,8 @@ impl Patrol {
         self.upstream.admit(now, from)
     }
 
-    /// Returns whether a first look goes on with that request: once.
+    /// Returns `true` if an initial probe may continue through `request`. Each request is admitted
+    /// only once.
     pub fn admits(&mut self, look: &Look, request: Order) -> bool {
         let requests = &mut self.seen_by(look).requests;
         let is_new = requests.len() < REQUESTS_MAX && !requests.contains(&request);
@@ -94,8 +97,9 @@ impl Patrol {
         is_new
     }
 
-    /// Returns whether a first look goes to that neighbour: it asks each the same once, for whichever request. A
-    /// creditor is also told by which `want` the request stands there.
+    /// Returns `true` if an initial probe may be sent to the neighbor `to`. A probe sends the same
+    /// query to a neighbor only once, even on behalf of different requests. For a creditor, the
+    /// query includes the `want` that represents the request there.
     pub fn admits_to(&mut self, look: &Look, to: PeerId, want: Option<&Order>) -> bool {
         let at = look.at();
         let mut question = Vec::with_capacity(64);
@@ -128,7 +132,8 @@ impl Patrol {
         self.seen.entry(name).or_default()
     }
 
-    /// A first look is back. Returns whether a second one goes out: one for each look.
+    /// Handles a returning initial probe. Returns `true` if a confirmation probe should be sent.
+    /// Each probe has at most one confirmation in flight.
     pub fn on_first_back(&mut self, look: &Look) -> bool {
         if self
             .seconds
@@ -144,7 +149,8 @@ impl Patrol {
         true
     }
 
-    /// A second look is back. Returns whether it went out here, with that path: nobody else can say that there is a circle.
+    /// Handles a returning confirmation probe. Returns `true` only if this node sent it with the
+    /// same path, so that other nodes cannot fabricate a cycle.
     pub fn on_second_back(&mut self, look: &Look) -> bool {
         let is_it =
             |(number, path): &(u64, Vec<Link>)| *number == look.number && *path == look.path;

@@ -1,4 +1,4 @@
-//! Tests of the rhythm and the memory of looks.
+//! Tests of probe scheduling, rate limits and deduplication.
 
 use core::time::Duration;
 
@@ -25,7 +25,7 @@ fn look(number: u64) -> Look {
         request: order(2),
         is_older: false,
         type_id: TypeId(1),
-        key: ResourceKey::new(b"x").expect("a name"),
+        key: ResourceKey::new(b"x").expect("valid name"),
         note: None,
     };
     Look {
@@ -39,13 +39,13 @@ fn look(number: u64) -> Look {
 }
 
 #[test]
-fn the_pauses_between_looks_double_up_to_half_a_minute() {
+fn probe_interval_doubles_up_to_thirty_seconds() {
     let pauses = (0..8).map(|looks| pause(looks).as_secs());
     assert_eq!(pauses.collect::<Vec<_>>(), [1, 2, 4, 8, 16, 30, 30, 30]);
 }
 
 #[test]
-fn a_node_passes_on_so_many_looks_in_a_second_and_no_more() {
+fn node_limits_forwarded_probes_per_second() {
     let mut patrol = Patrol::default();
     let now = Time::from_nanos(5_000_000_000);
     let passed = (0..2 * LOOKS_MAX).filter(|_| patrol.has_room(now)).count();
@@ -83,7 +83,7 @@ fn many_sessions_raise_the_total_to_at_most_twice_the_pool() {
 }
 
 #[test]
-fn no_number_of_sessions_takes_away_the_minimum_share() {
+fn minimum_share_holds_for_any_number_of_sessions() {
     let mut budget = ProbeBudget::default();
     for session in 1..5_000 {
         offer(&mut budget, 1, session, 10);
@@ -92,7 +92,7 @@ fn no_number_of_sessions_takes_away_the_minimum_share() {
 }
 
 #[test]
-fn a_look_goes_on_with_a_request_once_and_the_next_look_does_so_again() {
+fn each_probe_visits_a_request_once() {
     let mut patrol = Patrol::default();
     assert!(patrol.admits(&look(1), order(7)));
     assert!(patrol.admits(&look(1), order(8)));
@@ -101,14 +101,20 @@ fn a_look_goes_on_with_a_request_once_and_the_next_look_does_so_again() {
 }
 
 #[test]
-fn only_a_second_look_that_this_node_has_sent_confirms_a_circle() {
+fn only_own_confirmation_probe_confirms_a_cycle() {
     let mut patrol = Patrol::default();
-    assert!(!patrol.on_second_back(&look(1)), "somebody made it up");
+    assert!(
+        !patrol.on_second_back(&look(1)),
+        "this node never sent the probe"
+    );
     assert!(patrol.on_first_back(&look(1)));
-    assert!(!patrol.on_first_back(&look(1)), "one at a time");
+    assert!(
+        !patrol.on_first_back(&look(1)),
+        "only one confirmation may be in flight"
+    );
     let mut other = look(1);
     other.path[0].given_back = 1;
-    assert!(!patrol.on_second_back(&other), "with another path");
+    assert!(!patrol.on_second_back(&other), "the path differs");
     assert!(patrol.on_second_back(&look(1)));
     assert!(!patrol.on_second_back(&look(1)), "once");
 }

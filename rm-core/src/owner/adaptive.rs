@@ -1,23 +1,26 @@
-//! Lending policies at work: what is added to a grant and to a return, and what `Adaptive` learns for it.
+//! Lending policies, which add extra credit to grants and returns, and the state that `Adaptive`
+//! learns.
 //!
-//! **A creditor** starts generous: a debtor that is alone gets everything, so that whatever it asks for next costs
-//! nothing. A recall shows that the resource is shared. From then on grants carry a slice, until a few grants in a
-//! row went to a lone debtor.
+//! **A creditor** initially lends all credit to a sole debtor, so that the debtor's later requests
+//! need no messages. A recall shows that the resource is shared. From then on, grants include only
+//! an extra slice, until several consecutive grants have gone to a sole debtor.
 //!
-//! **A debtor** starts by caching: what nobody uses stays, and a recall takes all but a slice of it. Credit that was
-//! recalled without having been used again was cached in vain. After a few such recalls in a row the debtor
-//! returns everything with its last release. That saves the recall, and whoever asks next finds the credit at the
-//! creditor. After a number of such returns it caches once more, on probation: if that credit is used it goes on
-//! caching, and if it is recalled unused it goes on returning. So the end of the contention is noticed at the cost of
-//! one recall in every few hand-overs.
+//! **A debtor** initially caches unused credit, and answers a recall by returning all but a slice
+//! of it. If credit is recalled before it has been reused, caching it was pointless. After several
+//! such recalls in a row, the debtor returns all credit with its last release. This saves the
+//! recall, because the next requester finds the credit at the creditor. After a number of such
+//! returns, the debtor tries caching again. It keeps caching if the credit is reused, and goes back
+//! to returning if the credit is recalled unused. The debtor thus detects the end of contention at
+//! the cost of one recall every few handovers.
 //!
-//! **Invariants.** What is learnt moves credit only where the rules of `balance` would let it move: extra
-//! out of what is free after the walk, and with a grant; a return only where nothing is held, lent or waited for
-//! here, so that nobody here asks for it again. It delays nobody, and nothing is asked for because of it. So it adds
-//! no circle to the protocol.
+//! **Invariants.** The policy moves credit only in ways that the rules of `balance` allow. Extra
+//! credit is sent only with a grant, and only from credit that is still free after the walk. An
+//! unsolicited return happens only if the owner has no holds, loans or waiting requests, so nothing
+//! here requests the credit again. The policy never delays a request or causes a new one, so it
+//! cannot introduce a message loop.
 //!
-//! **Size.** Four bytes an owner, nothing for each debtor. Only events are counted, never time, and the counters
-//! saturate: an owner does the same again after the same inputs, and has few states.
+//! **Size.** The state takes four bytes per owner and nothing per debtor. It counts events rather
+//! than time, and the counters saturate. An owner therefore stays deterministic and has few states.
 
 use super::walk::Walk;
 use super::{Owner, sum};
@@ -29,36 +32,40 @@ use crate::message::Steps;
 use crate::policy::{Decision, Policy};
 use crate::resource::{Lending, ResourceType};
 
-/// So many grants to a lone debtor after a recall, and the resource counts as its own again.
+/// Number of grants to a sole debtor, after a recall, until the resource counts as unshared again.
 const SHARED_GRANTS: u8 = 2;
 
-/// After so many recalls in a row that met unused credit a debtor returns with its release.
+/// Number of consecutive recalls of unused credit after which a debtor starts to return credit on
+/// release.
 const UNUSED_MAX: u8 = 2;
 
-/// After so many returns with a release a debtor caches once more.
+/// Number of returns on release after which a debtor tries caching again.
 const RETURNS_MAX: u8 = 8;
 
-/// The lessons of an owner about how its resource is used.
+/// The usage pattern that an owner has learned for its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Learned {
-    /// As a creditor: how many grants to a lone debtor are still to be small.
+    /// As a creditor, the number of remaining grants to a sole debtor that include only a slice.
     shared: u8,
-    /// As a debtor: what becomes of credit that nobody uses.
+    /// As a debtor, the current strategy for unused credit.
     habit: Habit,
-    /// As a debtor: credit that lay idle here was used since the last recall.
+    /// As a debtor, whether cached credit has been reused since the last recall.
     was_used: bool,
 }
 
-/// The habit of a debtor with credit that nobody there uses.
+/// A debtor's strategy for unused credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Habit {
-    /// It stays. So many recalls in a row met it unused.
+    /// Keep the credit cached. `unused` counts consecutive recalls that found it unused.
     Cache { unused: u8 },
-    /// It goes back with the last release. So many times in a row it did.
+    /// Return the credit with the last release. `times` counts consecutive such returns.
     Return { times: u8 },
 }
 
-const _: () = assert!(size_of::<Learned>() <= 4, "every owner has one");
+const _: () = assert!(
+    size_of::<Learned>() <= 4,
+    "must stay small: every owner has one"
+);
 
 impl Default for Learned {
     fn default() -> Self {
@@ -71,24 +78,26 @@ impl Default for Learned {
 }
 
 impl Learned {
-    /// Returns whether the last release has something to decide.
+    /// Returns `true` if the debtor currently returns its credit with the last release.
     pub(super) const fn returns_with_release(self) -> bool {
         matches!(self.habit, Habit::Return { .. })
     }
 
-    /// A debtor got this register. Of a creditor.
+    /// Records that this creditor has sent `steps` to a debtor. Any recall marks the resource as
+    /// shared.
     pub(super) fn note_asked<C>(&mut self, steps: &Steps<C>) {
         if !steps.is_empty() {
             self.shared = SHARED_GRANTS;
         }
     }
 
-    /// Notes whether somebody found credit that lay idle here.
+    /// Records whether a request was served from idle cached credit.
     pub(super) const fn note_found(&mut self, is_found: bool) {
         self.was_used |= is_found;
     }
 
-    /// The last release of a debtor that returns with it. Whether it returns this time, too.
+    /// Records the last release at a debtor that returns credit on release. Returns `true` if the
+    /// debtor should return the credit this time too.
     const fn note_release(&mut self) -> bool {
         self.habit = match self.habit {
             Habit::Return { times } if times < RETURNS_MAX => Habit::Return { times: times + 1 },
@@ -99,7 +108,7 @@ impl Learned {
         self.returns_with_release()
     }
 
-    /// Idle credit was recalled.
+    /// Records a recall of idle credit.
     fn note_idle_recall(&mut self) {
         self.habit = match self.habit {
             Habit::Cache { .. } if self.was_used => Habit::Cache { unused: 0 },
@@ -113,9 +122,9 @@ impl Learned {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// A request comes: if it finds credit that lies idle here, caching paid.
+    /// Records a cache hit if idle cached credit can satisfy a new request.
     pub(super) fn note_use(&mut self, ask: &T::Level) {
-        // A root is asked for nothing, and needs not know.
+        // A root never receives recalls, so it does not track cache hits.
         let is_found = !self.is_root()
             && self.is_unused()
             && self.recall.is_empty()
@@ -123,7 +132,7 @@ impl<T: ResourceType> Owner<T> {
         self.learned.note_found(is_found);
     }
 
-    /// The creditor asks for something, having asked for nothing before.
+    /// Records a recall that arrives while no other recall is pending.
     pub(super) fn note_recall(&mut self, fx: &mut Effects<T>) {
         let asks = |keep| !Self::has_met(&self.borrowed, keep);
         if !self.recall.iter().any(|recalled| asks(&recalled.step.keep)) {
@@ -142,13 +151,14 @@ impl<T: ResourceType> Owner<T> {
         self.learned.was_used = false;
     }
 
-    /// The extra on top of a grant to `peer`, which its loan includes already, out of what is `free`.
+    /// Returns the extra credit, taken from `free`, to add to a grant to `peer`. The debtor's loan
+    /// must already include the grant.
     pub(super) fn extra_for(&mut self, peer: PeerId, free: &T::Credit) -> T::Credit {
         let debtor = &self.debtors[peer];
         self.extra_beside(&debtor.loan.clone(), debtor.may_have, free)
     }
 
-    /// The same for a debtor with that loan, whom the rules allow so much.
+    /// Returns the extra credit for a debtor that has `loan` and is allowed the access `may_have`.
     pub(super) fn extra_beside(
         &mut self,
         loan: &T::Credit,
@@ -156,7 +166,7 @@ impl<T: ResourceType> Owner<T> {
         free: &T::Credit,
     ) -> T::Credit {
         let extra = self.extra_by_policy(loan, free);
-        // Whoever may only read is not lent by policy what would let it write.
+        // The policy must not give a read-only debtor enough credit to write.
         let with_it = || T::Level::of(&sum(loan, &extra));
         let is_allowed =
             may_have == Access::Exclusive || T::access(&with_it(), &self.capital) == Access::Share;
@@ -168,10 +178,10 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn extra_by_policy(&mut self, loan: &T::Credit, free: &T::Credit) -> T::Credit {
-        // Cut off, so that a type that slices badly makes no credit.
+        // Cap the slice, so that a faulty `slice` implementation cannot create credit.
         let slice = |parts: u32| free.slice(parts).meet(free);
         match self.policy {
-            // What is given for good cannot be recalled for the next one.
+            // Consumable credit cannot be recalled for the next debtor, so never grant all of it.
             Policy::Adaptive(parts) if T::LENDING == Lending::UsedUp => slice(parts.get()),
             Policy::Adaptive(_) if self.is_alone(loan) && self.learned.shared == 0 => free.clone(),
             Policy::Adaptive(parts) => {
@@ -184,7 +194,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns what goes back beside the answer to a recall, or unasked.
+    /// Returns the extra credit to send to the creditor, either with the answer to a recall or
+    /// unsolicited.
     pub(super) fn beside(
         &mut self,
         walk: &Walk<T::Credit, T::Level>,
@@ -201,7 +212,7 @@ impl<T: ResourceType> Owner<T> {
             }
         }
         match self.policy {
-            // A former writer keeps a slice, not all but one share.
+            // A former writer keeps only a slice, rather than all shares but one.
             Policy::Adaptive(parts) | Policy::Slice(parts) if is_answer => {
                 let kept = walk.free.slice(parts.get()).meet(&walk.free);
                 if !kept.is_empty() {
@@ -215,12 +226,12 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether nothing is lent but that loan, and nobody here uses or waits for anything.
+    /// Returns `true` if `loan` is the only loan and there are no holds or waiting requests.
     fn is_alone(&self, loan: &T::Credit) -> bool {
         self.holds.is_empty() && self.waiting.is_empty() && *loan == self.lent
     }
 
-    /// Returns whether all that is here lies idle: nothing is held, lent or waited for.
+    /// Returns `true` if all credit here is idle: there are no holds, loans or waiting requests.
     pub(super) fn is_unused(&self) -> bool {
         self.holds.is_empty() && self.waiting.is_empty() && self.lent.is_empty()
     }

@@ -1,28 +1,32 @@
-//! The one decision function: it gives out, reserves and recalls credit after every input.
+//! The owner's decision function, which grants, reserves and recalls credit after every input.
 //!
-//! It walks, in one order, the waiting requests and the steps of the creditor's recall: a step is a request
-//! of the creditor's for `borrowed - keep`.
+//! `balance` *walks* the waiting requests and the steps of the creditor's recall together, in
+//! request order. A recall step acts as a request by the creditor for `borrowed - keep`.
 //!
-//! * What is covered by free credit is granted: a hold, a loan, a return.
-//! * Otherwise the item *reserves* what there is of it, so that younger items cannot take it (its barrier
-//!   pin, [`Walk::pin_barrier`]), and what is missing is asked of every debtor but the one that
-//!   asks, and of the creditor: of each the whole of it, since any of them may answer first.
-//! * A `try` that cannot be served without a holder or an older request letting go is denied, as soon as that
-//!   is known.
+//! * An item that free credit can cover is granted, as a hold, a loan or a return.
+//! * Otherwise the item *reserves* the available part, so that newer items cannot take it. This is
+//!   its barrier pin (see [`Walk::pin_barrier`]). The missing part is requested from the creditor
+//!   and from every debtor except the requester. Each is asked for the full amount, because any of
+//!   them may answer first.
+//! * A `try` request is denied as soon as it is known to be blocked by a holder or an older
+//!   request.
 //!
-//! A recall names what a debtor may keep, and so how much it has to give: *which* units is the debtor's to choose where
-//! requests do not care. Those that the creditor thought of may be in use while others are idle.
+//! A recall states how much a debtor may keep, and therefore how much it must return. If requests
+//! accept any units, the debtor chooses *which* ones to return. Specific units chosen by the
+//! creditor might be in use while others are idle.
 //!
-//! **Fairness.** Waiting withholds from the younger, never from the older; only holding withholds from all. The
-//! oldest request in the world is first in the walk of every owner that it reaches; all free credit flows to
-//! it there, and nothing but a holder can keep any back. So it goes on.
+//! **Fairness.** A waiting request blocks only newer requests. A held lock blocks every conflicting
+//! request. The oldest request in the cluster comes first in the walk of every owner that it
+//! reaches, so it receives all free credit there, and only a holder can delay it. This guarantees
+//! progress.
 //!
-//! **Bound.** One pass, over each item once and over each debtor with a loan once for each item that misses something. It
-//! ends where all that comes later can only wait ([`tail`](super::tail)), and is repeated only after a conversion gave
-//! something back.
+//! **Complexity.** A walk visits each item once. For each item that lacks credit, it also visits
+//! each debtor that has a loan. The walk stops early when all later requests can only wait (see
+//! [`tail`](super::tail)). It is repeated only if a conversion has released credit or a group's
+//! requests have moved forward in the queue.
 //!
-//! Nothing of the walk outlives it but the books and the registers: reservations, concessions and levels
-//! are worked out anew at the next input.
+//! Only the ledger, the outstanding wants and the recall steps persist after a walk. Reservations,
+//! expected returns and levels are recomputed for the next input.
 
 use std::collections::VecDeque;
 
@@ -36,12 +40,13 @@ use crate::message::Refusal;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// So many requests are served at once: the others by the next input, which is the deadline that is due now. Nobody else
-/// can use the resource meanwhile.
+/// Maximum number of requests served in one walk, during which no other thread can use the
+/// resource. The owner then reports an already expired deadline, so that the next input serves the
+/// rest.
 const SERVED_MAX: usize = 128;
 
 impl<T: ResourceType> Owner<T> {
-    /// Decides everything that can be decided now. Every input ends here.
+    /// Makes every decision that is currently possible. Called at the end of every input.
     pub(super) fn balance(&mut self, now: Time, spare: Spare, fx: &mut Effects<T>) {
         if self.is_shut {
             return;
@@ -53,8 +58,8 @@ impl<T: ResourceType> Owner<T> {
         }
         let spare = self.spare(spare);
         if !self.is_settled() || spare == Spare::Return {
-            // Another pass happens only after a conversion was granted or a group came to hold something: each request
-            // does either once.
+            // Another pass is needed only after a conversion is granted or a group obtains its
+            // first hold. Each happens at most once per request, which bounds the loop.
             for _ in 0..=2 * self.waiting.len() {
                 let mut walk = self.walk(now, fx);
                 let missed = core::mem::take(&mut walk.missed);
@@ -76,7 +81,7 @@ impl<T: ResourceType> Owner<T> {
         self.check_small();
     }
 
-    /// Returns whether there is nothing to decide about what is cached.
+    /// Returns `true` if no decision about the cached credit is pending.
     pub(super) fn is_settled(&self) -> bool {
         self.waiting.is_empty()
             && self.recall.is_empty()
@@ -85,7 +90,7 @@ impl<T: ResourceType> Owner<T> {
             && !self.learned.returns_with_release()
     }
 
-    /// Debtors with neither loan nor want are no debtors.
+    /// Removes debtors that have neither a loan nor a want.
     pub(super) fn forget_strangers(&mut self) {
         if self.debtors.has_askers() {
             let done = self.waiting.take_done();
@@ -118,7 +123,8 @@ impl<T: ResourceType> Owner<T> {
             walk.tries += usize::from(item.try_only);
             let last = item.order;
             self.waiting.keep(item);
-            // What a later step takes away, later requests ask for again.
+            // Look for the tail only after the last recall step, because later requests must ask
+            // again for the credit that a step takes away.
             if next_step == steps.len() {
                 tail = self.tail_behind(&walk, last, unseen.front().map(|next| next.order));
             }
@@ -148,17 +154,18 @@ impl<T: ResourceType> Owner<T> {
         walk
     }
 
-    /// Returns how much a step of the creditor's asks back that lets this owner keep so much.
+    /// Returns the amount recalled by a step that allows this owner to retain `keep`.
     pub(crate) fn recalled_by(&self, keep: &T::Credit) -> T::Level {
         T::Level::of(&self.borrowed).beyond(&T::Level::of(keep))
     }
 
-    /// Returns whether a debtor that has `loan` has met a step that lets it keep so much.
+    /// Returns `true` if a debtor with `loan` has satisfied a recall step that allows it to retain
+    /// `keep`.
     pub(crate) fn has_met(loan: &T::Credit, keep: &T::Credit) -> bool {
         keep.covers(loan) || T::Level::of(keep).reaches(&T::Level::of(loan))
     }
 
-    /// A step of the creditor's recall.
+    /// Processes one step of the creditor's recall.
     fn visit_step(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -220,7 +227,7 @@ impl<T: ResourceType> Owner<T> {
         None
     }
 
-    /// A waiting request. Returns it if it still waits.
+    /// Processes one waiting request. Returns the request if it must keep waiting.
     fn visit(
         &mut self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -300,7 +307,8 @@ impl<T: ResourceType> Owner<T> {
         Some(item)
     }
 
-    /// Reserves what there is for a request that waits on, and asks debtors and the creditor for the rest.
+    /// Reserves the available credit for a request that keeps waiting, and asks debtors and the
+    /// creditor for the rest.
     fn reserve_and_ask(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -336,7 +344,8 @@ impl<T: ResourceType> Owner<T> {
         walk.ask(self, &asking, |keep| miss.draw(keep));
         if let Some(peer) = debtor {
             let plan = walk.plan(self, peer);
-            // Not what it reckons with in another colour: once that is changed it keeps what it asked for.
+            // Use the requested level, not the one widened for a change of compatibility class.
+            // After the change, the debtor keeps only what it requested.
             plan.serve(&item.level, T::LENDING);
             walk.reserve(self, peer, have);
         }
@@ -353,7 +362,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Denies those that wait for nobody, of requests which can only wait.
+    /// Denies the `try` requests in `unseen`, the tail of the queue, where requests can only wait.
     fn deny_tries(&mut self, unseen: &mut VecDeque<Box<Waiting<T::Level>>>, fx: &mut Effects<T>) {
         let hears = |item: &Waiting<_>| {
             let debtor = item.asker.debtor();
@@ -368,7 +377,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether a `try` would have to wait for somebody: not enough even if all came that may still come.
+    /// Returns `true` if a `try` request would have to wait even if all obtainable credit arrived.
     fn is_hopeless(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -379,8 +388,8 @@ impl<T: ResourceType> Owner<T> {
         !self.pot(walk, item, have, &item.busy).reaches(need)
     }
 
-    /// All that may still come to a request beside what it has: from debtors but itself and those that said no, and
-    /// from the creditor.
+    /// Returns the most that a request can still obtain. This is `have` plus the credit that the
+    /// creditor and the debtors could supply, excluding the requester and the debtors in `busy`.
     fn pot(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -397,8 +406,9 @@ impl<T: ResourceType> Owner<T> {
         pot.plus(&above, &self.capital)
     }
 
-    /// Returns whether an older conversion, or an older request of a group that holds, misses part of what this one or its group
-    /// holds: each would wait for the other.
+    /// Returns `true` if `item` is in a conversion deadlock. This happens if an older conversion,
+    /// or an older request of a group with a hold, needs credit that `item` or its group already
+    /// holds.
     fn is_deadlocked(&self, walk: &Walk<T::Credit, T::Level>, item: &Waiting<T::Level>) -> bool {
         if walk.convert_missed.is_empty() || item.order.class != Class::Convert {
             return false;
@@ -412,7 +422,8 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns what a request still needs, and what it takes for granted from older wants of the same debtor.
+    /// Returns the amount that a request still needs, and the amount that it expects older wants of
+    /// the same debtor to provide.
     pub(super) fn need(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -439,7 +450,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns what a local request may use once it has got `taken`.
+    /// Returns the credit that a local request may use once it has received `taken`.
     fn held_then(
         &self,
         item: &Waiting<T::Level>,
@@ -455,7 +466,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// A loan, in the books.
+    /// Records a grant to a debtor in the ledger and in the walk.
     fn lend(
         &mut self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -481,7 +492,8 @@ impl<T: ResourceType> Owner<T> {
         walk.grants.push(grant);
     }
 
-    /// Moves credit from the cache into a debtor's loan, or gives it away for good.
+    /// Moves credit from the cache into a debtor's loan. Consumable credit is given away
+    /// permanently instead.
     pub(super) fn add_to_loan(&mut self, peer: PeerId, delta: &T::Credit) {
         self.cached = self.cached.less(delta);
         if T::LENDING == Lending::UsedUp {
@@ -492,7 +504,7 @@ impl<T: ResourceType> Owner<T> {
         let debtor = self
             .debtors
             .get_mut(peer)
-            .expect("a debtor that asks is in the book");
+            .expect("a requesting debtor is in the ledger");
         debtor.id = debtor.id.or(fresh);
         debtor.loan = sum(&debtor.loan, delta);
         if fresh.is_some() {
@@ -502,7 +514,7 @@ impl<T: ResourceType> Owner<T> {
         self.forget_colour();
     }
 
-    /// A local hold of `credit`, for which `taken` goes out of the cache, in the books.
+    /// Grants a local request or conversion a hold of `credit`, and removes `taken` from the cache.
     fn hand_over(
         &mut self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -520,7 +532,10 @@ impl<T: ResourceType> Owner<T> {
         };
         let token = match item.asker {
             Asker::Convert(token) => {
-                let hold = self.holds.get_mut(token).expect("only a holder converts");
+                let hold = self
+                    .holds
+                    .get_mut(token)
+                    .expect("a converting token has a hold");
                 hold.fence = fence;
                 let back = match hold.group() {
                     Some(group) => {
@@ -544,14 +559,19 @@ impl<T: ResourceType> Owner<T> {
                 self.holds
                     .insert(token, part.clone(), fence, now, item.note);
                 if item.group.is_some() || item.gives_way.is_some() {
-                    let hold = self.holds.get_mut(token).expect("it was put there above");
+                    let hold = self
+                        .holds
+                        .get_mut(token)
+                        .expect("the hold was just inserted");
                     let ties = hold.ties_mut();
                     ties.group = item.group.map(|group| (group, credit));
                     ties.gives_way = item.gives_way;
                 }
                 token
             }
-            Asker::Debtor(..) => unreachable!("a debtor's want is lent to, not handed over"),
+            Asker::Debtor(..) => {
+                unreachable!("a debtor's want results in a loan, not a local hold")
+            }
         };
         fx.push(Effect::Grant { token, fence });
     }

@@ -1,12 +1,16 @@
-//! The sure obstacles of a request at one owner: what surely keeps it waiting, as long as it lasts.
+//! Finds a request's definite blockers at one owner, for deadlock detection.
 //!
-//! Two things are sure. A *hold* that conflicts with what is asked for: both together are more than the capital, or in other
-//! colours. And an *older request* that conflicts with it, since the order keeps for that one what is free. Nothing else counts:
-//! not a unit that others could give back as well, nor a hold whose holder has promised to give way.
+//! A *definite* blocker prevents the grant for as long as it exists. There are two kinds. The first
+//! is a conflicting *hold*: together with the request it exceeds the capital, or it is in a
+//! different compatibility class. The second is a conflicting *older request*, for which free
+//! credit is reserved. A hold does not count if other holders could supply the same units, or if
+//! its holder has promised to yield.
 //!
-//! What is asked for is compared, never what is lent: a loan only tells that such a hold may be there.
+//! Conflicts are determined from requested amounts, never from loans. A loan only indicates that
+//! the debtor may have a conflicting hold.
 //!
-//! **Bound.** The oldest [`ITEMS_MAX`] requests are looked at, and [`OLDER_MAX`] of them named; so are [`HOLDS_MAX`] holds.
+//! **Limits.** Only the oldest [`ITEMS_MAX`] requests are examined. At most [`OLDER_MAX`] requests
+//! and [`HOLDS_MAX`] holds are reported.
 
 use smallvec::SmallVec;
 
@@ -16,63 +20,67 @@ use crate::deadlock::DEBTORS_MAX;
 use crate::id::{GroupId, Order, PeerId, Token};
 use crate::resource::{Lending, ResourceType};
 
-/// The most older requests that are looked at.
+/// Maximum number of older requests to examine.
 const ITEMS_MAX: usize = 1_024;
 
-/// The most older requests that are named.
+/// Maximum number of older requests to report.
 const OLDER_MAX: usize = 16;
 
-/// The most holds that are named.
+/// Maximum number of holds to report.
 const HOLDS_MAX: usize = 64;
 
-/// A request whose obstacles are asked for.
+/// A request whose blockers are being queried.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Blocked<'a, L> {
-    /// What it asks for.
+    /// The requested level.
     pub(crate) level: &'a L,
-    /// The request, or the want by which it stands here: that of an older one, where that asks for as much.
+    /// The order of the request, or of the want that represents it here. The want may belong to an
+    /// older request that asks for at least as much.
     pub(crate) want: Order,
-    /// The side that it comes from.
+    /// The origin of the query.
     pub(crate) from: AskedFrom,
-    /// Which debtors are named, where there are too many: others for each number.
+    /// Selects which debtors to report if there are too many. Each value selects a different
+    /// subset.
     pub(crate) turn: u64,
 }
 
-/// The side from which an owner is asked about a request.
+/// The origin of a query about a request's blockers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AskedFrom {
-    /// The creditor asks: it stands somewhere else.
+    /// The query comes from the creditor, and the request is queued on another node.
     Creditor,
-    /// It is a want of that debtor.
+    /// The request is a want from this debtor.
     Debtor(PeerId),
-    /// It was made here.
+    /// The request is local.
     Here,
 }
 
-/// The obstacles of a request at one owner.
+/// The blockers of a request at one owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OwnerObstacles {
-    /// Local holds that are in the way.
+    /// Local holds that block the request.
     pub(crate) holds: SmallVec<[Token; 2]>,
-    /// Older requests that stand here: local ones that are in the way, and wants of debtors that may be.
+    /// Older requests in this queue: local requests that block the request, and debtors' wants that
+    /// may block it.
     pub(crate) older: SmallVec<[Order; 1]>,
-    /// Debtors with a loan out of which holds may be in the way.
+    /// Debtors whose loans may include blocking holds.
     pub(crate) debtors: Vec<PeerId>,
-    /// The want by which it stands at the creditor.
+    /// The want that represents the request at the creditor.
     pub(crate) want: Option<Order>,
 }
 
-/// Credit that is asked for or held, and the colour in which.
+/// Requested or held credit, together with its compatibility class.
 struct Tinted<C> {
     credit: C,
     colour: Option<Colour>,
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// The sure obstacles of a request, as far as this owner knows them. None, where the request does not stand here.
+    /// Returns the definite blockers of a request that this owner knows about. The result is empty
+    /// if the request should be queued here but is not.
     pub(crate) fn in_the_way(&self, of: Blocked<'_, T::Level>) -> OwnerObstacles {
         let mut found = OwnerObstacles::default();
-        // What was given for good is never held by two, so nobody waits for a holder.
+        // Consumable credit is never returned, so no request waits for a holder.
         if T::LENDING == Lending::UsedUp || self.is_shut || self.is_silent() {
             return found;
         }
@@ -104,7 +112,8 @@ impl<T: ResourceType> Owner<T> {
                 && self.exclude(&held, &asked)
         });
         found.holds = holds.map(|(token, _)| token).take(HOLDS_MAX).collect();
-        // Where the creditor recalls credit for it, or for an older one that takes all, it stands behind older requests here.
+        // If the creditor recalls credit for this request, or for an older one that takes
+        // everything, the request also waits behind older requests here.
         let is_recalled = || self.recall.iter().any(|step| step.step.order <= of.want);
         if of.from != AskedFrom::Creditor || is_recalled() {
             found.older = self.older_in_the_way(&of, &asked, (group, asks_debtor));
@@ -122,14 +131,15 @@ impl<T: ResourceType> Owner<T> {
         if of.from != AskedFrom::Creditor
             && matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. })
         {
-            // Its own want, or an older one that covers what it needs.
+            // Use the request's own want, or an older want that covers its needs.
             let wants = self.wants.iter().map(|want| want.order);
             found.want = wants.filter(|order| *order <= of.want).max();
         }
         found
     }
 
-    /// Older requests that the order puts first, and that conflict. Not those whose obstacles are all its own as well.
+    /// Returns the older requests that conflict with this one. Omits those whose blockers all block
+    /// this request too.
     fn older_in_the_way(
         &self,
         of: &Blocked<'_, T::Level>,
@@ -137,13 +147,15 @@ impl<T: ResourceType> Owner<T> {
         (group, debtor): (Option<GroupId>, Option<PeerId>),
     ) -> SmallVec<[Order; 1]> {
         let items = self.waiting.iter().take(ITEMS_MAX);
-        // A debtor wants only what it misses, and that may tell nothing of what was asked for: its node knows.
+        // A debtor's want covers only the missing credit, so it may not reveal the original
+        // request. Only the debtor's node can tell whether that request conflicts.
         let is_partial = |item: &Waiting<T::Level>| {
             item.asker.debtor().is_some() && item.level.only_where(of.level).is_zero()
         };
         let is_in_the_way = |item: &&Waiting<T::Level>| {
             let is_elsewhere = item.asker.debtor().is_some_and(|peer| {
-                // Those of the debtor that asks were looked at there. One that is not heard reserves nothing.
+                // The querying debtor has already checked its own requests. An unresponsive debtor
+                // reserves no credit.
                 Some(peer) == debtor || self.debtors[peer].is_deaf()
             });
             let is_kin = group.is_some() && self.group_of(item) == group;
@@ -156,13 +168,15 @@ impl<T: ResourceType> Owner<T> {
             .take_while(|item| item.order < of.want)
             .filter(is_in_the_way);
         let older: SmallVec<[Order; 4]> = older.map(|item| item.order).collect();
-        // Each may be of a transaction that is younger than the one that looks: so one does not stand for all of its like.
+        // Rotate the selection, because one request cannot represent all similar ones: its
+        // transaction may be younger than the probe's sender.
         let first = (of.turn as usize).wrapping_mul(OLDER_MAX) % older.len().max(1);
         let turned = older[first..].iter().chain(&older[..first]);
         turned.copied().take(OLDER_MAX).collect()
     }
 
-    /// Returns where the older request of that order was made, if it waits here.
+    /// Returns the origin of a waiting request: its token if it is local, or else the debtor that
+    /// sent it.
     pub(crate) fn asker_of(&self, request: Order) -> Option<Result<Token, PeerId>> {
         let at = self.waiting.find(request).ok()?;
         Some(match self.waiting[at].asker {
@@ -171,7 +185,7 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// The local requests that wait, were made before that one, and exclude it.
+    /// Returns the waiting local requests that are older than `request` and conflict with it.
     pub(crate) fn rivals_before(&self, request: Order, level: &T::Level) -> SmallVec<[Token; 1]> {
         let items = self.waiting.iter().take(ITEMS_MAX);
         let older = items.take_while(|item| item.order < request);
@@ -180,12 +194,12 @@ impl<T: ResourceType> Owner<T> {
         tokens.take(OLDER_MAX).collect()
     }
 
-    /// Returns whether two requests exclude each other.
+    /// Returns `true` if two requests conflict.
     pub(crate) fn are_rivals(&self, one: &T::Level, other: &T::Level) -> bool {
         self.exclude(&self.asked_for(one), &self.asked_for(other))
     }
 
-    /// The local request or conversion of a token, if it waits.
+    /// Returns the waiting local request or conversion with this token, if any.
     pub(crate) fn asked_by(&self, token: Token) -> Option<WaitingView<'_, T::Level>> {
         let at = self.waiting.find(self.waiting.order_of(token)?).ok()?;
         Some(self.waiting[at].view())
@@ -198,7 +212,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether both can never be held at once.
+    /// Returns `true` if the two credits can never be held at the same time.
     fn exclude(&self, one: &Tinted<T::Credit>, other: &Tinted<T::Credit>) -> bool {
         let are_unlike = match (one.colour, other.colour) {
             (Some(one), Some(other)) => one != other,
@@ -207,13 +221,14 @@ impl<T: ResourceType> Owner<T> {
         are_unlike || one.credit.conflicts(&other.credit, &self.capital)
     }
 
-    /// Returns whether a hold out of that loan may be in the way: by its amount, or by a colour that only its debtor may know.
+    /// Returns `true` if a hold taken from `loan` could block the request. It may conflict by
+    /// amount, or by a compatibility class that only the debtor knows.
     fn may_exclude(&self, loan: &T::Credit, asked: &Tinted<T::Credit>) -> bool {
         let has_coloured = || !loan.restrict(&T::coloured(&self.capital)).is_empty();
         loan.conflicts(&asked.credit, &self.capital) || (asked.colour.is_some() && has_coloured())
     }
 
-    /// Returns whether all that excludes `other` excludes `level` as well.
+    /// Returns `true` if everything that conflicts with `other` also conflicts with `level`.
     fn covers(&self, level: &T::Level, other: &T::Level) -> bool {
         let colour = T::colour_of(other);
         level.reaches(other) && (colour.is_none() || colour == T::colour_of(level))

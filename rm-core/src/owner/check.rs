@@ -1,4 +1,4 @@
-//! The invariants of an owner, which hold after every input.
+//! Checks of the owner's invariants, which hold after every input.
 
 use super::{Asker, Owner, Spare, Upstream, sum};
 use crate::credit::Credit;
@@ -7,18 +7,20 @@ use crate::message::Message;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// The most requests, holds and debtors together that are looked at after each input. The explorer and the simulator look at
-/// all there are.
+/// Maximum total number of requests, holds and debtors for which invariants are checked after each
+/// input. The explorer and the simulator check owners of any size.
 const CHECKED_MAX: usize = 128;
 
-/// The longest queue that is walked once more to see that there was nothing to decide.
+/// Maximum queue length for which a second walk verifies that no decision was missed.
 const WALKED_MAX: usize = 32;
 
 impl<T: ResourceType> Owner<T> {
     /// Asserts every invariant of one owner.
     ///
     /// # Panics
-    /// If one does not hold: a bug of the framework or of the type's algebra.
+    ///
+    /// Panics if an invariant is violated, which indicates a bug in the framework or in the type's
+    /// `Credit` implementation.
     pub fn check(&self) {
         self.check_books();
         self.check_lists();
@@ -28,8 +30,9 @@ impl<T: ResourceType> Owner<T> {
         self.check_colour();
     }
 
-    /// Asserts every invariant after an input, in a build with assertions, where that costs little: with thousands that wait,
-    /// a program of a user would take the square of their number.
+    /// Asserts every invariant after an input, but only with debug assertions and only if the owner
+    /// is small. With thousands of waiting requests, the checks would make a user's program take
+    /// quadratic time.
     pub(super) fn check_small(&self) {
         if cfg!(debug_assertions) && self.is_small() {
             self.check();
@@ -41,7 +44,7 @@ impl<T: ResourceType> Owner<T> {
         self.waiting.len() + self.holds.len_max() + loans <= CHECKED_MAX
     }
 
-    /// Each unit is in exactly one place.
+    /// Asserts that each unit of credit is in exactly one place.
     fn check_books(&self) {
         let empty = T::Credit::empty;
         let held = self
@@ -52,93 +55,97 @@ impl<T: ResourceType> Owner<T> {
             .debtors
             .iter()
             .fold(empty(), |total, (_, d)| sum(&total, &d.loan));
-        assert_eq!(lent, self.lent, "the loans add up to what is lent");
+        assert_eq!(lent, self.lent, "the loans must add up to the lent total");
         let all = sum(&sum(&held, &lent), &self.cached);
         assert_eq!(
             all, self.borrowed,
-            "held, lent and cached add up to what is borrowed"
+            "held, lent and cached credit must add up to the borrowed credit"
         );
         assert!(
             self.capital.covers(&self.borrowed),
-            "nobody has more than the capital"
+            "borrowed credit must not exceed the capital"
         );
         if self.is_root() {
             let is_whole = T::LENDING == Lending::UsedUp || self.borrowed == self.capital;
             assert!(
                 is_whole || self.is_gathering(),
-                "an active root has the capital"
+                "an active root must have the entire capital"
             );
             assert!(
                 self.recall.is_empty() && self.wants.is_empty(),
-                "a root has no creditor"
+                "a root must have no recalls or wants"
             );
         }
         if let Upstream::Debtor { peer: None, .. } = self.upstream {
             assert!(
                 T::LENDING == Lending::UsedUp || self.borrowed.is_empty() || self.is_orphan(),
-                "only an orphan is borrowed without a session"
+                "only an orphaned loan may exist without a session"
             );
         }
     }
 
-    /// Checks what a debtor has that no root of the present view has answered for.
+    /// Asserts the invariants of an orphaned loan, which the current root has not yet confirmed.
     fn check_orphan(&self) {
         let Some(orphan) = &self.orphan else {
             return;
         };
-        assert!(!self.is_root(), "a root claims nothing");
+        assert!(!self.is_root(), "a root must not have an orphaned loan");
         assert!(
             T::LENDING == Lending::Loaned,
-            "what was given for good is not claimed"
+            "consumable credit must not be claimed"
         );
         assert!(
             self.recall.is_empty() && !self.is_revoked,
-            "an orphan cannot shrink"
+            "an orphaned loan must not be recalled or revoked"
         );
         assert_eq!(
             self.present_loan(),
             Some(orphan.loan),
-            "it has the name of the last loan"
+            "an orphaned loan must have the ID of the last loan"
         );
         assert_eq!(
             orphan.claim.is_some(),
             self.creditor().is_some(),
-            "what is to be claimed is claimed as soon as there is somebody to claim it of"
+            "a claim must be in flight exactly when there is a creditor session"
         );
     }
 
-    /// A root that may say nothing, and what is left to do since it became one.
+    /// Asserts the invariants of a recovering or suspended root, and of the work left over from a
+    /// root change.
     fn check_tenure(&self) {
         if self.is_gathering() {
             let is_empty = self.borrowed.is_empty() && self.holds.is_empty();
             assert!(
                 is_empty && self.debtors.lessees().len() == 0,
-                "nothing is lent or held before there is a book"
+                "a recovering root must have no loans or holds"
             );
         }
         for (peer, debtor) in self.debtors.iter() {
             let asks = || self.waiting.wants_of(peer) > 0;
             assert!(
                 debtor.absent.is_none() || (self.is_root() && debtor.sent.is_empty() && !asks()),
-                "who is absent is neither heard nor asked"
+                "an absent debtor must have no wants or recalls"
             );
         }
         if let Some(left) = &self.succession {
-            assert!(self.is_root(), "only a root succeeds another");
+            assert!(self.is_root(), "only a root may have takeover state");
             assert!(
                 left.claims.is_empty() || self.is_silent(),
-                "a root that may speak has answered all claims"
+                "an active root must have answered all claims"
             );
             let peers = || left.claims.iter().map(|recorded| recorded.peer);
             let is_one = |peer| peers().filter(|other| *other == peer).count() == 1;
-            assert!(peers().all(is_one), "one claim of each session is recorded");
+            assert!(
+                peers().all(is_one),
+                "at most one claim may be recorded per session"
+            );
             assert!(
                 left.bars.windows(2).all(|pair| pair[0] < pair[1]),
-                "bars are in order"
+                "inherited barriers must be sorted"
             );
             assert!(
                 !left.claims.is_empty() || !left.bars.is_empty(),
-                "a succession that is over is gone"
+                "finished takeover state must be removed"
             );
         }
     }
@@ -147,34 +154,40 @@ impl<T: ResourceType> Owner<T> {
         self.waiting.check();
         assert!(
             !self.is_winding_up() || self.waiting.is_empty(),
-            "nothing waits at an owner that winds up"
+            "no request may wait during a graceful shutdown"
         );
         for waiting in self.waiting.iter() {
             match waiting.asker {
                 Asker::Convert(token) => {
-                    assert!(self.holds.get(token).is_some(), "only a holder converts");
+                    assert!(
+                        self.holds.get(token).is_some(),
+                        "a converting token has a hold"
+                    );
                 }
                 Asker::Debtor(peer, _) => {
                     assert!(
                         self.debtors.contains(peer),
-                        "a debtor that waits is in the book"
+                        "a waiting debtor must be in the ledger"
                     );
                 }
                 Asker::Local(token) => {
-                    assert!(self.holds.get(token).is_none(), "who waits does not hold");
+                    assert!(
+                        self.holds.get(token).is_none(),
+                        "a waiting request must not have a hold"
+                    );
                 }
             }
         }
         let waits = |order| self.waiting.find(order).is_ok();
         assert!(
             self.wants.iter().all(|w| waits(w.order)),
-            "only what waits is wanted"
+            "every want must belong to a waiting request"
         );
         let sorted = self
             .recall
             .windows(2)
             .all(|pair| pair[0].step.order < pair[1].step.order);
-        assert!(sorted, "steps are in order");
+        assert!(sorted, "recall steps must be sorted");
         let recalling = self
             .debtors
             .iter()
@@ -182,27 +195,30 @@ impl<T: ResourceType> Owner<T> {
             .count();
         assert_eq!(
             recalling, self.recalling as usize,
-            "the count of recalled debtors is right"
+            "the count of recalled debtors must be correct"
         );
         self.debtors.check();
         for (_, debtor) in self.debtors.iter() {
             assert_eq!(
                 debtor.loan.is_empty(),
                 debtor.id.is_none(),
-                "a loan has a name"
+                "a loan must have an ID exactly when it is not empty"
             );
             let unmet = debtor
                 .sent
                 .iter()
                 .all(|step| !Self::has_met(&debtor.loan, &step.keep));
-            assert!(unmet, "a met step is forgotten");
+            assert!(unmet, "satisfied recall steps must be removed");
         }
     }
 
-    /// Asserts that a walk over the whole queue would end no request: after a return that is only collected, and after an
-    /// input that changed only the tail. Recalls for younger requests can wait: the oldest goes before them.
+    /// Asserts that a full walk would not grant or deny any request. Called when `balance` was
+    /// skipped: after a return that only adds to a reservation, or an input that changed only the
+    /// queue's tail. Recalls for newer requests may be deferred, because the oldest request comes
+    /// first.
     pub(super) fn check_nothing_to_decide(&self, now: Time) {
-        // A register names no more requests, and to try it with each of many would cost the square of their number.
+        // A recall lists only a limited number of requests, and checking a long queue after each
+        // input would take quadratic time.
         if self.waiting.len() > WALKED_MAX || !self.is_small() {
             return;
         }
@@ -215,11 +231,11 @@ impl<T: ResourceType> Owner<T> {
         };
         assert!(
             fx.as_slice().iter().all(recalls),
-            "there was nothing to decide: {fx:?}"
+            "a skipped walk would have made a decision: {fx:?}"
         );
     }
 
-    /// Returns what a walk over the whole queue would do now.
+    /// Returns the effects that a full walk would produce now.
     fn decided_again(&self, now: Time) -> Effects<T> {
         let (mut twin, mut fx) = (self.clone(), Effects::new());
         twin.waiting.forget_index();

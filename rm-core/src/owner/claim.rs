@@ -1,31 +1,41 @@
-//! The debtor's side of a change of root: it claims from the new root what it has.
+//! The debtor's side of a root change: claiming its loan at the new root.
 //!
-//! When a view gives the resource to another root, the loan becomes an *orphan*: what is held and cached of it may be used
-//! until its deadline, which the caller froze, but it neither shrinks nor grows until the new root has answered for it.
-//! Then it is a loan like any other, or lost.
+//! When a view assigns the resource to another root, the loan becomes *orphaned*. Its held and
+//! cached credit remains usable until the lease deadline, which the caller has frozen. The loan
+//! neither shrinks nor grows until the new root answers the claim. It then becomes a normal loan or
+//! is lost.
 //!
 //! ```text
-//! on_root_moved ──> orphan ── on_creditor_up: Claim, then the wants ──> Claimed: a loan again, under a new name
-//!                     │                                                Unclaimed: lost, or claimed once more
-//!                     └─ its deadline, or the end of the claim's session ──> lost, and claimed as nothing
+//! on_root_moved
+//!   └─> orphaned loan
+//!         ├─ on_creditor_up: send Claim, then the wants
+//!         │    ├─ Claimed ───> a normal loan with a new ID
+//!         │    └─ Unclaimed ─> lost, or claimed again
+//!         └─ the deadline passes, or the claim's session ends ─> lost; later claims are empty
 //! ```
 //!
 //! **Invariants.**
-//! * A claim has one answer. It counts only where it names the epoch and the loan of the claim under way; any other is
-//!   ignored: to send back what it names would free credit that is still trusted here.
-//! * What is lost is claimed all the same, with nothing in it, of each next root until one answers. Otherwise one that
-//!   had the loan in its book, and is the root again, would keep it lent to a session that lives.
-//! * One that has only asked claims nothing too: after a claim a root forgets what the debtor asked it before. Each claim
-//!   is followed by all wants anew.
-//! * So does one that has returned everything: the former root may have handed its book over before it heard of that, and
-//!   the next one would keep for that debtor what nobody has, until a lease is over.
-//! * A grant is taken only from the root of the present view, under a name later than all before, sent in an epoch in
-//!   which this root was the root as far as is known here, and not while a claim is unanswered. Any other goes back.
 //!
-//! **In a tree.** A middle owner whose loan is an orphan lends nothing to those below: their wants wait until the claim is
-//! answered. What they have stays theirs, and what they return is cached.
+//! * A claim has one answer, which counts only if it matches the epoch and loan ID of the claim in
+//!   flight. Any other answer is ignored, because returning its credit would free credit that is
+//!   still valid here.
+//! * A lost loan is still claimed, with an empty amount, at each new root until one answers.
+//!   Otherwise a former root that becomes the root again would keep the credit lent to a live
+//!   session.
+//! * A debtor that has only sent wants also sends an empty claim, because a claim makes the root
+//!   discard the debtor's earlier wants. The debtor resends all wants after each claim.
+//! * A debtor that has returned everything sends an empty claim too. The former root may have
+//!   handed over its ledger before it received the return. The new root would then reserve that
+//!   credit for the debtor until a lease expires.
+//! * A grant is accepted only from the root of the current view, and only while no claim is
+//!   pending. Its loan ID must not be superseded, and it must have been sent during that root's
+//!   term, as far as this node knows. Any other grant is returned.
 //!
-//! Credit that is [used up](Lending::UsedUp) is never claimed: what was given is given.
+//! **Relays.** A relay with an orphaned loan lends nothing to its debtors, whose wants wait until
+//! the claim is answered. They keep their existing loans, and the relay caches any credit that they
+//! return.
+//!
+//! [Consumable](Lending::UsedUp) credit is never claimed, because it is given away permanently.
 
 use super::value::check_size;
 use super::{Owner, Spare, Upstream};
@@ -38,19 +48,20 @@ use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 use crate::value::{VALUE_BYTES_MAX, Value};
 
-/// A loan, or what is left of its name, that no root of the present view has answered for. What is still trusted of it is
-/// what is borrowed; nothing: it is lost.
+/// A loan that the root of the current view has not yet confirmed. The owner's borrowed amount is
+/// the part of the loan that is still valid. If it is empty, the loan is lost and only its ID
+/// remains.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Orphan<C> {
-    /// Its name.
+    /// The ID of the loan.
     pub(super) loan: LoanId,
-    /// The epoch of the present view.
+    /// The epoch of the current view.
     pub(super) view: u32,
-    /// The claim under way.
+    /// The claim in flight, if any.
     pub(super) claim: Option<SentClaim<C>>,
 }
 
-/// A claim under way.
+/// A claim that has been sent but not answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct SentClaim<C> {
     pub(super) epoch: u32,
@@ -59,10 +70,12 @@ pub(super) struct SentClaim<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// The view gives the resource to another root than the one that this owner borrows from, or epochs were skipped, so
-    /// that it may have moved away and back. The loan becomes an orphan; the caller froze its deadline.
+    /// Handles a root change by marking the loan as orphaned. The caller must have frozen the
+    /// loan's deadline. Also call this if epochs were skipped, because the resource may have moved
+    /// to another root and back.
     ///
-    /// The next input is [`on_creditor_up`](Self::on_creditor_up), when there is a session with the root of that view.
+    /// Call [`on_creditor_up`](Self::on_creditor_up) next, once there is a session with the root of
+    /// the new view.
     pub fn on_root_moved(&mut self, now: Time, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer, loan, dead, ..
@@ -71,7 +84,7 @@ impl<T: ResourceType> Owner<T> {
             return;
         };
         *peer = None;
-        // Also one that was returned as a whole: that may not have been heard.
+        // Include a fully returned loan, because the root may not have received the return.
         let has_had_a_loan = *loan > *dead;
         match &mut self.orphan {
             Some(orphan) => orphan.claim = None,
@@ -88,14 +101,16 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// There is a session with the root of the view of `epoch`: an orphan is claimed over it, and what waits here is asked
-    /// for.
+    /// Handles a new session with the root of the view of `epoch`. Claims the orphaned loan, if
+    /// any, and sends wants for the waiting requests.
     ///
-    /// `epoch` is that in which the debtor found that node to be the root: as long as it stays that, and no epoch is
-    /// skipped, later views are [`on_view`](Self::on_view).
+    /// `epoch` is the epoch in which the debtor found that node to be the root. Report later views
+    /// with [`on_view`](Self::on_view), provided that the root stays the same and no epoch is
+    /// skipped.
     ///
     /// # Panics
-    /// If there is one already.
+    ///
+    /// Panics if there is already a session with a creditor.
     pub fn on_creditor_up(&mut self, now: Time, peer: PeerId, epoch: u32, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer: present,
@@ -105,7 +120,10 @@ impl<T: ResourceType> Owner<T> {
         else {
             return;
         };
-        assert!(present.is_none(), "one session with the creditor at a time");
+        assert!(
+            present.is_none(),
+            "there must be only one creditor session at a time"
+        );
         *present = Some(peer);
         *since = epoch;
         self.on_view(epoch);
@@ -113,14 +131,15 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// The next view has the same root: nothing changes, and a claim that is not answered stays.
+    /// Handles a new view with the same root. A pending claim remains valid.
     pub fn on_view(&mut self, epoch: u32) {
         if let Some(orphan) = &mut self.orphan {
             orphan.view = epoch;
         }
     }
 
-    /// The orphan's frozen deadline has passed: it is lost, with every hold. Its claim stands.
+    /// Handles the expiry of an orphaned loan's frozen deadline. The loan and all holds are lost,
+    /// but the claim remains pending.
     pub fn on_orphan_lost(&mut self, now: Time, why: LostReason, fx: &mut Effects<T>) {
         if self.is_orphan() {
             self.lose_orphan(why, fx);
@@ -128,19 +147,21 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether what is borrowed here waits for a root to answer for it.
+    /// Returns `true` if the borrowed credit is waiting for confirmation by a new root.
     #[must_use]
     pub fn is_orphan(&self) -> bool {
         self.orphan.is_some() && !self.borrowed.is_empty()
     }
 
-    /// Returns whether a claim is to be made or answered: of an orphan, or of one that was lost.
+    /// Returns `true` if a claim still has to be sent or answered, even if the orphaned loan is
+    /// already lost.
     #[must_use]
     pub const fn has_claim(&self) -> bool {
         self.orphan.is_some()
     }
 
-    /// Forgets what was asked of a creditor, and what it asked for: both are void.
+    /// Discards the wants sent to the creditor and the recalls received from it, which are now
+    /// obsolete.
     pub(super) fn forget_creditor(&mut self) {
         self.recall.clear();
         self.wants.clear();
@@ -149,7 +170,7 @@ impl<T: ResourceType> Owner<T> {
             .for_each_mut(|waiting| waiting.denied_above = false);
     }
 
-    /// Nothing of the loan is left here, and nothing more is taken under its name.
+    /// Drops the whole loan and rejects further grants with its ID.
     pub(super) fn lose_orphan(&mut self, why: LostReason, fx: &mut Effects<T>) {
         if !self.borrowed.is_empty() {
             fx.push(Effect::Leaving);
@@ -161,7 +182,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Claims what there is to claim. All wants follow.
+    /// Sends the claim for the orphaned loan, if any. All wants are resent afterward.
     fn claim(&mut self, fx: &mut Effects<T>) {
         let (fence, value) = (self.fence.now(), self.claimed_value());
         let amount = self.borrowed.clone();
@@ -170,7 +191,8 @@ impl<T: ResourceType> Owner<T> {
             return;
         };
         self.wants.clear();
-        // The claim tells it. What is written from here on is news again: an orphan can be used.
+        // The claim carries the value. An orphaned loan remains usable, so a later write sets the
+        // flag again.
         self.known.is_news = false;
         orphan.claim = Some(SentClaim {
             epoch: orphan.view,
@@ -188,7 +210,7 @@ impl<T: ResourceType> Owner<T> {
         fx.send(peer, Message::Claim(claim));
     }
 
-    /// The claim under way, if the answer is to it.
+    /// Returns the claim in flight if it matches an answer's epoch and loan ID.
     fn answered(&self, epoch: u32, old: LoanId) -> Option<&SentClaim<T::Credit>> {
         let orphan = self.orphan.as_ref()?;
         let claim = orphan.claim.as_ref()?;
@@ -225,12 +247,13 @@ impl<T: ResourceType> Owner<T> {
             *dead = if is_lost { name } else { *dead };
         }
         if !is_lost {
-            // Its former limit was another loan's: the root goes by this one's alone.
+            // The previous fencing limit belonged to the old loan. The root tracks only the new
+            // loan's limit.
             self.fence.forget_limit();
             self.on_value_from_above(value);
             self.raise_limit(limit, fx);
         } else if !amount.is_empty() {
-            // A write may have been lost with it, of which the root has not heard.
+            // A write that the root has not seen may have been lost with the loan.
             let doubted = || value.map_or_else(Value::unknown, |value| value.doubted());
             let value = Self::may_write(&amount, &self.capital).then(|| doubted().into());
             let fence = self.fence.now();
@@ -258,7 +281,7 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         match why {
-            // A root that asks for a later view than there is here is not heard.
+            // Ignore the request to retry unless this node knows a later view.
             Unclaimed::Again => {
                 if self
                     .orphan
@@ -277,7 +300,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Credit that may not be taken here: nobody here has it in a book. The want that it served is made anew.
+    /// Returns an unacceptable grant to its sender without recording it in the ledger. The want
+    /// that it answered will be sent again.
     pub(super) fn send_back(&mut self, from: PeerId, grant: Grant<T::Credit>, fx: &mut Effects<T>) {
         let fence = self.fence.now();
         self.wants

@@ -1,7 +1,7 @@
-//! Commands of local callers to an owner.
+//! Operations that local callers invoke on an owner.
 //!
-//! Every command records and then calls `balance`. Naming a token that does not exist is a bug of the caller
-//! and panics; the async face never does it.
+//! Each operation records its input and then calls `balance`. Passing an unknown token is a bug in
+//! the caller and causes a panic. The async API never does this.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -15,14 +15,16 @@ use crate::message::Refusal;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// So many requests that are out of time are refused at once: the next ones after others had their turn.
+/// Maximum number of expired requests to deny in one call, so that other users of the resource get
+/// a turn.
 const DUE_MAX: usize = 256;
 
 impl<T: ResourceType> Owner<T> {
-    /// Takes `ask` out of the cache if that needs no decision: nothing waits, nothing is recalled, and it is
-    /// there. Returns the fencing token.
+    /// Takes `ask` directly from the cache and returns the fencing token. Returns `None` if the
+    /// credit is not cached or a decision is needed, for example because a request is waiting or a
+    /// recall is pending.
     ///
-    /// It does exactly what [`acquire`](Self::acquire) would do then, but needs no order.
+    /// On success, this is equivalent to [`acquire`](Self::acquire), but needs no request order.
     pub fn take(
         &mut self,
         now: Time,
@@ -34,14 +36,16 @@ impl<T: ResourceType> Owner<T> {
         if !is_free || self.is_closing() || self.is_silent() {
             return None;
         }
-        // In another colour than it has: that takes all coloured credit free, and a number.
+        // Changing the compatibility class requires all class-tagged credit to be free, and a new
+        // fencing token.
         let wide = self.widened(ask);
         if let Some(wide) = &wide {
             wide.draw_all(&self.cached)?;
         }
         let credit = ask.draw_all(&self.cached)?;
         let ticks = self.ticks(&credit) || wide.is_some();
-        // `acquire` asks for a higher limit, which takes an effect.
+        // Leave this case to `acquire`, because requesting a higher fencing limit produces an
+        // effect.
         if ticks && (!self.fence.has_room() || self.fence.should_ask()) {
             return None;
         }
@@ -59,26 +63,28 @@ impl<T: ResourceType> Owner<T> {
         Some(fence)
     }
 
-    /// Returns whether a hold can end without a decision: nothing waits, here or at the creditor, nobody is asked for anything,
-    /// and nothing is to be asked for.
+    /// Returns `true` if a hold can end without running `balance`. This requires that no request,
+    /// want or recall is pending, and that no message needs to be sent.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         self.is_settled() && !self.is_closing() && !self.is_silent() && !self.fence.should_ask()
     }
 
-    /// Ends a hold if that needs no decision: nothing waits, here or at the creditor, and nobody is asked for
-    /// anything. Returns whether it did.
+    /// Ends a hold if no decision is needed, that is, if no request, want or recall is pending.
+    /// Returns `true` if the hold was ended.
     ///
-    /// It does exactly what [`release`](Self::release) would do then.
+    /// On success, this is equivalent to [`release`](Self::release).
     pub fn put_back(&mut self, token: Token) -> bool {
         self.is_quiet() && self.end_hold(token)
     }
 
-    /// Asks for credit. Ends in exactly one [`Effect::Grant`], [`Effect::Deny`], [`Effect::Lost`] after a
-    /// grant, or in [`cancel`](Self::cancel).
+    /// Requests credit. The request ends with exactly one [`Effect::Grant`] or [`Effect::Deny`],
+    /// unless it is withdrawn with [`cancel`](Self::cancel). A grant may later be followed by
+    /// [`Effect::Lost`].
     ///
     /// # Panics
-    /// If the token already names a request or hold of this owner.
+    ///
+    /// Panics if the token already identifies a request or hold of this owner.
     pub fn acquire(&mut self, now: Time, request: Request<T::Level>, fx: &mut Effects<T>) {
         let Request {
             token,
@@ -92,11 +98,11 @@ impl<T: ResourceType> Owner<T> {
         } = request;
         assert!(
             self.holds.get(token).is_none(),
-            "the token of a new request is free"
+            "the token of a new request must be unused"
         );
         assert!(
             self.waiting.order_of(token).is_none(),
-            "the token of a new request is free"
+            "the token of a new request must be unused"
         );
         if self.is_closing() || !self.is_possible(&ask) {
             let why = if self.is_closing() {
@@ -127,26 +133,31 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Returns how long a local `try` waits for answers. The creditor has the same limit, and knows better who is in the
-    /// way: it speaks first.
+    /// Returns how long a local `try` request waits for answers. A debtor waits twice as long as
+    /// its creditor, so that the creditor, which knows more about the blockers, answers first.
     fn try_limit(&self) -> Duration {
         let hops = if self.is_root() { 1 } else { 2 };
         self.settings.try_limit.saturating_mul(hops)
     }
 
-    /// Asks that a hold become `to`, without a gap: it keeps what it has until it gets the rest.
+    /// Requests the conversion of a hold to the level `to`. The hold keeps its current credit while
+    /// it waits for the rest.
     ///
-    /// Ends in an [`Effect::Grant`] with the fencing token it has from now on, or in an [`Effect::Deny`], after
-    /// which the hold is as it was, or in [`cancel`](Self::cancel). If the hold is lost or released before that, the
-    /// conversion is over with it: [`Effect::Lost`] is all that is said.
+    /// The conversion ends with an [`Effect::Grant`] that carries the hold's new fencing token, or
+    /// with an [`Effect::Deny`] that leaves the hold unchanged. It can also be withdrawn with
+    /// [`cancel`](Self::cancel). If the hold is lost or released first, the conversion ends without
+    /// an effect of its own. A lost hold reports only [`Effect::Lost`].
     ///
-    /// **Fairness.** A conversion goes before new requests, because it holds what they may wait for. One of a hold of
-    /// nothing goes by its age like any new request. Holders that take turns in growing and shrinking can keep a new
-    /// request waiting for as long as they do: what one gives up goes to the other, which is a conversion. Let the
-    /// part that comes and goes be a hold of its own where that matters.
+    /// **Fairness.** Conversions have priority over new requests, which may be waiting for the
+    /// converting hold. The conversion of an empty hold is ordered by age, like a new request.
+    /// Holders that alternately grow and shrink can starve a new request, because the credit that
+    /// one releases goes to the other's conversion. To avoid this, acquire the varying part as a
+    /// separate hold.
     ///
     /// # Panics
-    /// If the token holds nothing, or converts already, or the order is not of class `Convert`.
+    ///
+    /// Panics if the token has no hold, the hold is already being converted, or the order's class
+    /// is not `Convert`.
     pub fn convert(&mut self, now: Time, conversion: Conversion<T::Level>, fx: &mut Effects<T>) {
         let Conversion {
             token,
@@ -155,14 +166,17 @@ impl<T: ResourceType> Owner<T> {
             try_only,
             deadline,
         } = conversion;
-        let hold = self.holds.get(token).expect("only a holder converts");
+        let hold = self
+            .holds
+            .get(token)
+            .expect("a converting token has a hold");
         assert!(
             self.waiting.order_of(token).is_none(),
-            "a hold converts once at a time"
+            "a hold can have only one pending conversion"
         );
         assert!(
             order.class == Class::Convert,
-            "a conversion goes before new requests"
+            "the order of a conversion must have class `Convert`"
         );
         if !self.is_possible(&to) {
             fx.push(Effect::Deny {
@@ -177,7 +191,7 @@ impl<T: ResourceType> Owner<T> {
             && !is_other
             && let Some(keep) = to.draw_all(&hold.credit)
         {
-            // Before those that get what it gives up.
+            // Report this grant before the grants to requests that receive the released credit.
             let fence = self.shrink(token, &keep);
             fx.push(Effect::Grant { token, fence });
             self.balance(now, Spare::Keep, fx);
@@ -193,7 +207,10 @@ impl<T: ResourceType> Owner<T> {
             self.balance(now, Spare::Keep, fx);
             return;
         }
-        let hold = self.holds.get(token).expect("it was there above");
+        let hold = self
+            .holds
+            .get(token)
+            .expect("its presence was checked above");
         let note = hold.note.clone();
         let class = if is_alone && hold.credit.is_empty() {
             Class::New
@@ -216,10 +233,12 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Makes a hold a part of what it was, at once. Returns its fencing token from now on.
+    /// Immediately reduces a hold to `keep`. Returns the hold's new fencing token.
     ///
     /// # Panics
-    /// If the token holds nothing, or `keep` is not part of what it holds, or it converts at the time.
+    ///
+    /// Panics if the token has no hold, `keep` is not part of the hold, or the hold is being
+    /// converted.
     pub fn reduce(
         &mut self,
         now: Time,
@@ -232,17 +251,20 @@ impl<T: ResourceType> Owner<T> {
         fence
     }
 
-    /// As [`reduce`](Self::reduce), and what became free is not given to anybody yet.
+    /// Reduces a hold like [`reduce`](Self::reduce), but does not grant the freed credit yet.
     fn shrink(&mut self, token: Token, keep: &T::Credit) -> u64 {
         assert!(
             self.waiting.order_of(token).is_none(),
-            "a hold that converts is not reduced"
+            "cannot reduce a hold during a conversion"
         );
         let (fence, ticks) = (self.fence.now(), self.ticks(keep));
-        let hold = self.holds.get_mut(token).expect("only a holder is reduced");
+        let hold = self
+            .holds
+            .get_mut(token)
+            .expect("the token to reduce must have a hold");
         assert!(
             hold.asked().covers(keep),
-            "a hold is reduced to a part of what it was"
+            "the credit to keep must be part of the hold"
         );
         let group = hold.group();
         let back = hold.credit.less(keep);
@@ -262,41 +284,47 @@ impl<T: ResourceType> Owner<T> {
         fence
     }
 
-    /// Makes one hold two: `part` of it goes to the hold `new`, which has the same fencing token, and the same promise
-    /// to give way.
+    /// Splits `part` off a hold into a new hold with the token `new`. Both holds have the same
+    /// fencing token and the same promise to yield.
     ///
-    /// Nothing moves but between the two, so there is nothing to decide.
+    /// Credit moves only between the two holds, so `balance` does not need to run.
     ///
     /// # Panics
-    /// If the token holds nothing, or `part` is not part of what it holds, or it converts at the time, or is a
-    /// member of a group, or `new` names a request or hold already.
+    ///
+    /// Panics if the token has no hold, `part` is not part of the hold, or the hold is being
+    /// converted or belongs to a group. Also panics if `new` already identifies a request or hold.
     pub fn split_hold(&mut self, token: Token, part: &T::Credit, new: Token) {
         assert!(
             self.waiting.order_of(token).is_none(),
-            "a hold that converts is not split"
+            "cannot split a hold during a conversion"
         );
         assert!(
             self.waiting.order_of(new).is_none(),
-            "the token of a new hold is free"
+            "the token of a new hold must be unused"
         );
-        let hold = self.holds.get_mut(token).expect("only a hold is split");
-        assert!(hold.group().is_none(), "a group's hold is not split");
+        let hold = self
+            .holds
+            .get_mut(token)
+            .expect("the token to split must have a hold");
+        assert!(hold.group().is_none(), "cannot split a group's hold");
         assert!(
             hold.credit.covers(part),
-            "a hold is split into parts of what it was"
+            "the credit to split off must be part of the hold"
         );
         let split_off = hold.split(part, new.generation);
         self.holds.put(new, split_off);
     }
 
-    /// Makes two holds one, under the token `into`. Returns its fencing token from now on: the larger of the two,
-    /// or a new one where both together tick and the one with the larger does not.
+    /// Merges the hold `from` into the hold `into`, and returns the fencing token of the result.
+    /// This is normally the larger of the two tokens. A new token is issued if the merged hold
+    /// advances the fencing counter, but the hold with the larger token did not.
     ///
-    /// `None` where that needs a new one and there is no room for it, where one is a member of a group, or where they
-    /// did not promise to give way within the same time: then the holds are as they were.
+    /// Returns `None` and leaves both holds unchanged if a new token is needed but none is
+    /// available, if either hold belongs to a group, or if their promises to yield differ.
     ///
     /// # Panics
-    /// If the tokens are the same, or one of them holds nothing or converts at the time.
+    ///
+    /// Panics if the tokens are equal, or if either token has no hold or is being converted.
     pub fn merge_holds(
         &mut self,
         now: Time,
@@ -304,22 +332,28 @@ impl<T: ResourceType> Owner<T> {
         from: Token,
         fx: &mut Effects<T>,
     ) -> Option<u64> {
-        assert!(into != from, "a hold is merged with another one");
+        assert!(into != from, "cannot merge a hold with itself");
         for token in [into, from] {
             assert!(
                 self.waiting.order_of(token).is_none(),
-                "a hold that converts is not merged"
+                "cannot merge a hold during a conversion"
             );
         }
-        let one = self.holds.get(into).expect("only holds are merged");
-        let other = self.holds.get(from).expect("only holds are merged");
+        let one = self
+            .holds
+            .get(into)
+            .expect("both tokens to merge must have a hold");
+        let other = self
+            .holds
+            .get(from)
+            .expect("both tokens to merge must have a hold");
         let is_alike = one.gives_way() == other.gives_way();
         if one.group().is_some() || other.group().is_some() || !is_alike {
             return None;
         }
         let credit = sum(&one.credit, &other.credit);
         let mut fence = one.fence.max(other.fence);
-        // The number of a hold that does not tick may be another's too.
+        // A hold that did not advance the fencing counter may share its token with other holds.
         let is_own = [one, other]
             .iter()
             .any(|hold| hold.fence == fence && self.ticks(&hold.credit));
@@ -329,26 +363,36 @@ impl<T: ResourceType> Owner<T> {
             }
             fence = self.fence.tick();
         }
-        let other = self.holds.remove(from).expect("it was there above");
-        let hold = self.holds.get_mut(into).expect("it was there above");
+        let other = self
+            .holds
+            .remove(from)
+            .expect("its presence was checked above");
+        let hold = self
+            .holds
+            .get_mut(into)
+            .expect("its presence was checked above");
         hold.merge(other, fence);
-        // Nothing became free; but the number may have been one of the last.
+        // No credit was freed, but the fencing tokens may now be running low.
         self.balance(now, Spare::Keep, fx);
         Some(fence)
     }
 
-    /// A holder is done. A conversion of it that still waits is over too.
+    /// Releases a hold and cancels its pending conversion, if any.
     ///
     /// # Panics
-    /// If the token holds nothing.
+    ///
+    /// Panics if the token has no hold.
     pub fn release(&mut self, now: Time, token: Token, fx: &mut Effects<T>) {
-        assert!(self.holds.get(token).is_some(), "only a holder releases");
+        assert!(
+            self.holds.get(token).is_some(),
+            "the token to release must have a hold"
+        );
         self.waiting.take_conversion(token);
         self.end_hold(token);
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Puts what a hold gives up back into the cache, unless it is used up.
+    /// Moves credit released by a hold back into the cache. Consumable credit is discarded instead.
     pub(super) fn take_back(&mut self, credit: &T::Credit) {
         match T::LENDING {
             Lending::Loaned => self.cached = sum(&self.cached, credit),
@@ -356,8 +400,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The caller no longer wants what it asked for. Returns whether the request, or the conversion, was
-    /// still waiting. If it was not, it has its outcome, and a hold is still to be released.
+    /// Cancels a request or conversion. Returns `true` if it was still waiting. Otherwise its
+    /// outcome has already been reported, and the caller must still release any resulting hold.
     pub fn cancel(&mut self, now: Time, token: Token, fx: &mut Effects<T>) -> bool {
         let Some(order) = self.waiting.order_of(token) else {
             return false;
@@ -372,14 +416,16 @@ impl<T: ResourceType> Owner<T> {
         true
     }
 
-    /// Sends back what is cached and nobody here waits for. Nothing at a root.
+    /// Returns cached credit to the creditor, except credit that waiting requests need. A root has
+    /// no creditor and keeps its credit.
     pub fn return_spare(&mut self, now: Time, fx: &mut Effects<T>) {
         self.balance(now, Spare::Return, fx);
     }
 
-    /// The node stops: its own holds are lost, its own requests denied, and nothing is decided any more.
+    /// Shuts the owner down immediately. Local holds are lost, local requests are denied, and no
+    /// further decisions are made.
     ///
-    /// A root that goes on being used would be a second one beside its successor.
+    /// A root must stop making decisions, or it would compete with its successor.
     pub fn shut_down(&mut self, fx: &mut Effects<T>) {
         self.is_shut = true;
         for (token, hold) in self.holds.take_all() {
@@ -401,27 +447,28 @@ impl<T: ResourceType> Owner<T> {
         self.forget_strangers();
     }
 
-    /// Returns whether the owner was shut down.
+    /// Returns `true` if the owner has been shut down.
     #[must_use]
     pub const fn is_shut(&self) -> bool {
         self.is_shut
     }
 
-    /// Returns whether the owner takes no new requests.
+    /// Returns `true` if the owner no longer accepts new requests.
     const fn is_closing(&self) -> bool {
         self.is_shut || self.is_winding_up()
     }
 
-    /// Time has passed: denies what has waited long enough. Calling it early does nothing.
+    /// Handles expired deadlines, and denies the requests that have timed out. Calling this early
+    /// has no effect.
     pub fn on_deadline(&mut self, now: Time, fx: &mut Effects<T>) {
-        // The rest is due as well, and comes with the next call.
+        // Any remaining expired requests are handled by the next call.
         for mut waiting in self.waiting.take_due(now, DUE_MAX) {
             if self.may_learn_why(now, &mut waiting) {
                 self.waiting.insert(waiting);
                 continue;
             }
             let out_of_time = waiting.deadline.is_some_and(|at| at <= now);
-            // A `try` that waited for answers is busy.
+            // A `try` request that timed out while waiting for answers is reported as busy.
             let late = out_of_time && !waiting.try_only;
             let why = if late {
                 Refusal::Deadline
@@ -435,14 +482,16 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Returns whether the creditor may still say who was in the way of a request whose time is over. It was told until when the request
-    /// waits, so its answer is on the way.
+    /// Extends the deadline of an expired request if the creditor may still report its blockers,
+    /// and returns `true` in that case. The creditor knows the original deadline, so its answer
+    /// should already be in flight.
     fn may_learn_why(&self, now: Time, waiting: &mut Waiting<T::Level>) -> bool {
         let is_asked = || {
             let has_creditor = matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. });
             has_creditor && self.wants.iter().any(|want| want.order == waiting.order)
         };
-        // Once: what has such a time is a `try`, or was let wait before.
+        // Extend only once. If `try_until` is set, the request is a `try` or has already been
+        // extended.
         if waiting.try_until.is_some() || !is_asked() {
             return false;
         }
@@ -453,13 +502,13 @@ impl<T: ResourceType> Owner<T> {
         !span.is_zero()
     }
 
-    /// Puts a local request in its place. No other one of this node has its order; a debtor's want that has it is
-    /// not the debtor's to send, and is refused.
+    /// Inserts a local request into the queue. Local orders are unique, so a queued entry with the
+    /// same order must be an illegitimate want from a debtor. That want is denied.
     pub(super) fn insert(&mut self, waiting: Box<Waiting<T::Level>>, fx: &mut Effects<T>) {
         if let Some(intruder) = self.waiting.take(waiting.order) {
             assert!(
                 intruder.asker.debtor().is_some(),
-                "the order of a request is unique"
+                "the order of a request must be unique"
             );
             self.deny(&intruder, Refusal::Refused, fx);
         }

@@ -1,13 +1,15 @@
-//! Compaction of an idle owner: when it may vanish, and when it is kept in a fifth of the memory.
+//! Eviction and compaction of idle owners.
 //!
-//! Most resources of a busy cluster are lent or cached and not used at the moment. Such a book has no holds, no
-//! requests and no registers; what is left is a few numbers, in a fifth of the memory. [`Owner::compact`] writes them
-//! down, [`Owner::restore`] makes the same owner of them again: it will do what the first one would have done.
+//! In a busy cluster, most resources are lent or cached but not currently in use. Their ledgers
+//! have no holds, requests, wants or recalls, and reduce to a few numbers that take a fifth of the
+//! memory. [`Owner::compact`] produces this compact form, and [`Owner::restore`] rebuilds an owner
+//! that behaves like the original.
 //!
-//! A client's book with a single hold that nobody waits for has such a form too ([`Owner::compact_held`]).
+//! A client's ledger with a single uncontended hold also has a compact form (see
+//! [`Owner::compact_held`]).
 //!
-//! What is forgotten is history that only sizes the next answer: when a debtor last asked for a higher fencing limit,
-//! and how much of its own limit this owner has used.
+//! Compaction drops only the history that determines the size of the next fencing limit: when each
+//! debtor last asked for a higher limit, and how much of its own limit this owner has used.
 
 use std::sync::Arc;
 
@@ -26,30 +28,31 @@ use crate::value::Value;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CompactOwner<C> {
     source: CompactUpstream<C>,
-    /// The fencing clock.
+    /// The value of the fencing counter.
     fence: u64,
-    /// The last loan that was opened here.
+    /// The ID of the last loan that this owner issued.
     last_loan: LoanId,
     loans: Loans<C>,
 }
 
-/// The loans of a compact owner, behind one word: most have none beside that of [`CompactUpstream::Lent`].
+/// The loans of a compact owner, boxed to take one word. Most owners have no loan except the one in
+/// [`CompactUpstream::Lent`].
 type Loans<C> = Option<Box<SmallVec<[CompactLoan<C>; 1]>>>;
 
-/// A compact owner, and its hold.
+/// A compact owner and its hold.
 type WithHold<C> = (CompactOwner<C>, CompactHold<C>);
 
-/// The single hold of a compact owner. Its fencing token is the last that was given.
+/// The single hold of a compact owner. The hold has the most recently issued fencing token.
 #[derive(Debug)]
 pub(crate) struct CompactHold<C> {
-    /// Nothing is kept of a hold of all that is borrowed.
+    /// The held credit, or `None` if the hold covers all borrowed credit.
     part: Option<Box<C>>,
     pub(crate) since: Time,
     note: Option<Arc<Note>>,
 }
 
-/// The source of a compact owner's credit. What was learnt stands in both, and the colour, where they take no memory of their
-/// own.
+/// The source of a compact owner's credit. The policy state and the compatibility class are stored
+/// in the variants, where they need no additional memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CompactUpstream<C> {
     Debtor {
@@ -66,7 +69,8 @@ enum CompactUpstream<C> {
         colour: Option<Colour>,
         value: Option<Arc<Value>>,
     },
-    /// A root as most are: without value and colour, and its last loan is the only one.
+    /// The common case for a root: no value, no compatibility class, and only the most recent loan
+    /// outstanding.
     Lent {
         learned: Learned,
         peer: PeerId,
@@ -87,7 +91,7 @@ pub(super) struct CompactLoan<C> {
 }
 
 impl<C: Credit> CompactOwner<C> {
-    /// The session over which everything was borrowed; `None` at a root.
+    /// Returns the session with the creditor, or `None` for a root.
     pub(crate) const fn creditor(&self) -> Option<PeerId> {
         match self.source {
             CompactUpstream::Debtor { peer, .. } => Some(peer),
@@ -95,7 +99,7 @@ impl<C: Credit> CompactOwner<C> {
         }
     }
 
-    /// Each debtor, and what it has.
+    /// Returns each debtor with its borrowed credit.
     fn loans(&self) -> impl Iterator<Item = (PeerId, &C)> {
         let only = match &self.source {
             CompactUpstream::Lent { peer, credit, .. } => Some((*peer, credit)),
@@ -109,17 +113,17 @@ impl<C: Credit> CompactOwner<C> {
         self.loans.as_deref().map_or(&[], |loans| loans)
     }
 
-    /// Returns whether that peer has a loan.
+    /// Returns `true` if `peer` has a loan.
     pub(crate) fn lends_to(&self, peer: PeerId) -> bool {
         self.loans().any(|(debtor, _)| debtor == peer)
     }
 
-    /// Returns whether a loan is more than its debtor may have, as `exceeds` says.
+    /// Returns `true` if `exceeds` reports that any debtor has more credit than it is allowed.
     pub(crate) fn any_loan(&self, exceeds: &mut dyn FnMut(PeerId, &C) -> bool) -> bool {
         self.loans().any(|(peer, credit)| exceeds(peer, credit))
     }
 
-    /// The colour of all coloured credit, as far as it was known.
+    /// Returns the compatibility class, if it was known when the owner was compacted.
     pub(crate) const fn colour(&self) -> Option<Colour> {
         match &self.source {
             CompactUpstream::Debtor { colour, .. } | CompactUpstream::Root { colour, .. } => {
@@ -129,7 +133,7 @@ impl<C: Credit> CompactOwner<C> {
         }
     }
 
-    /// Returns the credit of its hold; `None` at a root, which has none.
+    /// Returns the credit of `hold`, or `None` for a root, which never has a compact hold.
     pub(crate) fn held<'a>(&'a self, hold: &'a CompactHold<C>) -> Option<&'a C> {
         match &self.source {
             CompactUpstream::Debtor { borrowed, .. } => {
@@ -139,12 +143,12 @@ impl<C: Credit> CompactOwner<C> {
         }
     }
 
-    /// The number of debtors that have a loan.
+    /// Returns the number of debtors that have a loan.
     pub(crate) fn debtors(&self) -> usize {
         self.listed().len() + usize::from(matches!(self.source, CompactUpstream::Lent { .. }))
     }
 
-    /// Returns whether a debtor has anything that it has not lent.
+    /// Returns `true` if this owner is a debtor with borrowed credit that it has not lent out.
     pub(crate) fn has_spare(&self) -> bool {
         match &self.source {
             CompactUpstream::Debtor { borrowed, .. } => !borrowed.less(&self.lent()).is_empty(),
@@ -157,17 +161,18 @@ impl<C: Credit> CompactOwner<C> {
             .fold(C::empty(), |lent, (_, credit)| sum(&lent, credit))
     }
 
-    /// The last loan that was opened here.
+    /// Returns the ID of the last loan that this owner issued.
     pub(crate) const fn last_loan(&self) -> LoanId {
         self.last_loan
     }
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns whether the owner may vanish: nothing held, waiting, lent, wanted or (at a debtor) borrowed, and no value known only
-    /// here.
+    /// Returns `true` if the owner can be evicted. An idle owner has no holds, requests, wants,
+    /// debtors or value to preserve. If it is a debtor, it also has no borrowed credit.
     ///
-    /// A root whose credit is used up must remember what is: it stays once it has given any.
+    /// A root of consumable credit is never idle after it has given out credit, because it must
+    /// remember what was consumed.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let is_whole = match T::LENDING {
@@ -188,17 +193,19 @@ impl<T: ResourceType> Owner<T> {
             && !self.is_in_transition()
     }
 
-    /// Returns whether a change of the root is under way here: it is not compacted, and does not vanish.
+    /// Returns `true` if a root change is in progress, which prevents compaction and eviction.
     const fn is_in_transition(&self) -> bool {
         self.orphan.is_some() || self.succession.is_some() || self.is_silent()
     }
 
-    /// The book, if nothing happens in it: nothing is held, wanted, recalled or owed, and it could not vanish either.
+    /// Returns the compact form of an inactive ledger. Returns `None` if a hold, want, recall or
+    /// limit request is pending, or if the owner can be evicted instead.
     pub(crate) fn compact(&self) -> Option<CompactOwner<T::Credit>> {
         self.holds.is_empty().then(|| self.compact_but_holds())?
     }
 
-    /// The book of a debtor in which nothing happens but that `token` holds, without group or promise; and that hold.
+    /// Returns the compact forms of a debtor's ledger and of the hold of `token`. That hold must be
+    /// the only activity, and must have no group or promise to yield.
     pub(crate) fn compact_held(&self, token: Token) -> Option<WithHold<T::Credit>> {
         let hold = self.holds.get(token)?;
         let is_plain = hold.ties().is_none() && hold.fence == self.last_token(&hold.credit);
@@ -214,7 +221,7 @@ impl<T: ResourceType> Owner<T> {
         Some((book, hold))
     }
 
-    /// Gives a restored owner the hold that it had. Returns its fencing token.
+    /// Reinstates the hold of a restored owner. Returns the hold's fencing token.
     pub(crate) fn restore_hold(&mut self, token: Token, hold: &CompactHold<T::Credit>) -> u64 {
         let credit = hold.part.as_deref().unwrap_or(&self.borrowed).clone();
         let fence = self.last_token(&credit);
@@ -225,42 +232,43 @@ impl<T: ResourceType> Owner<T> {
         fence
     }
 
-    /// The fencing token of a hold of so much, if none was granted after it.
+    /// Returns the fencing token that a hold of `held` has if it was the most recent grant.
     fn last_token(&self, held: &T::Credit) -> u64 {
         self.fence.now().saturating_sub(self.ticks(held).into())
     }
 
-    /// Every field is named, so that a new one must be thought about here.
+    /// Compacts everything except the holds. Destructures every field, so that adding a field
+    /// causes a compile error here.
     fn compact_but_holds(&self) -> Option<CompactOwner<T::Credit>> {
         let Self {
-            // The same for every owner of this name.
+            // These are the same for every owner of this resource.
             settings: _,
             policy: _,
             capital: _,
             resource_type: _,
             learned,
             borrowed,
-            // These follow from the rest.
+            // These are derived from the other fields.
             cached: _,
             lent: _,
             recalling: _,
             upstream,
             debtors,
-            // The caller's. Nobody waits for them.
+            // The caller handles the holds, and no request is waiting for them.
             holds: _,
             is_wanted: _,
             heard: _,
-            // Empty where the owner is settled.
+            // These are empty if the owner is settled.
             waiting: _,
             recall: _,
             wants: _,
-            // No want stands, so no answer to one can be told from another by its version.
+            // No want is outstanding, so versions are not needed to match answers.
             version: _,
             fence,
             known,
             colour,
             is_shut,
-            // Somebody below still has what was revoked: his loan ends soon.
+            // If set, a debtor still has revoked credit, and its loan will end soon.
             is_revoked,
             orphan: _,
             succession: _,
@@ -269,7 +277,7 @@ impl<T: ResourceType> Owner<T> {
         } = self;
         let happens = !self.is_settled() || debtors.has_askers() || debtors.owes_limits();
         let asks = fence.is_asked() || fence.is_low();
-        // What is used up outlives its session and its loan: its books are never only numbers.
+        // Consumable credit outlives its session and its loan, so its ledger has no compact form.
         let is_lasting = T::LENDING == Lending::UsedUp;
         let ends = *is_shut || *is_revoked || winding_up.is_some() || self.is_in_transition();
         if happens || asks || ends || is_lasting || self.needs_epoch() || self.is_idle() {
@@ -278,20 +286,22 @@ impl<T: ResourceType> Owner<T> {
         let loans = debtors.lessees().map(|(peer, debtor)| debtor.compact(peer));
         let loans = loans.collect::<Option<_>>()?;
         let source = match *upstream {
-            // It goes on as the root since the epoch in which it wakes, or earlier: an older claim is made again.
+            // The restored root's term starts no later than the epoch in which it is restored. A
+            // debtor with an older claim is asked to repeat it.
             Upstream::Root(Tenure {
                 since: _,
                 stage: TenureStage::Active | TenureStage::Gathering,
                 is_suspended: _,
             }) => return Some(self.compact_root(loans)),
-            // There is no room for a value beside what it has borrowed.
+            // The compact form of a debtor has no space for a value.
             Upstream::Debtor { .. } if T::PROTECTS_VALUE || known.value.is_some() => return None,
-            // The loans that are dead have smaller names than the one that lives.
+            // Loans that have ended have smaller IDs than the current loan.
             Upstream::Debtor {
                 peer,
                 loan,
                 dead: _,
-                // A later name says as much, as long as there is a loan of that root.
+                // The epoch in the loan ID provides the same information while a loan from this
+                // root exists.
                 since: _,
             } => CompactUpstream::Debtor {
                 learned: *learned,
@@ -310,7 +320,7 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// The compact form of this root, with these loans.
+    /// Returns the compact form of this root with the given loans.
     pub(super) fn compact_root(
         &self,
         mut loans: SmallVec<[CompactLoan<T::Credit>; 1]>,
@@ -348,19 +358,20 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Makes the owner give its loans names above this one: those up to it were given by owners of this resource that vanished here.
+    /// Ensures that new loan IDs are greater than `last`, the highest ID issued by evicted owners
+    /// of this resource.
     ///
-    /// A debtor below that still has a later one would send back what comes under an earlier name.
+    /// Otherwise a debtor that remembers a higher ID would reject new grants.
     pub(crate) fn lend_above(&mut self, last: LoanId) {
         self.last_loan = last.max(self.last_loan);
     }
 
-    /// The last loan that was opened here.
+    /// Returns the ID of the last loan that this owner issued.
     pub(crate) const fn last_lent(&self) -> LoanId {
         self.last_loan
     }
 
-    /// The owner that was compacted, but for its policy. A root goes on in `epoch`.
+    /// Rebuilds an owner from its compact form, except for its policy. A root resumes in `epoch`.
     pub(crate) fn restore(
         settings: Arc<Settings>,
         capital: T::Credit,
@@ -446,13 +457,13 @@ impl<C: Credit> Debtor<C> {
             loan,
             id,
             limit,
-            // They only size its next limit.
+            // These only determine the size of the debtor's next fencing limit.
             room: _,
             asked_at: _,
-            // Each want says it anew.
+            // Each want sets this again.
             may_have: _,
             silent,
-            // Nothing is recalled: the owner is settled.
+            // The owner is settled, so no recall is pending.
             sent: _,
             name,
             absent,

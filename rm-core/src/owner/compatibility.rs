@@ -1,23 +1,30 @@
-//! Colour: what tells apart two modes that exclude each other, but neither its own kind.
+//! Compatibility classes, which model modes that conflict with each other but not with themselves.
 //!
-//! Some credit of a type may be *coloured* ([`ResourceType::coloured`]). The colour is no part of the amounts: it is one
-//! register of each owner, sent with every grant and return that moves coloured credit.
+//! A resource type can declare part of its credit as *class-tagged* ([`ResourceType::coloured`]).
+//! The class is not part of the credit amounts. Each owner stores it in one field, and sends it
+//! with every grant or return of class-tagged credit.
 //!
-//! **Invariant.** All coloured credit in the world has one colour, or none yet. Only who has all of it free, its own
-//! converting hold's included, gives it another one. Therefore:
+//! **Invariant.** All class-tagged credit of a resource has the same class, or no class yet. An
+//! owner can change the class only if all of that credit is free locally or belongs to the hold
+//! being converted. This has several consequences:
 //!
-//! * a request in another colour reckons as one for all coloured credit. Once it is served it keeps what it asked for,
-//!   in its own colour, and the rest is free again;
-//! * who has no coloured credit does not know its colour, and neither does who has lent all there is to one debtor: that
-//!   one may change it. Both reckon with what was asked, and the first share to arrive tells;
-//! * who will have given all of it back when older requests are served will not know it by then, and reckons so;
-//! * a debtor that asks and has some in the wrong colour is lent the rest as it is. It then has all of it,
-//!   and changes the colour itself when its own holders let go.
+//! * A request for a different class is *widened* to a request for all class-tagged credit. Once
+//!   granted, it keeps the requested amount in the new class, and the rest is freed.
+//! * An owner without class-tagged credit does not know the class. Neither does an owner that has
+//!   lent all of it to one debtor, because that debtor may change the class. Such owners do not
+//!   widen requests, and learn the class from the first credit that arrives.
+//! * An owner that will have returned all class-tagged credit after serving older requests will no
+//!   longer know the class, so it does not widen the request either.
+//! * If a requesting debtor already has credit in the wrong class, it is lent the rest in that same
+//!   class. It then has all class-tagged credit, and changes the class itself once its holders
+//!   release.
 //!
-//! **Fencing.** A change of colour moves the clock, so that holds of the old and of the new colour never share a token.
+//! **Fencing.** A class change advances the fencing counter, so holds in the old and new class
+//! never share a token.
 //!
-//! Coloured credit that never had a colour is in no colour that anybody asks for. A type without colour has an
-//! empty register for ever, and nothing here does anything.
+//! Class-tagged credit that has never been assigned a class matches no requested class. For a
+//! resource type without compatibility classes, the field is always `None` and this module has no
+//! effect.
 
 use super::walk::Walk;
 use super::{Asker, Owner, Waiting};
@@ -25,7 +32,7 @@ use crate::credit::{Colour, Credit, Level};
 use crate::error::PeerMisbehaved;
 use crate::resource::ResourceType;
 
-/// Returns how much a credit is, in the colour that all coloured credit has.
+/// Returns the level of `credit`, given the resource's current compatibility class.
 pub(crate) fn level_in<T: ResourceType>(
     credit: &T::Credit,
     colour: Option<Colour>,
@@ -40,25 +47,26 @@ pub(crate) fn level_in<T: ResourceType>(
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// The colour of all coloured credit, as far as it is known here.
+    /// Returns the resource's current compatibility class, if this owner knows it.
     #[must_use]
     pub const fn colour(&self) -> Option<Colour> {
         self.colour
     }
 
-    /// Returns whether some of that credit is coloured.
+    /// Returns `true` if any part of `credit` is class-tagged.
     fn is_coloured(&self, credit: &T::Credit) -> bool {
         let all = T::coloured(&self.capital);
         !all.is_empty() && !credit.restrict(&all).is_empty()
     }
 
-    /// Returns whether coloured credit is cached or held here: then its colour is known, if it has one.
+    /// Returns `true` if class-tagged credit is cached or held here. In that case the owner knows
+    /// its class, if it has one.
     fn has_coloured(&self) -> bool {
         self.is_coloured(&self.borrowed.less(&self.lent))
     }
 
-    /// Returns what a request reckons with that asks for another colour than there is: all coloured credit. `None`: with what
-    /// it asked for.
+    /// Widens a request for a different compatibility class to all class-tagged credit. Returns
+    /// `None` if the request does not need widening.
     pub(super) fn widened(&self, ask: &T::Level) -> Option<T::Level> {
         let asked = T::colour_of(ask)?;
         let is_other = match self.colour {
@@ -68,8 +76,9 @@ impl<T: ResourceType> Owner<T> {
         is_other.then(|| ask.at_least(&T::Level::of(&T::coloured(&self.capital))))
     }
 
-    /// Returns what a request in a walk reckons with. Where older steps take all coloured credit that is here, its colour will not
-    /// be known any more, whatever older requests bring: then with what it asked for, unless it holds some.
+    /// Widens a request during a walk. Returns `None` if older recall steps take all class-tagged
+    /// credit from this owner and the request holds none. The class will then be unknown,
+    /// regardless of the credit that older requests obtain.
     pub(super) fn widened_then(
         &self,
         walk: &Walk<T::Credit, T::Level>,
@@ -83,10 +92,12 @@ impl<T: ResourceType> Owner<T> {
         (is_here_then || has()).then_some(wide)
     }
 
-    /// Returns whether a widened request, once it is covered, is served in its own colour here.
+    /// Returns `true` if this owner may change the compatibility class when it grants a widened
+    /// request.
     ///
-    /// Not that of a debtor that has coloured credit itself, or will have of an older want. Nor that of a group, whose
-    /// members may ask for different colours: it holds all of it in the colour that it has.
+    /// It may not for a debtor that has class-tagged credit or will receive some for an older want.
+    /// Nor may it for a group, whose members can request different classes. A group holds all
+    /// class-tagged credit in the existing class instead.
     pub(super) fn may_recolour(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -105,12 +116,14 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// All coloured credit is free here, and gets the colour that was asked for. The caller moves the clock.
+    /// Switches to the compatibility class of `ask`. All class-tagged credit must be free here, and
+    /// the caller must advance the fencing counter.
     pub(super) fn recolour(&mut self, ask: &T::Level) {
         self.colour = T::colour_of(ask);
     }
 
-    /// A level that is asked of the creditor on behalf of `ask`: in its colour, if it has to do with colour.
+    /// Returns the level to request from the creditor on behalf of `ask`. Adds the compatibility
+    /// class of `ask` if `level` includes class-tagged credit.
     pub(super) fn tinted(&self, level: T::Level, ask: &T::Level) -> T::Level {
         match T::colour_of(ask) {
             Some(colour) => {
@@ -125,19 +138,20 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns how much a hold here is, in its colour: the level by which people know its mode.
+    /// Returns the level of a local hold, including its compatibility class. This level determines
+    /// the lock mode that is shown to users.
     ///
-    /// Who has all coloured credit excludes everybody, whatever colour that had before.
+    /// A hold of all class-tagged credit has no class, because it excludes holders of every class.
     pub(crate) fn level_held(&self, held: &T::Credit) -> T::Level {
         level_in::<T>(held, self.colour, &self.capital)
     }
 
-    /// The colour that goes with credit on its way.
+    /// Returns the compatibility class to send along with `delta`.
     pub(super) fn colour_with(&self, delta: &T::Credit) -> Option<Colour> {
         self.colour.filter(|_| self.is_coloured(delta))
     }
 
-    /// Checks that arriving credit has the colour of what is here.
+    /// Checks that incoming credit has the same compatibility class as the credit already here.
     pub(super) fn check_arriving(
         &self,
         delta: &T::Credit,
@@ -150,14 +164,15 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Credit that arrives tells the colour.
+    /// Learns the compatibility class from incoming credit.
     pub(super) fn learn_colour(&mut self, delta: &T::Credit, colour: Option<Colour>) {
         if self.is_coloured(delta) {
             self.colour = colour;
         }
     }
 
-    /// After credit has left: who has no coloured credit, or lent all there is to one debtor, does not know its colour.
+    /// Forgets the compatibility class if this owner has no class-tagged credit left, or has lent
+    /// all of it to one debtor. Called after credit leaves.
     pub(super) fn forget_colour(&mut self) {
         if self.colour.is_some() && !self.can_know_colour() {
             self.colour = None;
@@ -173,7 +188,7 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn check_colour(&self) {
         assert!(
             self.colour.is_none() || self.can_know_colour(),
-            "a colour is known only while nobody else can change it"
+            "the compatibility class may be known only while no other node can change it"
         );
     }
 }

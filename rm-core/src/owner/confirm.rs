@@ -1,12 +1,15 @@
-//! The root's answer to a claim.
+//! The root's handling of claims after a root change.
 //!
-//! What the debtor may have is what the book says of it, under this loan's name or as an absent debtor's, and what is
-//! lent to somebody unknown. If that covers the claim, it becomes one loan of exactly what is claimed, under a new name.
-//! What the book had beyond it is free: it was on its way here, and comes under a name that is over. Otherwise the claim
-//! is refused, and nothing changes: what the book says may still be trusted, and ends by its lease.
+//! A debtor may claim the credit that the ledger records for it, either under the claimed loan ID
+//! or as an absent debtor, plus any credit attributed to unknown debtors. If that covers the claim,
+//! the root issues one loan for exactly the claimed amount, with a new ID. Any excess in the
+//! debtor's entry is freed, because that credit was being returned under an ID that is now
+//! obsolete. Otherwise the root refuses the claim and changes nothing. The recorded loan may still
+//! be valid, so it ends only when its lease expires.
 //!
-//! **Invariant.** A loan of that debtor under another name, neither the claimed one's nor an absent debtor's, stays as it is,
-//! unless it was itself confirmed of a claim: its grant may be on its way, and will be taken or sent back.
+//! **Invariant.** A claim leaves any other loan of the same debtor intact, unless that loan is an
+//! absent debtor's entry or was itself created by a claim. The grant for such a loan may still be
+//! in flight, and the debtor will accept or return it.
 
 use std::sync::Arc;
 
@@ -30,7 +33,7 @@ impl<T: ResourceType> Owner<T> {
         let unknown = self.absent(Lessee::Unknown);
         let is_out = self.total(&unknown);
         let is_covered = sum(&has, &is_out).covers(&claim.amount);
-        // No correct debtor claims beside a loan that lives.
+        // A correct debtor never claims credit while it has another active loan.
         let is_lone = own.contains(&peer) || self.debtors.get(peer).is_none_or(|d| d.id.is_none());
         if !is_lone && let Some(debtor) = self.debtors.get_mut(peer) {
             debtor.name = LoanName::Forgotten;
@@ -49,7 +52,7 @@ impl<T: ResourceType> Owner<T> {
             self.end_loan(peer);
         }
         self.take_from(&unknown, claim.amount.less(&has));
-        // A correct debtor has no number above its limit, or of this epoch.
+        // A correct debtor's fencing counter is within its limit or from an earlier epoch.
         let highest = limit.unwrap_or(0).max(epoch_start(self.last_loan.epoch));
         self.fence.observe(claim.fence.min(highest));
         let name = self.open_loan();
@@ -76,10 +79,11 @@ impl<T: ResourceType> Owner<T> {
         );
     }
 
-    /// In whose names the book has what that debtor may have.
+    /// Returns the peer IDs under which the ledger records credit that this debtor may claim.
     fn own(&self, peer: PeerId, party: Party, loan: LoanId) -> Vec<PeerId> {
         let mut own = self.absent(Lessee::Party(party));
-        // One that has not heard that an earlier claim was confirmed claims the same again: it has one orphan at a time.
+        // A debtor that missed the confirmation of an earlier claim repeats that claim. It has only
+        // one orphaned loan at a time.
         let is_it = |debtor: &Debtor<T::Credit>| {
             debtor
                 .id
@@ -94,7 +98,7 @@ impl<T: ResourceType> Owner<T> {
         own
     }
 
-    /// The pseudo peers that stand for somebody.
+    /// Returns the placeholder peers that represent the absent loan holder `lessee`.
     fn absent(&self, lessee: Lessee) -> Vec<PeerId> {
         let debtors = self.debtors.lessees();
         let absent = debtors.filter(|(_, debtor)| debtor.absent == Some(lessee));
@@ -106,8 +110,8 @@ impl<T: ResourceType> Owner<T> {
         loans.fold(T::Credit::empty(), |total, loan| sum(&total, loan))
     }
 
-    /// A loan is over, and free. Returns what it was, and its limit. Who has neither loan nor want is forgotten by the
-    /// next `balance`.
+    /// Ends a loan and frees its credit. Returns the credit and the loan's fencing limit. The next
+    /// `balance` removes the debtor unless it has a want.
     pub(super) fn end_loan(&mut self, peer: PeerId) -> (T::Credit, u64) {
         let Some(debtor) = self.debtors.get_mut(peer) else {
             return (T::Credit::empty(), 0);
@@ -124,10 +128,14 @@ impl<T: ResourceType> Owner<T> {
         (loan, limit)
     }
 
-    /// Some of what is lent to the unknown is found.
+    /// Moves `amount` from the loans of unknown debtors into the cache, because a claim has
+    /// accounted for it.
     fn take_from(&mut self, unknown: &[PeerId], mut amount: T::Credit) {
         for &peer in unknown {
-            let debtor = self.debtors.get_mut(peer).expect("it is in the book");
+            let debtor = self
+                .debtors
+                .get_mut(peer)
+                .expect("the debtor is in the ledger");
             let found = debtor.loan.meet(&amount);
             amount = amount.less(&found);
             debtor.loan = debtor.loan.less(&found);
@@ -138,7 +146,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Makes a loan of what is claimed.
+    /// Creates a loan for the claimed amount.
     fn confirm(&mut self, peer: PeerId, name: LoanId, claim: &Claim<T::Credit>, least: u64) {
         if claim.amount.is_empty() {
             return;
@@ -155,7 +163,7 @@ impl<T: ResourceType> Owner<T> {
         self.debtors.place(peer);
     }
 
-    /// Handles the receipt of a debtor that has the whole pen in the ledger, and claims nothing.
+    /// Handles the receipt of a debtor that has all write credit in the ledger, but claims nothing.
     ///
     /// If the claim names the ledger's loan, the debtor's return was lost. Otherwise the grant
     /// never reached the debtor, and the ledger's value is still current.
@@ -170,8 +178,9 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Believes or doubts the value. Who has any of the pen has the value of its time, and nobody can have written since. Who had
-    /// all of it and has nothing may have written what is lost.
+    /// Accepts the value in a claim, or marks the known value as possibly stale. A debtor with any
+    /// write credit has the current value, because no other node can have written since. A debtor
+    /// that had all write credit and claims none may have lost a write.
     fn weigh_value(&mut self, claim: &Claim<T::Credit>, highest: u64, had_all: bool) {
         if !Self::may_read(&claim.amount, &self.capital) {
             if had_all {
@@ -180,7 +189,7 @@ impl<T: ResourceType> Owner<T> {
             return;
         }
         if claim.value.is_none() && self.value().is_some_and(|value| value.version == 0) {
-            // There is none: what was unknown is known.
+            // The claim proves that no value was ever written, so clear the unknown marker.
             self.forget_value();
         }
         self.on_value_from_below(claim.value.clone(), highest);

@@ -1,6 +1,7 @@
-//! The debtors of one owner: those that have a loan, and those that only ask for one.
+//! The debtors of one owner.
 //!
-//! They are kept apart, so that whoever looks for credit to recall does not pass all that have none.
+//! Debtors with a loan are stored separately from those that only have wants, so that a search for
+//! credit to recall can skip the latter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +9,21 @@ use super::Debtor;
 use crate::credit::Credit;
 use crate::id::PeerId;
 
-/// A map of debtors. They are boxed: a node of the tree has room for eleven, and nearly all resources have one debtor or none.
+/// A map of debtors. Entries are boxed because a B-tree node allocates space for eleven, and most
+/// resources have at most one debtor.
 type Map<C> = BTreeMap<PeerId, Box<Debtor<C>>>;
 
 /// The debtors of one owner.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Debtors<C> {
-    /// Those with a loan.
+    /// Debtors that have a loan.
     lessees: Map<C>,
-    /// Those without: they ask for one, or are forgotten by the next `balance`.
+    /// Debtors without a loan. The next `balance` removes those that have no want.
     askers: Option<Box<Askers<C>>>,
-    /// Those with a loan that asked for a higher limit than could be given.
+    /// Debtors with a loan whose request for a higher fencing limit could not be granted yet.
     #[expect(
         clippy::box_collection,
-        reason = "each owner has the field, few use it"
+        reason = "boxed because every owner has the field, but few use it"
     )]
     owed: Option<Box<BTreeSet<PeerId>>>,
 }
@@ -30,7 +32,7 @@ pub(super) struct Debtors<C> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Askers<C> {
     debtors: Map<C>,
-    /// Those whose loan has ended.
+    /// Debtors whose loan has ended.
     ended: Vec<PeerId>,
 }
 
@@ -52,12 +54,13 @@ impl<C: Credit> Debtors<C> {
         }
     }
 
-    /// A debtor waits for a higher limit of its loan.
+    /// Records that a debtor is waiting for a higher fencing limit.
     pub(super) fn owe_limit(&mut self, peer: PeerId) {
         self.owed.get_or_insert_default().insert(peer);
     }
 
-    /// A debtor got the higher limit that it waited for. Under its next loan a debtor asks anew.
+    /// Records that a debtor no longer waits for a higher fencing limit. If its loan has ended, the
+    /// debtor must ask again under the next loan.
     pub(super) fn pay_limit(&mut self, peer: PeerId) {
         if let Some(owed) = &mut self.owed {
             owed.remove(&peer);
@@ -69,13 +72,13 @@ impl<C: Credit> Debtors<C> {
         self.owed.is_some()
     }
 
-    /// Returns whether that debtor waits for a higher limit.
+    /// Returns `true` if `peer` is waiting for a higher fencing limit.
     #[cfg(feature = "testing")]
     pub(super) fn is_owed_limit(&self, peer: PeerId) -> bool {
         self.owed.as_ref().is_some_and(|owed| owed.contains(&peer))
     }
 
-    /// The debtors that wait for a higher limit.
+    /// Returns the debtors that are waiting for a higher fencing limit.
     pub(super) fn owed(&self) -> Vec<PeerId> {
         self.owed
             .iter()
@@ -99,7 +102,8 @@ impl<C: Credit> Debtors<C> {
             .map(|debtor| &**debtor)
     }
 
-    /// A debtor, for changes. Whoever opens or ends its loan calls [`place`](Self::place) then.
+    /// Returns a mutable reference to a debtor. After opening or ending its loan, call
+    /// [`place`](Self::place).
     pub(super) fn get_mut(&mut self, peer: PeerId) -> Option<&mut Debtor<C>> {
         let asker = self
             .askers
@@ -113,31 +117,34 @@ impl<C: Credit> Debtors<C> {
         self.get(peer).is_some()
     }
 
-    /// A debtor that asks; a new one if there is none.
+    /// Returns the entry for `peer`, inserting one without a loan if necessary.
     pub(super) fn get_or_insert(&mut self, peer: PeerId, room: u64) -> &mut Debtor<C> {
         if !self.lessees.contains_key(&peer) {
             let askers = self.askers.get_or_insert_default();
             let new = || Box::new(Debtor::new(room));
             return askers.debtors.entry(peer).or_insert_with(new);
         }
-        self.get_mut(peer).expect("it has a loan")
+        self.get_mut(peer).expect("the debtor has a loan")
     }
 
-    /// Puts a debtor with a loan into the book. Returns whether there was none of that name.
+    /// Inserts a debtor that has a loan. Returns `true` if `peer` was not already present.
     pub(super) fn insert(&mut self, peer: PeerId, debtor: Debtor<C>) -> bool {
         let is_new = !self.contains(peer);
         self.lessees.insert(peer, Box::new(debtor));
         is_new
     }
 
-    /// The loan of a debtor was opened, or has ended.
+    /// Moves a debtor to the correct map after its loan was opened or ended.
     pub(super) fn place(&mut self, peer: PeerId) {
         if self
             .lessees
             .get(&peer)
             .is_some_and(|debtor| debtor.id.is_none())
         {
-            let debtor = self.lessees.remove(&peer).expect("it was there above");
+            let debtor = self
+                .lessees
+                .remove(&peer)
+                .expect("its presence was checked above");
             self.pay_limit(peer);
             let askers = self.askers.get_or_insert_default();
             askers.debtors.insert(peer, debtor);
@@ -148,13 +155,16 @@ impl<C: Credit> Debtors<C> {
                 .get(&peer)
                 .is_some_and(|debtor| debtor.id.is_some())
         {
-            let debtor = askers.debtors.remove(&peer).expect("it was there above");
+            let debtor = askers
+                .debtors
+                .remove(&peer)
+                .expect("its presence was checked above");
             self.lessees.insert(peer, debtor);
             self.drop_askers();
         }
     }
 
-    /// All loans have ended.
+    /// Moves all debtors to the map of debtors without a loan, after all loans have ended.
     pub(super) fn place_all(&mut self) {
         let askers = self.askers.get_or_insert_default();
         askers.ended.extend(self.lessees.keys());
@@ -163,8 +173,9 @@ impl<C: Credit> Debtors<C> {
         self.drop_askers();
     }
 
-    /// Forgets those that have neither loan nor want: of those whose last want is over (`None`: of all), and of those
-    /// whose loan has ended.
+    /// Removes debtors that have neither a loan nor a want. Checks the debtors in `done`, whose
+    /// last want has ended, and those whose loan has ended. If `done` is `None`, checks all debtors
+    /// without a loan.
     pub(super) fn forget_done(
         &mut self,
         done: Option<Vec<PeerId>>,
@@ -195,19 +206,19 @@ impl<C: Credit> Debtors<C> {
         }
     }
 
-    /// The debtors with a loan.
+    /// Returns the debtors that have a loan.
     pub(super) fn lessees(&self) -> impl ExactSizeIterator<Item = (PeerId, &Debtor<C>)> {
         self.lessees.iter().map(|(&peer, debtor)| (peer, &**debtor))
     }
 
-    /// All of them.
+    /// Returns all debtors.
     pub(super) fn iter(&self) -> impl Iterator<Item = (PeerId, &Debtor<C>)> {
         let askers = self.askers.iter().flat_map(|askers| &askers.debtors);
         self.lessees()
             .chain(askers.map(|(&peer, debtor)| (peer, &**debtor)))
     }
 
-    /// All of them, for changes that neither open nor end a loan.
+    /// Returns mutable references to all debtors. The caller must not open or end a loan.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut Debtor<C>)> {
         let askers = self
             .askers
@@ -222,24 +233,24 @@ impl<C: Credit> core::ops::Index<PeerId> for Debtors<C> {
     type Output = Debtor<C>;
 
     fn index(&self, peer: PeerId) -> &Debtor<C> {
-        self.get(peer).expect("the debtor is in the book")
+        self.get(peer).expect("the debtor is in the ledger")
     }
 }
 
 impl<C: Credit> Debtors<C> {
-    /// Asserts that each debtor stands where it belongs.
+    /// Asserts that each debtor is in the correct map.
     pub(super) fn check(&self) {
         let has_loan = |debtor: &Debtor<C>| debtor.id.is_some();
         assert!(
             self.lessees.values().all(|debtor| has_loan(debtor)),
-            "a lessee has a loan"
+            "every loan holder must have a loan"
         );
         let Some(askers) = &self.askers else {
             return;
         };
         assert!(
             !askers.debtors.is_empty() && !askers.debtors.values().any(|debtor| has_loan(debtor)),
-            "an asker has no loan"
+            "a debtor with a loan is in the wrong map"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Denials of requests, with the names of those who were in the way.
+//! Denial of requests, including the report of their blockers.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::message::{BLOCKERS_MAX, Blocker, BlockerKind, Blockers, Message, Refu
 use crate::resource::ResourceType;
 
 impl<T: ResourceType> Owner<T> {
-    /// Refuses a request that no longer stands in the list.
+    /// Denies a request that has already been removed from the queue.
     pub(super) fn deny(&self, item: &Waiting<T::Level>, why: Refusal, fx: &mut Effects<T>) {
         let known = item.blockers.clone();
         let wide = self.widened(&item.level);
@@ -56,8 +56,8 @@ impl<T: ResourceType> Owner<T> {
         fx.push(Effect::Deny { token, why });
     }
 
-    /// Debtors that have what the request that is denied next misses, where no holder is known by name. They were asked to give
-    /// way, and did not.
+    /// Reports the debtors that have the credit that the denied request lacks, unless a specific
+    /// holder is already known. These debtors received a recall but have not returned the credit.
     fn name_borrowers(
         &self,
         known: &Blockers,
@@ -78,8 +78,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The parties in the way of who asks for that much: those that peers named, holders here of what it misses, and older
-    /// requests here that ask for some of the same.
+    /// Returns the blockers of a request: those already reported by peers, local holders of the
+    /// missing credit, and older queued requests for overlapping credit.
     pub(super) fn blockers(
         &self,
         known: Blockers,

@@ -1,11 +1,14 @@
-//! The terms of the fast path: what callers may take and give back by themselves, while there is nothing to decide.
+//! The owner's side of the fast path, on which callers acquire and release credit without involving
+//! the owner.
 //!
-//! The async face lets them in and out by a word beside the book (`runtime::fast_path`), and enters it here
-//! before the owner gets any input: who is inside then, as one hold, and which numbers the others were given. To the owner
-//! it is as if each had come by [`take`](Owner::take) and left by [`put_back`](Owner::put_back) in between.
+//! The async API tracks such callers in an atomic word outside the ledger (see
+//! `runtime::fast_path`). Before the owner receives any input, the runtime records the remaining
+//! fast-path holders as one hold, and reports the fencing tokens that were issued. The result is
+//! the same as if each caller had used [`take`](Owner::take) and [`put_back`](Owner::put_back).
 //!
-//! **Invariant.** As long as the word is open the owner is [quiet](Owner::is_quiet) and has in its cache what those
-//! inside use. So to enter them in the book always succeeds.
+//! **Invariant.** While the fast path is open, the owner is [quiet](Owner::is_quiet), and its cache
+//! contains the credit that the fast-path holders use. Recording them in the ledger therefore
+//! always succeeds.
 
 use super::{Owner, sum};
 use crate::credit::{Credit, Level};
@@ -14,7 +17,8 @@ use crate::resource::ResourceType;
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns whether `ask` can be taken and given back again and again without anything to decide.
+    /// Returns `true` if `ask` can be acquired and released repeatedly on the fast path, without
+    /// any decision by the owner.
     #[must_use]
     pub fn lets_pass(&self, ask: &T::Level) -> bool {
         self.is_quiet()
@@ -24,24 +28,26 @@ impl<T: ResourceType> Owner<T> {
                 .is_some_and(|credit| !self.ticks(&credit) || self.numbers_end() > self.fence.now())
     }
 
-    /// The bound below which a caller must find the fencing clock before it takes a number by itself.
+    /// Returns the fencing bound for the fast path. A caller may issue its own token only while the
+    /// fencing counter is below this bound.
     #[must_use]
     pub fn numbers_end(&self) -> u64 {
         self.fence.quiet_end()
     }
 
-    /// Others took and gave back by themselves since the last input. The last of their numbers moved the clock to
-    /// `clock`.
+    /// Records the fast-path activity since the last input, which has advanced the fencing counter
+    /// to `clock`.
     pub fn on_passed(&mut self, clock: u64) {
         debug_assert!(clock <= self.fence.limit() || clock == self.fence.now());
         self.fence.observe(clock);
-        // Whoever found credit that lies idle here shows that caching pays.
+        // Fast-path use of idle cached credit counts as a cache hit.
         self.learned.note_found(!self.is_root() && self.is_unused());
     }
 
-    /// Makes a hold `to`, if that is more than it is and needs no decision. Returns its fencing token from now on.
+    /// Upgrades a hold to `to` immediately if no decision is needed, and returns the hold's new
+    /// fencing token.
     ///
-    /// It does what [`convert`](Self::convert) would do then.
+    /// On success, this is equivalent to [`convert`](Self::convert).
     pub fn convert_at_once(&mut self, token: Token, to: &T::Level) -> Option<u64> {
         if !self.is_quiet() || self.widened(to).is_some() {
             return None;
@@ -50,7 +56,7 @@ impl<T: ResourceType> Owner<T> {
             .holds
             .get(token)
             .filter(|hold| hold.group().is_none())?;
-        // What becomes less keeps its number.
+        // A downgrade keeps its fencing token, so it is not handled here.
         if to.draw_all(&hold.credit).is_some() {
             return None;
         }
@@ -69,19 +75,24 @@ impl<T: ResourceType> Owner<T> {
         };
         self.cached = self.cached.less(&taken);
         self.take_back(&all.less(&credit));
-        let hold = self.holds.get_mut(token).expect("it was there above");
+        let hold = self
+            .holds
+            .get_mut(token)
+            .expect("its presence was checked above");
         hold.credit = credit;
         hold.fence = fence;
         Some(fence)
     }
 
-    /// One or more who came in by themselves are still inside: from here on they have a hold in the book.
+    /// Records the remaining fast-path holders as one hold in the ledger.
     ///
     /// # Panics
-    /// If the owner has not let pass `ask` since its last input, or the token names something already.
+    ///
+    /// Panics if the owner has not allowed `ask` on the fast path since its last input, or if the
+    /// token is already in use.
     pub fn book_in(&mut self, since: Time, token: Token, ask: &T::Level, fence: u64) {
         let credit = ask.draw_all(&self.cached);
-        let credit = credit.expect("what is let pass is cached");
+        let credit = credit.expect("fast-path credit must be cached");
         self.cached = self.cached.less(&credit);
         self.holds.insert(token, credit, fence, since, None);
     }

@@ -1,10 +1,12 @@
-//! The first loan of an idle root: a short cut from a want to a grant and a compact book.
+//! A shortcut for the first loan of an idle root, which turns a want directly into a grant and a
+//! compact ledger.
 //!
-//! Most resources are asked for by one debtor and stay with it. There is nothing to decide then but the policy's extra, so
-//! no request is queued and no walk is made.
+//! Most resources are requested by one debtor and stay there. The only decision is then how much
+//! extra credit the policy adds, so the shortcut skips the queue and the walk.
 //!
-//! **Invariant.** The grant and the book are exactly those of [`Owner::on_message`] and [`Owner::compact`]. Builds with debug
-//! assertions go both ways each time, and compare.
+//! **Invariant.** The grant and the ledger are identical to those produced by [`Owner::on_message`]
+//! and [`Owner::compact`]. Builds with debug assertions always run both paths and compare the
+//! results.
 
 use super::compact::CompactLoan;
 use super::{CompactOwner, LoanName, Origin, Owner, sum};
@@ -19,15 +21,15 @@ use crate::time::Time;
 /// The first loan of a resource.
 pub(crate) struct FirstLoan<C> {
     pub(crate) grant: Grant<Opaque>,
-    /// The policy has added to what was asked.
+    /// Whether the policy added credit beyond the requested amount.
     pub(crate) has_extra: bool,
-    /// The root's book with that loan.
+    /// The root's ledger, including the new loan.
     pub(crate) book: CompactOwner<C>,
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Answers a want, if this is an idle root and no more is to be decided. Otherwise nothing is said. Either way the owner is
-    /// of no use afterwards.
+    /// Answers a want if this owner is an idle root and the shortcut applies, and returns `None`
+    /// otherwise. In both cases, the owner must be discarded afterward.
     pub(crate) fn first_loan(
         &mut self,
         peer: PeerId,
@@ -94,7 +96,7 @@ impl<T: ResourceType> Owner<T> {
         Some(first)
     }
 
-    /// Asserts that `balance` comes to the same.
+    /// Asserts that `balance` produces the same result as the shortcut.
     fn check_first_loan(
         mut self,
         from: Origin,

@@ -1,12 +1,13 @@
-//! Groups: the members of a transaction that meet at one owner share one hold.
+//! Groups: requests of one transaction that share a single hold at an owner.
 //!
-//! What a group holds is the least that covers what each member asks for. In the book it stands as parts, one for each
-//! member, which add up to that: so each unit is still in one place, and a member that goes leaves to the others
-//! what they need.
+//! A group holds the smallest credit that covers every member's request. The ledger stores this
+//! credit as one part per member, so each unit is still in exactly one place. When a member leaves,
+//! the others keep the credit that they need.
 //!
-//! A member that asks for what the group has already is granted at once: nobody else can have it, so nobody is
-//! passed over. One that asks for more is like a conversion, and goes before new requests: the group holds what
-//! they wait for. As of two conversions, the younger of two that wait for each other is denied.
+//! A member that requests credit that the group already holds is granted immediately. This is fair,
+//! because no other request could get that credit. A request for more credit is treated like a
+//! conversion and has priority over new requests, which may be waiting for the group's hold. As
+//! with conversions, if two such requests wait for each other, the newer one is denied.
 
 use super::{Asker, Hold, Owner, Waiting, sum};
 use crate::credit::Credit;
@@ -15,14 +16,15 @@ use crate::id::{Class, GroupId, Token};
 use crate::resource::ResourceType;
 
 impl<T: ResourceType> Owner<T> {
-    /// The credit that the members of a group hold together.
+    /// Returns the total credit held by the members of a group.
     pub(super) fn held_by(&self, group: GroupId) -> T::Credit {
         let members = self.holds.iter().map(|(_, hold)| hold);
         let parts = members.filter(|hold| hold.group() == Some(group));
         parts.fold(T::Credit::empty(), |total, hold| sum(&total, &hold.credit))
     }
 
-    /// The credit that a local request has already: the hold that it converts, or what its group holds.
+    /// Returns the credit that a local request already has: the hold being converted, or its
+    /// group's hold.
     pub(super) fn has_already(&self, asker: Asker, group: Option<GroupId>) -> T::Credit {
         let own = match asker {
             Asker::Convert(token) => self.holds.get(token),
@@ -35,7 +37,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The group on whose behalf a request waits.
+    /// Returns the group that a waiting request belongs to.
     pub(super) fn group_of(&self, item: &Waiting<T::Level>) -> Option<GroupId> {
         match item.asker {
             Asker::Convert(token) => self.holds.get(token)?.group(),
@@ -43,8 +45,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Shares out what a group holds after a member came, went, or asks for something else. Returns what no member
-    /// asks for any more, which is in no hold from here on.
+    /// Redistributes a group's credit after a member has joined, left or converted. Returns the
+    /// credit that no member needs any longer, which is removed from the holds.
     pub(super) fn share_out(&mut self, group: GroupId) -> T::Credit {
         let total = self.held_by(group);
         let asked = |hold: &Hold<T::Credit>| {
@@ -63,7 +65,8 @@ impl<T: ResourceType> Owner<T> {
         back
     }
 
-    /// Ends a hold. Its credit is cached again, but for what its group still needs. Returns whether there was one.
+    /// Ends a hold and caches its credit, except for the part that its group still needs. Returns
+    /// `true` if the hold existed.
     pub(super) fn end_hold(&mut self, token: Token) -> bool {
         let Some(hold) = self.holds.remove(token) else {
             return false;
@@ -76,7 +79,8 @@ impl<T: ResourceType> Owner<T> {
         true
     }
 
-    /// A member of a group is gone, and left this. Returns what the others do not need.
+    /// Passes the credit `left` by a departing member to the rest of its group. Returns the part
+    /// that they do not need.
     fn leave_group(&mut self, group: GroupId, left: T::Credit) -> T::Credit {
         let is_member = |(_, other): &(Token, &mut Hold<T::Credit>)| other.group() == Some(group);
         match self.holds.iter_mut().find(is_member) {
@@ -86,8 +90,8 @@ impl<T: ResourceType> Owner<T> {
         self.share_out(group)
     }
 
-    /// A member that came to hold something moves those who wait for more in front of new requests. Returns whether
-    /// that changed any place.
+    /// Moves the waiting members of groups that now hold credit ahead of new requests. Returns
+    /// `true` if any request was moved.
     pub(super) fn promote_groups(&mut self, fx: &mut Effects<T>) -> bool {
         if !self.waiting.has_grouped() {
             return false;

@@ -1,8 +1,9 @@
-//! The local requests that hold credit (PROTECT pins).
+//! The table of local holds (PROTECT pins).
 //!
-//! A dense table: a token's index is its slot, so that taking and giving back is one access. Tokens come from
-//! a slab, which hands out the lowest free slots, so the table stays as small as the most holders there were. Requests that
-//! wait have tokens as well: where there are many, the holds with large ones are in a map.
+//! The table is dense and indexed by token, so acquiring or releasing takes one access. Tokens come
+//! from a slab that hands out the lowest free slots, so the table grows only to the peak number of
+//! holders. Waiting requests have tokens too, so indexes can be large under contention. Holds with
+//! large indexes are stored in a map.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
@@ -21,26 +22,27 @@ use crate::time::Time;
 pub struct Hold<C> {
     /// The credit that is held.
     pub credit: C,
-    /// Its fencing token.
+    /// The hold's fencing token.
     pub fence: u64,
-    /// The time at which it was granted.
+    /// The time at which the hold was granted.
     pub since: Time,
-    /// For people.
+    /// A human-readable description of the holder.
     pub note: Option<Arc<Note>>,
     generation: u32,
     ties: Option<Box<Ties<C>>>,
 }
 
-/// Parts of a hold that few holds have, and none that was just taken out of the cache.
+/// Rarely used attributes of a hold. A hold taken directly from the cache has none.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Ties<C> {
-    /// Its group, and what it asked for itself: the members' parts add up to the least that covers what each asked.
+    /// The hold's group, and the credit that this member requested. The members' parts add up to
+    /// the smallest credit that covers all of their requests.
     pub(super) group: Option<(GroupId, C)>,
-    /// What of it somebody waits for, as its holder was last told.
+    /// The contended part of the hold, as last reported to the holder.
     pub(super) told: C,
-    /// It promised to give way within this time.
+    /// The time within which the holder has promised to yield.
     pub(super) gives_way: Option<Duration>,
-    /// When that time is over.
+    /// The deadline for yielding, once the hold is contended.
     pub(super) overdue_at: Option<Time>,
 }
 
@@ -56,7 +58,7 @@ impl<C: Credit> Ties<C> {
 }
 
 impl<C: Credit> Ties<C> {
-    /// The ties of a part that is split off.
+    /// Returns the attributes for a part that is split off the hold.
     fn of_part(&self, part: &C) -> Self {
         let Self {
             group,
@@ -72,7 +74,7 @@ impl<C: Credit> Ties<C> {
         }
     }
 
-    /// Merges the ties of two holds that become one. Both have promised the same.
+    /// Merges the attributes of two holds. Both must have the same promise to yield.
     fn merge(&mut self, other: Self) {
         self.told = sum(&self.told, &other.told);
         let due = self.overdue_at.into_iter().chain(other.overdue_at);
@@ -81,7 +83,7 @@ impl<C: Credit> Ties<C> {
 }
 
 impl<C> Hold<C> {
-    /// The hold's token, with that index.
+    /// Returns the token of this hold, given its index.
     const fn token(&self, index: u32) -> Token {
         Token {
             index,
@@ -91,7 +93,7 @@ impl<C> Hold<C> {
 }
 
 impl<C: Credit> Hold<C> {
-    /// Takes a part out of it, which has the same fencing token and the same ties.
+    /// Splits `part` off into a new hold with the same fencing token and attributes.
     pub(super) fn split(&mut self, part: &C, generation: u32) -> Self {
         let ties = self.ties();
         let of_part = ties.map(|ties| Box::new(ties.of_part(part)));
@@ -108,7 +110,7 @@ impl<C: Credit> Hold<C> {
         }
     }
 
-    /// Takes in another hold, under the fencing token `fence`.
+    /// Merges `other` into this hold and sets the fencing token to `fence`.
     pub(super) fn merge(&mut self, other: Self, fence: u64) {
         self.credit = sum(&self.credit, &other.credit);
         self.fence = fence;
@@ -117,26 +119,28 @@ impl<C: Credit> Hold<C> {
         }
     }
 
-    /// Returns whether its holder was told that somebody waits for it, and still does.
+    /// Returns `true` if the holder has been notified of contention and the hold is still
+    /// contended.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.ties.as_ref().is_some_and(|ties| !ties.told.is_empty())
     }
 
-    /// The credit that its holder may use: what it asked for. Of a group's hold, `credit` is only this member's part in the book.
+    /// Returns the credit that the holder requested and may use. For a group member, this can
+    /// differ from `credit`, which is only that member's part in the ledger.
     #[must_use]
     pub fn asked(&self) -> &C {
         let group = self.ties().and_then(|ties| ties.group.as_ref());
         group.map_or(&self.credit, |(_, asked)| asked)
     }
 
-    /// The group that shares it.
+    /// Returns the group that shares this hold, if any.
     #[must_use]
     pub fn group(&self) -> Option<GroupId> {
         self.ties.as_ref()?.group.as_ref().map(|(id, _)| *id)
     }
 
-    /// Within which time it promised to give way.
+    /// Returns the time within which the holder has promised to yield.
     pub(super) fn gives_way(&self) -> Option<Duration> {
         self.ties.as_ref()?.gives_way
     }
@@ -150,22 +154,24 @@ impl<C: Credit> Hold<C> {
     }
 }
 
-/// Tokens with a smaller index have a slot of their own.
+/// Number of token indexes that are stored in slots rather than in the map.
 const SLOTS: usize = 64;
 
 /// All local holds of one owner.
 #[derive(Clone, Debug)]
 pub(super) struct Holds<C> {
-    /// Those with a slot. The last one is never empty, so that equal tables have equal hashes.
+    /// Holds with small indexes. The last slot is never empty, so that equal tables have equal
+    /// hashes.
     slots: SmallVec<[Option<Hold<C>>; 1]>,
-    /// The others, by index: where many wait, the few that hold may have any.
+    /// The remaining holds, by index. When many requests wait, even a few holders can have large
+    /// indexes.
     #[expect(
         clippy::box_collection,
-        reason = "each owner has the field, few use it"
+        reason = "boxed because every owner has the field, but few use it"
     )]
     others: Option<Box<BTreeMap<u32, Hold<C>>>>,
-    /// A hold came or changed since holders were last told who waits. It follows from what happened, and is no part of
-    /// the state.
+    /// Whether a hold was added or changed since holders were last notified. This is only an
+    /// optimization, and is ignored for equality and hashing.
     has_news: bool,
 }
 
@@ -192,12 +198,12 @@ impl<C> Holds<C> {
         }
     }
 
-    /// Returns whether a hold came or changed since the last call.
+    /// Returns `true` if a hold was added or changed since the last call.
     pub(super) fn take_news(&mut self) -> bool {
         core::mem::replace(&mut self.has_news, false)
     }
 
-    /// The number of places: free slots count as well.
+    /// Returns an upper bound on the number of holds, which includes empty slots.
     pub(super) fn len_max(&self) -> usize {
         self.slots.len() + self.others.as_ref().map_or(0, |others| others.len())
     }
@@ -238,11 +244,11 @@ impl<C> Holds<C> {
         self.put(token, hold);
     }
 
-    /// Gives a hold the name `token`.
+    /// Stores `hold` under `token`.
     pub(super) fn put(&mut self, token: Token, hold: Hold<C>) {
         let index = token.index as usize;
         self.has_news = true;
-        // Nearly always the next one.
+        // In the common case, the index is the next slot.
         if self.slots.len() == index && index < SLOTS {
             self.slots.push(Some(hold));
             return;
@@ -250,13 +256,16 @@ impl<C> Holds<C> {
         if index >= SLOTS {
             let others = self.others.get_or_insert_default();
             let former = others.insert(token.index, hold);
-            assert!(former.is_none(), "a token is granted once");
+            assert!(former.is_none(), "a token must be granted only once");
             return;
         }
         if self.slots.len() < index {
             self.slots.resize_with(index + 1, || None);
         }
-        assert!(self.slots[index].is_none(), "a token is granted once");
+        assert!(
+            self.slots[index].is_none(),
+            "a token must be granted only once"
+        );
         self.slots[index] = Some(hold);
     }
 
@@ -274,7 +283,7 @@ impl<C> Holds<C> {
         if index + 1 < self.slots.len() {
             return self.slots[index].take();
         }
-        // Nearly always the last one.
+        // In the common case, the hold is in the last slot.
         let hold = self.slots.pop()?;
         while let Some(None) = self.slots.last() {
             self.slots.pop();

@@ -1,7 +1,8 @@
-//! Messages from neighbours, and their effects on an owner.
+//! Handling of messages from an owner's creditor and debtors.
 //!
-//! A message is checked before anything changes: one that no correct peer sends is an error and changes nothing.
-//! Late, crossing and repeated messages are no errors; they are weighed against the books as they are now.
+//! Each message is validated before any state changes. A message that a correct peer would never
+//! send causes an error and has no effect. Late, crossing and duplicate messages are not errors,
+//! and are interpreted against the current ledger.
 
 use std::sync::Arc;
 
@@ -23,19 +24,21 @@ use crate::value::{VALUE_BYTES_MAX, Value};
 
 /// The origin of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Origin {
-    /// The session.
+    /// The session on which the message arrived.
     pub peer: PeerId,
-    /// The other side of it: the run that a debtor is.
+    /// The process incarnation of the sending debtor.
     pub party: Party,
-    /// The epoch of the packet that it came in: the view in which it was sent.
+    /// The epoch of the view in which the message was sent, taken from its packet.
     pub epoch: u32,
-    /// The most that rules let a debtor have. The caller has checked that the message asks for no more.
+    /// The highest access that the rules allow the debtor. The caller has verified that the message
+    /// does not request more.
     pub may_have: Access,
 }
 
-/// Where there are no views, every message is of the present one; and nobody claims, so nobody need be known.
+/// Creates an origin for a setup without views. Every message counts as current, and the sender's
+/// identity is not needed because there are no claims.
 impl From<PeerId> for Origin {
     fn from(peer: PeerId) -> Self {
         Self {
@@ -47,17 +50,19 @@ impl From<PeerId> for Origin {
     }
 }
 
-/// A debtor that asks for a higher limit again within this many nanoseconds gets twice the room.
+/// A debtor that asks for a higher fencing limit again within this many nanoseconds gets twice the
+/// token range.
 const ASKED_AGAIN_NANOS: u64 = 1_000_000_000;
 
 impl<T: ResourceType> Owner<T> {
-    /// A message from a neighbour.
+    /// Handles a message from the creditor or a debtor.
     ///
-    /// What a debtor hears from one that is not its creditor now is late, and no fault: another view had that one as the
-    /// root. Credit goes back to it; all else is void.
+    /// A late message from a former creditor is not an error, because that node was the root in an
+    /// earlier view. A late grant is returned to its sender, and other late messages are ignored.
     ///
     /// # Errors
-    /// What the peer did wrong, where no correct peer does it. Nothing changed.
+    ///
+    /// Returns an error, and leaves the owner unchanged, if the message violates the protocol.
     pub fn on_message(
         &mut self,
         now: Time,
@@ -224,7 +229,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn on_busy(&mut self, from: PeerId, order: Order, more: Blockers) {
-        // A debtor is asked for a request here, or for a step of the creditor's.
+        // The recall was sent either for a request queued here or for a step of the creditor's
+        // recall.
         let (busy, blockers) = if let Some(waiting) = self.waiting.get_mut(order) {
             (&mut waiting.busy, &mut waiting.blockers)
         } else if let Some(step) = self.recall.iter_mut().find(|r| r.step.order == order) {
@@ -259,8 +265,12 @@ impl<T: ResourceType> Owner<T> {
         }
         self.check_arriving(delta, colour)?;
         self.learn_colour(delta, colour);
-        let debtor = self.debtors.get_mut(from).expect("it was there above");
-        // A correct debtor has no number above its limit; an incorrect one must not move everybody's clock.
+        let debtor = self
+            .debtors
+            .get_mut(from)
+            .expect("its presence was checked above");
+        // A correct debtor never exceeds its fencing limit. Clamp the value, so that a faulty
+        // debtor cannot advance the counter for all nodes.
         let limit = debtor.limit;
         self.fence.observe(fence.min(limit));
         let might_write = Self::may_write(&debtor.loan, &self.capital);
@@ -282,11 +292,12 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Returns whether what came back from `from` only adds to what the oldest request here collects: it asks for all there
-    /// is, so it has asked everybody for everything and reserves whatever is free, and it still misses some.
+    /// Returns `true` if a return from `from` only adds to the oldest request's reservation. This
+    /// is the case if that request needs the entire capital and still lacks some of it. The request
+    /// has then already recalled every loan, and reserves all free credit.
     ///
-    /// Then no request is decided, and a writer that waits for thousands of caching readers does not cost a walk
-    /// over all of them for each.
+    /// No request can be decided in that case, so `balance` can be skipped. Otherwise a writer that
+    /// waits for thousands of caching readers would cause a walk over all of them for each return.
     fn is_collecting(&self, from: PeerId) -> bool {
         let Some(oldest) = self.waiting.first() else {
             return false;
@@ -296,8 +307,9 @@ impl<T: ResourceType> Owner<T> {
                 Some(self.has_already(oldest.asker, oldest.group))
             }
             Asker::Debtor(peer, _) => {
-                // One that is silent reserves nothing; one that gave some back itself misses more than before;
-                // and another want of the same debtor may lean on what is reserved for this one.
+                // Exclude three cases. An unresponsive debtor reserves nothing. A debtor that has
+                // just returned credit lacks more than before. Another want from the same debtor
+                // may depend on this reservation.
                 let is_alone = self.waiting.wants_of(peer) == 1;
                 let debtor = self.debtors.get(peer);
                 debtor
@@ -327,7 +339,7 @@ impl<T: ResourceType> Owner<T> {
         };
         let is_loan = T::LENDING == Lending::Loaned;
         let is_over = grant.loan <= dead || grant.loan < loan;
-        // The creditor has closed at once what was revoked, and is not all back yet.
+        // The creditor has forcibly closed the revoked loan before all of its credit was returned.
         let is_closed = self.is_revoked && grant.loan > loan;
         if is_closed {
             self.lose_orphan(LostReason::Revoked, fx);
@@ -363,8 +375,9 @@ impl<T: ResourceType> Owner<T> {
             && core::mem::replace(loan, id) != id
             && is_loan
         {
-            // It was the former loan's. The creditor goes by this loan's alone: past that it would jump if we died, and
-            // to a question asked under the former loan there may be no answer.
+            // The old fencing limit belonged to the previous loan. The creditor tracks only the new
+            // loan's limit, and skips only past that limit if this node fails. A limit request made
+            // under the previous loan may also never be answered.
             self.fence.forget_limit();
         }
         self.borrowed = borrowed;
@@ -386,7 +399,8 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) {
         let Some(index) = self.wants.iter().position(|w| closes(w, order, version)) else {
-            // Of an older want: the present one still stands.
+            // The denial refers to an older version of the want. The current version is still
+            // outstanding.
             return;
         };
         self.wants.remove(index);
@@ -396,7 +410,8 @@ impl<T: ResourceType> Owner<T> {
         waiting.denied_above = true;
         waiting.blockers.extend(blockers);
         waiting.blockers.truncate(BLOCKERS_MAX);
-        // A busy creditor leaves the debtors here, who may still have enough.
+        // If the creditor reports busy for a `try` request, this owner's debtors may still have
+        // enough credit.
         if (why != Refusal::Busy || !waiting.try_only)
             && let Some(waiting) = self.waiting.take(order)
         {
@@ -411,14 +426,15 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) -> Result<(), PeerMisbehaved> {
         check_steps(&steps)?;
-        // An orphan cannot shrink.
+        // An orphaned loan cannot shrink.
         if self.present_loan() == Some(id) && !self.has_claim() {
             self.replace_recall(steps, fx);
         }
         Ok(())
     }
 
-    /// The register as it is now. What was said about a step stays said while its request is in it.
+    /// Replaces the recall steps. Steps for requests that are still listed keep their busy state
+    /// and blockers.
     fn replace_recall(&mut self, steps: Steps<T::Credit>, fx: &mut Effects<T>) {
         let was_recalled = self.is_recalled();
         let mut old = core::mem::take(&mut self.recall);
@@ -457,7 +473,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn on_limit(&mut self, id: LoanId, limit: u64, fx: &mut Effects<T>) {
-        // A claim tells the root what was used of the former limit: no more of it must be used after that.
+        // A claim reports how much of the previous limit was used, so the limit must not be raised
+        // while the claim is pending.
         if self.present_loan() == Some(id) && !self.has_claim() {
             self.raise_limit(limit, fx);
         }
@@ -468,7 +485,7 @@ impl<T: ResourceType> Owner<T> {
         self.answer_limits(fx);
     }
 
-    /// The name under which everything is borrowed; of a loan that ended too.
+    /// Returns the ID of the most recent loan from the creditor, even if that loan has ended.
     pub(super) const fn present_loan(&self) -> Option<LoanId> {
         match self.upstream {
             Upstream::Root(_) => None,
@@ -476,7 +493,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Gives debtors that asked a higher limit, as far as this owner's own one reaches.
+    /// Sends higher fencing limits to the debtors that requested them, up to this owner's own
+    /// limit.
     pub(super) fn answer_limits(&mut self, fx: &mut Effects<T>) {
         if self.is_silent() {
             return;
@@ -486,8 +504,9 @@ impl<T: ResourceType> Owner<T> {
             let debtor = self
                 .debtors
                 .get_mut(peer)
-                .expect("only a lessee is owed a limit");
-            // Its clock may be as far as its limit: it is not heard of while it uses its own cache.
+                .expect("a debtor that awaits a limit has a loan");
+            // The debtor's counter may have reached its limit, because it sends no messages while
+            // it uses cached credit.
             let limit = own.min(now.max(debtor.limit).saturating_add(2 * debtor.room));
             if let Some(loan) = debtor.id
                 && limit > debtor.limit
@@ -504,7 +523,7 @@ fn closes<L>(want: &StandingWant<L>, order: Order, version: Version) -> bool {
     want.order == order && want.version == version
 }
 
-/// A register is short, and sorted by order.
+/// Checks that recall steps are sorted by order and within the length limit.
 fn check_steps<C>(steps: &Steps<C>) -> Result<(), PeerMisbehaved> {
     let sorted = steps.windows(2).all(|pair| pair[0].order < pair[1].order);
     if sorted && steps.len() <= STEPS_MAX {

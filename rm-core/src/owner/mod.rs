@@ -1,33 +1,34 @@
-//! The owner: one node's book for one resource.
+//! The owner: a state machine that keeps one node's ledger for one resource.
 //!
 //! ```text
-//! borrowed   what the creditor has lent (at the root: the capital)
-//! lent       what debtors have of it, one loan each
-//! held       what local requests use                         PROTECT pins
-//! cached     the rest: borrowed - held - lent
-//! waiting    requests not yet granted, local ones and debtors' wants alike, in order    TRACK pins
-//! recall     the steps by which the creditor asks it to shrink
-//! wants      the wants that stand at the creditor
+//! borrowed   credit lent by the creditor (at the root: the capital)
+//! lent       credit lent to debtors, one loan per debtor
+//! held       credit used by local requests                          PROTECT pins
+//! cached     the remainder: borrowed - held - lent
+//! waiting    pending local requests and debtors' wants, in order    TRACK pins
+//! recall     the steps in which the creditor asks for credit back
+//! wants      outstanding requests to the creditor
 //! ```
 //!
-//! Every input records its data and then calls the one decision function, `balance`, which examines
-//! the whole owner.
+//! Each input records its data and then calls the single decision function, `balance`, which
+//! examines the whole owner.
 //!
 //! **Barrier pins.** A request that has to wait reserves the free credit that it needs, so that
 //! newer requests cannot starve it. This reservation is its barrier pin, set by `Walk::pin_barrier`
 //! in `walk.rs`. Each run of `balance` computes the pins again, so an older request that arrives
 //! late overtakes, and a cancelled request leaves no pin behind.
 //!
-//! **Invariants.** Each unit is in exactly one place ([`Owner::check`] asserts it). Two holds that conflict are
-//! never granted at once, because together they are more than the capital. A token is granted at most once.
+//! **Invariants.** Each unit of credit is in exactly one place, which [`Owner::check`] asserts. Two
+//! conflicting holds never exist at the same time, because together they would exceed the capital.
+//! A token is granted at most once.
 //!
-//! **Fairness.** One total order. Waiting withholds from the younger, never from the older; only holding
-//! withholds from all.
+//! **Fairness.** All requests are totally ordered. A waiting request blocks only newer requests. A
+//! held lock blocks every conflicting request.
 //!
-//! **Cancellation.** A cancelled request is gone; what was collected for it is cached, and its wants and recalls
-//! are withdrawn by the same `balance`.
+//! **Cancellation.** A canceled request is removed from the queue. The same run of `balance` frees
+//! its reserved credit and withdraws its wants and recalls.
 //!
-//! **The end.** An owner is shut down at once ([`Owner::shut_down`]), or wound up in good order
+//! **Shutdown.** An owner can be shut down immediately ([`Owner::shut_down`]) or gracefully
 //! ([`Owner::wind_up`]).
 
 mod adaptive;
@@ -101,54 +102,57 @@ use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// The most steps a recall register carries. The first one alone would do; more save round trips.
+/// Maximum number of steps in a recall. One step would be sufficient, but more steps save round
+/// trips.
 pub const STEPS_MAX: usize = 64;
 
-/// The book of one node for one resource: a deterministic state machine. See the module's words.
+/// One node's ledger for one resource, as a deterministic state machine. See the module
+/// documentation for details.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Owner<T: ResourceType> {
     settings: Arc<Settings>,
     policy: Policy,
-    /// What the policy goes by, where it adapts.
+    /// The usage pattern learned by the adaptive policy.
     learned: Learned,
     capital: T::Credit,
-    /// What the creditor has lent, or the capital.
+    /// The credit lent by the creditor, or the capital at the root.
     borrowed: T::Credit,
-    /// What is neither held nor lent.
+    /// The credit that is neither held nor lent.
     cached: T::Credit,
     /// The sum of all loans to debtors.
     lent: T::Credit,
     upstream: Upstream,
     debtors: Debtors<T::Credit>,
-    /// How many debtors have a recall register that is not empty.
+    /// The number of debtors with a pending recall.
     recalling: u32,
     holds: Holds<T::Credit>,
-    /// Some hold may have been told that it is wanted.
+    /// Whether any holder may have been notified of contention.
     is_wanted: bool,
-    /// Of whom many holders were last told.
+    /// The waiting requests that holders were last notified about. Tracked only if there are many
+    /// holders.
     heard: LastNotices<T::Level>,
     waiting: WaitQueue<T::Level>,
-    /// The recall register as the creditor last sent it, less the steps already met. By order.
+    /// The unsatisfied steps of the creditor's latest recall, sorted by order.
     recall: Vec<RecallStep<T::Credit>>,
-    /// The wants that stand at the creditor, by order.
+    /// The outstanding wants at the creditor, sorted by order.
     wants: SmallVec<[StandingWant<T::Level>; 1]>,
     /// The version of the last want sent.
     version: Version,
     fence: FenceClock,
     known: KnownValue,
-    /// The colour of all coloured credit, as known here.
+    /// The resource's compatibility class, if known.
     colour: Option<Colour>,
-    /// It was shut down: nothing is decided any more.
+    /// Whether the owner has been shut down and makes no more decisions.
     is_shut: bool,
-    /// The creditor has taken back what is still lent below: see `revoke`.
+    /// Whether the creditor has revoked the loan while debtors still have part of it. See `revoke`.
     is_revoked: bool,
-    /// At a debtor: the loan that no root of the present view has answered for.
+    /// At a debtor, the loan that the current root has not yet confirmed.
     orphan: Option<Box<Orphan<T::Credit>>>,
-    /// At a root: what is left to do since it became one.
+    /// At a root, the work left over from taking over the resource.
     succession: Option<Box<Succession<T::Credit>>>,
-    /// It winds up, with that order: see `shutdown`.
+    /// The order of the graceful shutdown, if one has started. See `shutdown`.
     winding_up: Option<Order>,
-    /// The last loan opened.
+    /// The ID of the last loan that this owner issued.
     last_loan: LoanId,
     resource_type: PhantomData<T>,
 }
@@ -156,63 +160,65 @@ pub struct Owner<T: ResourceType> {
 /// The source of an owner's credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Upstream {
-    /// Nowhere: it has the capital, or will have when it is active.
+    /// The owner is the root. It has the capital, or will have it once it is active.
     Root(Tenure),
-    /// From a creditor.
+    /// The owner borrows from a creditor.
     Debtor {
-        /// The session with it, if there is one.
+        /// The session with the creditor, if any.
         peer: Option<PeerId>,
-        /// The loan under which everything was borrowed.
+        /// The ID of the loan that covers all borrowed credit.
         loan: LoanId,
-        /// Loans up to this one ended with their session: nothing is taken from them.
+        /// Loans up to this ID ended with their session, and their grants are rejected.
         dead: LoanId,
-        /// That creditor has been the root since this epoch, as far as is known here.
+        /// The epoch since which the creditor has been the root, as far as this node knows.
         since: u32,
     },
 }
 
-/// The entry of one debtor in its creditor's book.
+/// A debtor's entry in its creditor's ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Debtor<C> {
     loan: C,
-    /// The loan's identity; `None` while nothing is lent.
+    /// The ID of the loan, or `None` while nothing is lent.
     id: Option<LoanId>,
-    /// No token of that loan is above it.
+    /// The fencing limit: the highest token that may be issued under this loan.
     limit: u64,
-    /// How many exclusive holds the next limit allows.
+    /// The number of exclusive holds that the next fencing limit allows.
     room: u64,
-    /// When it last asked for a higher limit.
+    /// The time of the debtor's last request for a higher fencing limit.
     asked_at: Option<Time>,
-    /// It may not hear us: its wants do not count.
+    /// Whether the debtor is unresponsive, in which case its wants are skipped.
     silent: bool,
-    /// The most that rules let it have: what it asked for is within that, and so must be what it gets on top.
+    /// The highest access that the rules allow this debtor. Its wants are within this bound, and
+    /// extra credit must be too.
     may_have: Access,
     name: LoanName,
-    /// No session has the loan, but somebody who has not come.
+    /// The loan holder, if the loan belongs to a debtor that has no session with this root yet.
     absent: Option<Lessee>,
-    /// The recall register as last sent, less the steps already met.
+    /// The unsatisfied steps of the last recall sent to this debtor.
     sent: Steps<C>,
 }
 
-/// The name by which a debtor knows its loan.
+/// The ID under which a debtor knows its loan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum LoanName {
-    /// By that of its grants.
+    /// The debtor uses the ID from its grants.
     Granted,
-    /// It was confirmed of a claim: perhaps by the name that was claimed.
+    /// The loan was created by a claim, and the debtor may still use the claimed ID.
     Claimed,
-    /// By none: it has claimed another one since, and sends back whatever comes under this name.
+    /// The debtor has since claimed another loan, and returns any grant with this loan's ID.
     Forgotten,
 }
 
 impl<C: Credit> Debtor<C> {
-    /// Returns whether what is lent to it now would be of no use: it may not hear us, or it would send it back. A loan that is
-    /// forgotten ends as soon as all of it is back.
+    /// Returns `true` if lending to this debtor would be useless, because it is unresponsive or
+    /// would reject the grant. A loan that the debtor has forgotten ends once all of its credit has
+    /// been returned.
     fn is_deaf(&self) -> bool {
         self.silent || self.name == LoanName::Forgotten
     }
 
-    /// One to whom nothing is lent. The first limit will allow `room` exclusive holds.
+    /// Creates a debtor without a loan. Its first fencing limit will allow `room` exclusive holds.
     fn new(room: u64) -> Self {
         Self {
             loan: C::empty(),
@@ -233,11 +239,11 @@ impl<C: Credit> Debtor<C> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RecallStep<C> {
     step: Step<C>,
-    /// The creditor has been told that it cannot be met at once.
+    /// Whether the creditor has been told that this step cannot be satisfied immediately.
     busy_sent: bool,
-    /// Debtors that said they cannot give way to it at once.
+    /// Debtors that reported that they cannot return the credit immediately.
     busy: SmallVec<[PeerId; 1]>,
-    /// Who they said is in the way.
+    /// The blockers that those debtors reported.
     blockers: Blockers,
 }
 
@@ -252,7 +258,7 @@ impl<C> RecallStep<C> {
     }
 }
 
-/// A want that stands at the creditor.
+/// An outstanding want at the creditor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct StandingWant<L> {
     order: Order,
@@ -260,28 +266,29 @@ struct StandingWant<L> {
     level: L,
 }
 
-/// The consequence of an input: whether it left anything to decide.
+/// Whether an input requires `balance` to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Decides {
-    /// It may have.
+    /// The input may have made a decision possible.
     Anything,
-    /// It has not.
+    /// The input has not made any decision possible.
     Nothing,
 }
 
-/// The fate of credit that nothing waits for.
+/// The treatment of credit that no request is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Spare {
-    /// It stays cached.
+    /// Keep the credit cached.
     Keep,
-    /// It goes back to the creditor.
+    /// Return the credit to the creditor.
     Return,
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// The root's book: it has the capital, and lends under `epoch`.
+    /// Creates a root owner, which has the capital and lends in `epoch`.
     ///
-    /// `fence` and `last_loan` are the highest numbers of the owners of this resource that vanished before.
+    /// `fence` and `last_loan` are the highest fencing counter and loan ID of any previously
+    /// evicted owner of this resource.
     #[must_use]
     pub fn root(
         settings: Arc<Settings>,
@@ -297,9 +304,10 @@ impl<T: ResourceType> Owner<T> {
         owner
     }
 
-    /// The book of a node that borrows from a creditor, once there is a session with one.
+    /// Creates a debtor owner, which borrows from a creditor once it has a session.
     ///
-    /// `fence` and `last_loan` are the highest numbers of the owners of this resource that vanished before.
+    /// `fence` and `last_loan` are the highest fencing counter and loan ID of any previously
+    /// evicted owner of this resource.
     #[must_use]
     pub fn debtor(
         settings: Arc<Settings>,
@@ -355,27 +363,29 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Gives the owner another policy than its settings have.
+    /// Overrides the lending policy from the owner's settings.
     #[must_use]
     pub const fn with_policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
         self
     }
 
-    /// Sets the policy in place: an owner is too large to be moved for that.
+    /// Sets the policy in place, which avoids moving the large owner struct.
     pub(crate) const fn set_policy(&mut self, policy: Policy) {
         self.policy = policy;
     }
 
-    /// The policy, which says how much it adds to grants and returns.
+    /// Returns the policy that determines how much extra credit is added to grants and returns.
     pub(crate) const fn policy(&self) -> Policy {
         self.policy
     }
 
-    /// Takes one input as data.
+    /// Applies an input that is represented as an event.
     ///
     /// # Errors
-    /// What the peer did wrong, for a message that no correct peer sends. It changed nothing.
+    ///
+    /// Returns an error, and leaves the owner unchanged, if the event is a message that violates
+    /// the protocol.
     pub fn apply(
         &mut self,
         now: Time,
@@ -417,7 +427,8 @@ impl<T: ResourceType> Owner<T> {
             Event::Suspend => self.suspend(),
             Event::View { epoch } => self.on_view(epoch),
             Event::WriteValue { token, bytes } => {
-                // An event has no answer: who may not write has changed nothing.
+                // Events have no result. A rejected write changes nothing, so the error can be
+                // ignored.
                 let _ = self.write_value(token, &bytes);
             }
             Event::WindUp { order } => self.wind_up(now, order, fx),
@@ -425,72 +436,73 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// All the credit there is of this resource.
+    /// Returns the total credit of this resource.
     pub const fn capital(&self) -> &T::Credit {
         &self.capital
     }
 
-    /// The credit that the creditor has lent; at the root, the capital.
+    /// Returns the credit lent by the creditor, or the capital at the root.
     pub const fn borrowed(&self) -> &T::Credit {
         &self.borrowed
     }
 
-    /// The credit that is here and unused.
+    /// Returns the credit that is neither held nor lent.
     pub const fn cached(&self) -> &T::Credit {
         &self.cached
     }
 
-    /// The credit that all debtors have together.
+    /// Returns the total credit lent to debtors.
     pub const fn lent(&self) -> &T::Credit {
         &self.lent
     }
 
-    /// The credit that one debtor has.
+    /// Returns the credit lent to `peer`.
     #[must_use]
     pub fn loan(&self, peer: PeerId) -> Option<&T::Credit> {
         self.debtors.get(peer).map(|d| &d.loan)
     }
 
-    /// The name of one debtor's loan.
+    /// Returns the ID of the loan to `peer`.
     #[must_use]
     pub fn loan_id(&self, peer: PeerId) -> Option<LoanId> {
         self.debtors.get(peer).and_then(|d| d.id)
     }
 
-    /// The loans of all debtors.
+    /// Returns the loans of all debtors.
     pub fn loans(&self) -> impl Iterator<Item = (PeerId, &T::Credit)> {
         self.debtors.lessees().map(|(peer, d)| (peer, &d.loan))
     }
 
-    /// Returns whether that debtor has or wants anything.
+    /// Returns `true` if `debtor` has a loan or a want.
     #[must_use]
     pub fn knows(&self, debtor: PeerId) -> bool {
         self.debtors.contains(debtor)
     }
 
-    /// The local holds.
+    /// Returns the local holds.
     pub fn holds(&self) -> impl Iterator<Item = (Token, &Hold<T::Credit>)> {
         self.holds.iter()
     }
 
-    /// The hold of one token.
+    /// Returns the hold with the given token.
     #[must_use]
     pub fn hold(&self, token: Token) -> Option<&Hold<T::Credit>> {
         self.holds.get(token)
     }
 
-    /// The requests that wait, oldest first.
+    /// Returns the waiting requests, oldest first.
     pub fn waiting(&self) -> impl ExactSizeIterator<Item = WaitingView<'_, T::Level>> {
         self.waiting.iter().map(Waiting::view)
     }
 
-    /// Returns whether the creditor asks for something back that is still here.
+    /// Returns `true` if the creditor has recalled credit that has not been returned yet.
     #[must_use]
     pub fn is_recalled(&self) -> bool {
         !self.recall.is_empty()
     }
 
-    /// The session with the creditor, if this is no root and there is one.
+    /// Returns the session with the creditor, or `None` if this owner is the root or has no
+    /// session.
     #[must_use]
     pub const fn creditor(&self) -> Option<PeerId> {
         match self.upstream {
@@ -499,18 +511,18 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether this is the root of its resource.
+    /// Returns `true` if this owner is the root of its resource.
     #[must_use]
     pub const fn is_root(&self) -> bool {
         matches!(self.upstream, Upstream::Root(_))
     }
 
-    /// The fencing clock.
+    /// Returns the fencing counter.
     pub const fn fence(&self) -> &FenceClock {
         &self.fence
     }
 
-    /// The last loan that was opened here or, at a debtor, taken.
+    /// Returns the highest loan ID that this owner has issued or, as a debtor, received.
     #[must_use]
     pub fn last_loan(&self) -> LoanId {
         match self.upstream {
@@ -519,13 +531,13 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The credit that the root had to lend when it entered its epoch.
+    /// Returns the credit that the root could lend at the start of its epoch.
     fn opening(&self) -> T::Credit {
         T::opening(&self.capital, self.last_loan.epoch)
     }
 
-    /// Returns whether a level can ever be reached: it is no more than the capital or, where credit is given for good and this
-    /// is the root, than what one epoch has.
+    /// Returns `true` if a request for `level` can ever be granted. The level must not exceed the
+    /// capital or, at a root of consumable credit, the supply of one epoch.
     fn is_possible(&self, level: &T::Level) -> bool {
         let most = match T::LENDING {
             Lending::UsedUp if self.is_root() => T::Level::of(&self.opening()),
@@ -534,13 +546,13 @@ impl<T: ResourceType> Owner<T> {
         most.reaches(level)
     }
 
-    /// Returns whether a hold of that much moves the fencing clock. What is given for good is never held twice, so no two
-    /// holds of it conflict, and its tokens say nothing.
+    /// Returns `true` if a hold of `held` advances the fencing counter. Consumable credit never
+    /// does, because each unit is held only once and its holds cannot conflict.
     fn ticks(&self, held: &T::Credit) -> bool {
         T::LENDING == Lending::Loaned && T::ticks(held, &self.capital)
     }
 
-    /// The next time at which [`on_deadline`](Self::on_deadline) has something to do.
+    /// Returns the next time at which [`on_deadline`](Self::on_deadline) must be called.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let requests = self.waiting.next_due();
@@ -550,8 +562,8 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// The sum of two parts of one capital.
+/// Adds two parts of the same capital.
 fn sum<C: Credit>(a: &C, b: &C) -> C {
     a.join(b)
-        .expect("parts of one capital add up to no more than it")
+        .expect("parts of the same capital must have a sum")
 }

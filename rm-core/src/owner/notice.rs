@@ -1,15 +1,17 @@
-//! Notices to holders that somebody waits for what they hold.
+//! Contention notices, which inform a holder that another request is waiting for its credit.
 //!
-//! A holder is told at the edge: when somebody begins to wait for a part of its hold that nobody waited for before.
-//! A second request for the same part says nothing new; one for more of it does. When nobody waits any more,
-//! nothing is said, and the next one to wait is told of again. What is told follows from the last walk alone, so
-//! a request that is cancelled, and one that is older and comes late, need no rules of their own. A `try` waits for
-//! nobody, and tells nobody. A wind-up waits for all holders.
+//! Notices are edge-triggered. A holder is notified when a request starts to wait for a previously
+//! uncontended part of its hold. A second request for the same part causes no notice, but a request
+//! for a larger part does. No notice is sent when contention ends, and the next waiter triggers a
+//! new one. Notices depend only on the latest walk, so canceled requests and late older requests
+//! need no special handling. A `try` request does not wait and triggers no notice. A graceful
+//! shutdown waits for all holders.
 //!
-//! A holder may have promised to give way within a time. It runs from the first notice, stops when nobody waits any
-//! more, and when it is over the hold is lost, and what it held goes on to whoever waits. Nothing takes a hold
-//! from a holder that has promised nothing. A hold that is split leaves its promise to both parts; holds that
-//! promised different things are not merged.
+//! A holder can promise to yield within a given time. The timer starts with the first notice and is
+//! canceled when contention ends. If the timer expires, the hold is lost and its credit goes to the
+//! waiting requests. Contention never takes a hold away from a holder that made no such promise.
+//! Both parts of a split hold inherit the promise, and holds with different promises cannot be
+//! merged.
 
 use core::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -22,24 +24,26 @@ use crate::id::{GroupId, Note, Order, Token};
 use crate::resource::ResourceType;
 use crate::time::Time;
 
-/// The most waiting requests of which holders are told, oldest first: a younger one waits for the older ones anyway.
+/// Maximum number of waiting requests that holders are notified about, oldest first. Newer requests
+/// wait behind the older ones anyway.
 pub(super) const MISSED_MAX: usize = 64;
 
-/// So few holders are looked at each time.
+/// Below this number of holds, every holder is checked after each walk.
 const HOLDS_FEW: usize = 16;
 
-/// The amount that a request or a step still misses after a walk.
+/// The amount that a request or recall step still lacks after a walk.
 pub(super) struct Missed<L> {
     pub(super) order: Order,
     pub(super) level: L,
     pub(super) note: Option<Arc<Note>>,
-    /// The hold that asks for more: it does not wait for itself.
+    /// The hold being converted, if any. A conversion does not wait for its own hold.
     pub(super) converts: Option<Token>,
-    /// Its group: its members do not wait for each other.
+    /// The request's group, if any. Members of a group do not wait for each other.
     pub(super) group: Option<GroupId>,
 }
 
-/// The requests of which many holders were last told. It follows from what happened, and is no part of the state.
+/// The waiting requests that a large set of holders was last notified about. This is only an
+/// optimization, and is ignored for equality and hashing.
 #[derive(Clone, Debug)]
 pub(super) struct LastNotices<L>(Option<Box<[(Order, L)]>>);
 
@@ -76,7 +80,7 @@ impl<L> Hash for LastNotices<L> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Tells each holder of whom it was not told before.
+    /// Notifies each holder of new contention for its hold.
     pub(super) fn tell_holders(
         &mut self,
         now: Time,
@@ -143,7 +147,8 @@ impl<T: ResourceType> Owner<T> {
         self.holds.take_news();
     }
 
-    /// Returns whether each of many holders was told of just these. So the release of one does not cost a look at all others.
+    /// Returns `true` if there are many holders and all have been notified about exactly these
+    /// requests. This avoids scanning all holds after each release.
     fn have_heard(&mut self, missed: &[Missed<T::Level>]) -> bool {
         if self.holds.len_max() < HOLDS_FEW {
             self.heard = LastNotices::default();
@@ -158,7 +163,7 @@ impl<T: ResourceType> Owner<T> {
         false
     }
 
-    /// The time at which the first promise to give way is due.
+    /// Returns the earliest deadline by which a holder has promised to yield.
     pub(super) fn next_give_way(&self) -> Option<Time> {
         if !self.is_wanted {
             return None;
@@ -167,7 +172,7 @@ impl<T: ResourceType> Owner<T> {
         due.filter_map(|ties| ties.overdue_at).min()
     }
 
-    /// Takes back what was promised by now and not given up.
+    /// Revokes the holds whose deadline for yielding has passed.
     pub(super) fn take_overdue(&mut self, now: Time, fx: &mut Effects<T>) {
         let is_overdue = |at: Option<Time>| at.is_some_and(|at| at <= now);
         if !self.is_wanted {
@@ -182,7 +187,7 @@ impl<T: ResourceType> Owner<T> {
             if let Some(hold) = self.holds.get(token)
                 && Self::may_write(hold.asked(), &self.capital)
             {
-                // It may have been in the middle of what the value speaks of.
+                // The holder may have been in the middle of an update that the value describes.
                 self.doubt_value();
             }
             self.end_hold(token);

@@ -1,11 +1,11 @@
-//! The requests that wait at one owner, in their order.
+//! The ordered queue of waiting requests at one owner.
 //!
-//! A short queue is searched; a long one has an index, so that finding a request by its token, counting a debtor's wants
-//! and finding the next deadline cost no more than a logarithm of its length.
+//! A short queue is searched linearly. A long queue has an index, so that finding a request by
+//! token, counting a debtor's wants and finding the next deadline take at most logarithmic time.
 //!
-//! A long queue also knows its **tail**: the requests behind one that has taken all that can come. Whatever stands in
-//! the tail can only wait, so a request that joins or leaves it needs no decision. `balance` works the tail out anew
-//! after every input that could change it.
+//! A long queue also tracks its **tail**: the requests behind the point at which all obtainable
+//! credit is reserved. Requests in the tail can only wait, so adding or removing one needs no
+//! decision. `balance` recomputes the tail after every input that could change it.
 
 use core::hash::{Hash, Hasher};
 use core::ops::Index as At;
@@ -17,46 +17,48 @@ use super::{Asker, Waiting};
 use crate::id::{Class, Order, PeerId, Token};
 use crate::time::Time;
 
-/// The shortest queue that has an index. The test kit explores small worlds, which are to have one as well.
+/// Minimum length at which a queue gets an index. It is lower for the test kit, so that small
+/// models also exercise the index.
 const INDEXED_FROM: usize = if cfg!(feature = "testing") { 2 } else { 8 };
 
 /// The waiting requests of one owner.
 #[derive(Clone, Debug)]
 pub(super) struct WaitQueue<L> {
-    /// Boxed, so that one in the middle is taken out cheaply.
+    /// The requests are boxed to make removal from the middle cheap.
     items: VecDeque<Box<Waiting<L>>>,
     index: Option<Box<Index>>,
 }
 
-/// The index of a long queue, kept up as the queue changes.
+/// The index of a long queue, which is updated incrementally.
 #[derive(Clone, Debug, Default)]
 struct Index {
-    /// How many requests wait, those that a walk has taken out as well.
+    /// The number of waiting requests, including those temporarily removed by a walk.
     count: usize,
-    /// The order of each local request and conversion, by the slot of its token.
+    /// The order of each local request or conversion, indexed by token slot.
     tokens: Vec<Option<(u32, Order)>>,
     /// The wants of each debtor, in order.
     debtors: BTreeMap<PeerId, SmallVec<[Order; 1]>>,
     due: BTreeSet<(Time, Order)>,
-    /// Requests that wait for nobody.
+    /// The number of `try` requests.
     tries: u32,
-    /// Requests of a group that has not been put before new ones.
+    /// The number of group requests that have not been moved ahead of new requests.
     grouped: u32,
-    /// Requests for nothing.
+    /// The number of requests for no credit.
     empty: u32,
-    /// Debtors of which a want is over, since somebody last asked.
+    /// Debtors whose last want has ended since the previous call to `take_done`.
     done: Vec<PeerId>,
     tail: Option<Tail>,
-    /// A walk has served as many as it may at once, and others may be served as well.
+    /// Whether the last walk stopped at its limit, so that more requests may be ready to be served.
     is_cut: bool,
 }
 
-/// The beginning of a queue's tail.
+/// The start of a queue's tail.
 #[derive(Clone, Debug)]
 pub(super) struct Tail {
-    /// Every later request stands in the tail.
+    /// Requests with a later order are in the tail.
     pub(super) after: Order,
-    /// Debtors for which something is reserved: a later want of theirs may be served out of that.
+    /// Debtors with reserved credit. Their later wants are not in the tail, because the reservation
+    /// may serve them.
     pub(super) reserved_for: SmallVec<[PeerId; 2]>,
 }
 
@@ -88,7 +90,10 @@ impl Index {
         match item.asker {
             Asker::Convert(token) | Asker::Local(token) => self.tokens[token.index as usize] = None,
             Asker::Debtor(peer, _) => {
-                let wants = self.debtors.get_mut(&peer).expect("each want is there");
+                let wants = self
+                    .debtors
+                    .get_mut(&peer)
+                    .expect("every want is in the index");
                 if let Ok(place) = wants.binary_search(&item.order) {
                     wants.remove(place);
                 }
@@ -107,7 +112,7 @@ impl Index {
     }
 }
 
-/// Returns whether a request goes before new ones as soon as its group holds something.
+/// Returns `true` if the request will move ahead of new requests once its group holds credit.
 fn is_grouped<L>(item: &Waiting<L>) -> bool {
     item.group.is_some() && item.order.class == Class::New
 }
@@ -128,7 +133,7 @@ impl<L> WaitQueue<L> {
         self.items.len()
     }
 
-    /// The requests, oldest first.
+    /// Returns the requests, oldest first.
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Waiting<L>> {
         self.items.iter().map(|item| &**item)
     }
@@ -137,30 +142,34 @@ impl<L> WaitQueue<L> {
         self.items.front().map(|item| &**item)
     }
 
-    /// Finds the place of the request with that order; else the one where it would stand.
+    /// Returns the index of the request with this order, or the insertion point if there is none.
     pub(super) fn find(&self, order: Order) -> Result<usize, usize> {
         self.items.binary_search_by_key(&order, |item| item.order)
     }
 
-    /// The number of older requests.
+    /// Returns the number of requests that are older than `order`.
     pub(super) fn ahead_of(&self, order: Order) -> usize {
         self.items.partition_point(|item| item.order < order)
     }
 
-    /// The request with that order, for changes to what peers said of it. Its order, asker and limits of time stay.
+    /// Returns the request with this order, so that the caller can record answers from peers. The
+    /// caller must not change its order, requester or deadlines.
     pub(super) fn get_mut(&mut self, order: Order) -> Option<&mut Waiting<L>> {
         let index = self.find(order).ok()?;
         Some(&mut self.items[index])
     }
 
-    /// Changes what peers said of each request. Orders, askers and limits of time stay.
+    /// Calls `change` on each request to update the recorded answers from peers. `change` must not
+    /// modify orders, requesters or deadlines.
     pub(super) fn for_each_mut(&mut self, change: impl Fn(&mut Waiting<L>)) {
         self.items.iter_mut().for_each(|item| change(item));
     }
 
-    /// Puts a request in its place, which is free.
+    /// Inserts a request at its sorted position. No queued request may have the same order.
     pub(super) fn insert(&mut self, item: Box<Waiting<L>>) {
-        let place = self.find(item.order).expect_err("an order is unique");
+        let place = self
+            .find(item.order)
+            .expect_err("the order of a request must be unique");
         self.insert_at(place, item);
     }
 
@@ -176,20 +185,23 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Takes the request at that place out.
+    /// Removes the request at index `place`.
     pub(super) fn remove(&mut self, place: usize) -> Box<Waiting<L>> {
-        let item = self.items.remove(place).expect("a place in the queue");
+        let item = self
+            .items
+            .remove(place)
+            .expect("the index is within the queue");
         self.note_gone(&item);
         item
     }
 
-    /// Takes the request with that order out.
+    /// Removes the request with this order.
     pub(super) fn take(&mut self, order: Order) -> Option<Box<Waiting<L>>> {
         let place = self.find(order).ok()?;
         Some(self.remove(place))
     }
 
-    /// A request that was taken out does not come back.
+    /// Updates the index for a request that has permanently left the queue.
     pub(super) fn note_gone(&mut self, item: &Waiting<L>) {
         if let Some(index) = &mut self.index {
             index.remove(item);
@@ -199,7 +211,7 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// Takes out all that `is_over` says. Returns them, oldest first.
+    /// Removes and returns all requests that match `is_over`, oldest first.
     pub(super) fn extract(
         &mut self,
         is_over: impl Fn(&Waiting<L>) -> bool,
@@ -214,7 +226,7 @@ impl<L> WaitQueue<L> {
         gone
     }
 
-    /// The wants of one debtor, taken out.
+    /// Removes and returns the wants of one debtor.
     pub(super) fn extract_of(&mut self, peer: PeerId) -> Vec<Box<Waiting<L>>> {
         match &self.index {
             Some(index) => {
@@ -226,12 +238,13 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// The conversion of a hold, taken out.
+    /// Removes and returns the pending conversion of a hold.
     pub(super) fn take_conversion(&mut self, token: Token) -> Option<Box<Waiting<L>>> {
         self.take(self.order_of(token)?)
     }
 
-    /// The requests whose time has come by `now`, taken out: the first of them, up to `most`.
+    /// Removes and returns the requests that have expired by `now`. A long queue returns at most
+    /// `most`, earliest deadline first.
     pub(super) fn take_due(&mut self, now: Time, most: usize) -> Vec<Box<Waiting<L>>> {
         let is_due = |at: Option<Time>| at.is_some_and(|at| at <= now);
         let due: Vec<_> = match &self.index {
@@ -249,17 +262,17 @@ impl<L> WaitQueue<L> {
             .collect()
     }
 
-    /// The time at which the first request gives up.
+    /// Returns the earliest deadline of any waiting request.
     pub(super) fn next_due(&self) -> Option<Time> {
         match &self.index {
-            // At once.
+            // The last walk was cut short, so the next one is due immediately.
             Some(index) if index.is_cut => Some(Time::default()),
             Some(index) => index.due.first().map(|(at, _)| *at),
             None => self.iter().filter_map(Waiting::due).min(),
         }
     }
 
-    /// The order of a local request, or of the conversion of a hold.
+    /// Returns the order of the local request or conversion with this token.
     pub(super) fn order_of(&self, token: Token) -> Option<Order> {
         match &self.index {
             Some(index) => {
@@ -274,7 +287,7 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// The number of wants of that debtor that wait.
+    /// Returns the number of queued wants from `peer`.
     pub(super) fn wants_of(&self, peer: PeerId) -> usize {
         match &self.index {
             Some(index) => index.debtors.get(&peer).map_or(0, SmallVec::len),
@@ -285,13 +298,14 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// The debtors whose last want is over since the last call; `None` where that is not known.
+    /// Returns the debtors whose last want has ended since the previous call, or `None` if the
+    /// queue does not track them.
     pub(super) fn take_done(&mut self) -> Option<Vec<PeerId>> {
         let index = self.index.as_mut()?;
         Some(core::mem::take(&mut index.done))
     }
 
-    /// Returns whether a request waits that goes before new ones as soon as its group holds something.
+    /// Returns `true` if any request will move ahead of new requests once its group holds credit.
     pub(super) fn has_grouped(&self) -> bool {
         match &self.index {
             Some(index) => index.grouped > 0,
@@ -299,27 +313,27 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// The number of requests that wait for nobody: those of a long queue.
+    /// Returns the number of `try` requests in a long queue, or 0 for a short queue.
     pub(super) fn tries(&self) -> usize {
         self.index.as_ref().map_or(0, |index| index.tries as usize)
     }
 
-    /// Returns whether a request for nothing waits in a long queue.
+    /// Returns `true` if the queue is long and contains a request for no credit.
     pub(super) fn has_empty(&self) -> bool {
         self.index.as_ref().is_some_and(|index| index.empty > 0)
     }
 
-    /// The same requests without an index, and so without a tail.
+    /// Drops the index, and with it the tail.
     pub(super) fn forget_index(&mut self) {
         self.index = None;
     }
 
-    /// Returns whether it is long enough to have a tail.
+    /// Returns `true` if the queue has an index and can therefore have a tail.
     pub(super) fn is_long(&self) -> bool {
         self.index.is_some()
     }
 
-    /// Returns whether a request with that order and asker stands in the tail.
+    /// Returns `true` if a request with this order and requester belongs to the tail.
     pub(super) fn is_in_tail(&self, order: Order, asker: Asker) -> bool {
         let tail = self.index.as_ref().and_then(|index| index.tail.as_ref());
         tail.is_some_and(|tail| {
@@ -330,7 +344,7 @@ impl<L> WaitQueue<L> {
         })
     }
 
-    /// Something came that is reserved for the oldest request.
+    /// Records that newly arrived credit is reserved for the oldest request.
     pub(super) fn reserve_for_first(&mut self) {
         let debtor = self.first().and_then(|first| first.asker.debtor());
         let tail = self.index.as_mut().and_then(|index| index.tail.as_mut());
@@ -341,35 +355,35 @@ impl<L> WaitQueue<L> {
         }
     }
 
-    /// The tail is as a walk has found it, or is not known.
+    /// Sets the tail that a walk has found, or `None` if it is unknown.
     pub(super) fn set_tail(&mut self, tail: Option<Tail>) {
         if let Some(index) = &mut self.index {
             index.tail = tail;
         }
     }
 
-    /// Notes whether the last walk came to the end of what it could decide. If not, the next deadline is now.
+    /// Records whether the last walk was cut short. If so, the next deadline is due immediately.
     pub(super) fn set_cut(&mut self, is_cut: bool) {
         if let Some(index) = &mut self.index {
             index.is_cut = is_cut;
         }
     }
 
-    /// Takes all requests out for a walk, which puts back those that go on waiting: each by [`keep`](Self::keep), and
-    /// those that it did not come to by [`end_walk`](Self::end_walk).
+    /// Removes all requests for a walk. The walk reinserts each visited request that still waits
+    /// with [`keep`](Self::keep), and the unvisited ones with [`end_walk`](Self::end_walk).
     pub(super) fn start_walk(&mut self) -> VecDeque<Box<Waiting<L>>> {
         core::mem::take(&mut self.items)
     }
 
-    /// A request that the walk has seen waits on.
+    /// Reinserts a visited request that keeps waiting.
     pub(super) fn keep(&mut self, item: Box<Waiting<L>>) {
         self.items.push_back(item);
     }
 
-    /// The walk ends before these.
+    /// Ends a walk and reinserts the requests that it did not visit.
     pub(super) fn end_walk(&mut self, mut unseen: VecDeque<Box<Waiting<L>>>) {
         if !unseen.is_empty() {
-            // Few were seen, and many may wait behind them.
+            // Move the visited requests, because they are few and the unvisited ones may be many.
             for item in self.items.drain(..).rev() {
                 unseen.push_front(item);
             }
@@ -379,11 +393,11 @@ impl<L> WaitQueue<L> {
 }
 
 impl<L> WaitQueue<L> {
-    /// Asserts that the requests are in order, and that the index says what they are.
+    /// Asserts that the requests are sorted and that the index matches them.
     pub(super) fn check(&self) {
         let pairs = self.iter().zip(self.iter().skip(1));
         let is_sorted = pairs.into_iter().all(|(a, b)| a.order < b.order);
-        assert!(is_sorted, "requests wait in order");
+        assert!(is_sorted, "waiting requests must be sorted");
         let Some(index) = &self.index else {
             return;
         };
@@ -397,7 +411,7 @@ impl<L> WaitQueue<L> {
                 && (index.tries, index.grouped, index.empty)
                     == (anew.tries, anew.grouped, anew.empty)
                 && tokens(index) == tokens(&anew),
-            "the index says what waits"
+            "the index must match the queue"
         );
     }
 }
@@ -411,7 +425,7 @@ impl<L> At<usize> for WaitQueue<L> {
 }
 
 impl<L: PartialEq> PartialEq for WaitQueue<L> {
-    /// The index follows from the requests.
+    /// Compares only the requests, because the index is derived from them.
     fn eq(&self, other: &Self) -> bool {
         self.items == other.items
     }

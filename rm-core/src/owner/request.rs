@@ -1,4 +1,4 @@
-//! Requests as data: what local callers ask for, and what waits.
+//! Data types for local requests, conversions and queue entries.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -9,31 +9,33 @@ use crate::id::{GroupId, Note, Order, PeerId, Token, Version};
 use crate::message::Blockers;
 use crate::time::Time;
 
-/// A local request: who asks for what, and how long it will wait.
+/// A local request for credit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Request<L> {
-    /// The caller's name for it. It names no other request or hold of this owner.
+    /// The caller's identifier for the request. It must not identify any other request or hold of
+    /// this owner.
     pub token: Token,
-    /// Its place among all requests, unique in the cluster whatever its class.
+    /// The request's position in the global request order. It must be unique in the cluster,
+    /// regardless of its class.
     pub order: Order,
-    /// The level that it asks for.
+    /// The requested level.
     pub ask: L,
-    /// Do not wait for holders or older requests.
+    /// Whether to fail instead of waiting for holders or older requests.
     pub try_only: bool,
-    /// The time at which it gives up.
+    /// The time at which the request times out.
     pub deadline: Option<Time>,
-    /// For people.
+    /// A human-readable description of the request.
     pub note: Option<Arc<Note>>,
-    /// Its group: the members at this owner share one hold.
+    /// The request's group, if any. Members of a group share one hold at this owner.
     pub group: Option<GroupId>,
-    /// It gives up what it holds within this time after somebody waits for it; else the hold is lost. `None`: it keeps
-    /// it as long as it likes.
+    /// A promise to release the hold within this time after another request starts to wait for it.
+    /// If the promise is broken, the hold is lost. With `None`, the hold can be kept indefinitely.
     pub gives_way: Option<Duration>,
 }
 
 impl<L> Request<L> {
-    /// Asks for `ask`, and waits as long as it takes.
+    /// Creates a request for `ask` that waits indefinitely.
     pub const fn new(token: Token, order: Order, ask: L) -> Self {
         Self {
             token,
@@ -48,24 +50,25 @@ impl<L> Request<L> {
     }
 }
 
-/// A holder that wants to hold something else, without a gap.
+/// A request to change the level of a hold without releasing it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "made by the caller")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the caller")]
 pub struct Conversion<L> {
-    /// The hold.
+    /// The token of the hold to convert.
     pub token: Token,
-    /// Its place, of class `Convert`. If the hold has nothing, it waits in class `New`.
+    /// The order of the conversion, which must have class `Convert`. The conversion of an empty
+    /// hold waits in class `New`.
     pub order: Order,
-    /// The level that it wants to hold.
+    /// The target level.
     pub to: L,
-    /// Do not wait for other holders or older conversions.
+    /// Whether to fail instead of waiting for other holders or older conversions.
     pub try_only: bool,
-    /// The time at which it gives up. The hold is then as it was.
+    /// The time at which the conversion times out, leaving the hold unchanged.
     pub deadline: Option<Time>,
 }
 
 impl<L> Conversion<L> {
-    /// Asks that the hold of `token` become `to`, and waits as long as it takes.
+    /// Creates a conversion of the hold of `token` to the level `to` that waits indefinitely.
     pub const fn new(token: Token, order: Order, to: L) -> Self {
         Self {
             token,
@@ -77,38 +80,40 @@ impl<L> Conversion<L> {
     }
 }
 
-/// A request that waits.
+/// A request in the wait queue.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Waiting<L> {
     pub(super) order: Order,
-    /// When it came here, for people.
+    /// The time at which the request arrived here, for diagnostics.
     pub(super) since: Time,
     pub(super) asker: Asker,
-    /// A debtor's: the level its loan must reach. A local one's: what it wants to hold in the end.
+    /// For a debtor's want, the level that its loan must reach. For a local request, the final
+    /// level of the hold.
     pub(super) level: L,
-    /// It asks for nothing, so no credit is in its way.
+    /// Whether the request asks for no credit, so that no holder can block it.
     pub(super) is_empty: bool,
     pub(super) try_only: bool,
-    /// When it gives up.
+    /// The time at which the request times out.
     pub(super) deadline: Option<Time>,
-    /// A `try`: when the silent count as busy. Another one whose time is over: until when the creditor may say who was in
-    /// the way.
+    /// For a `try` request, the time at which peers that have not answered count as busy. For an
+    /// expired request, the time until which it waits for the creditor to report its blockers.
     pub(super) try_until: Option<Time>,
     pub(super) note: Option<Arc<Note>>,
-    /// The creditor has refused it.
+    /// Whether the creditor has denied the request.
     pub(super) denied_above: bool,
-    /// Debtors that said they cannot give way to it at once.
+    /// Debtors that reported that they cannot return the credit immediately.
     pub(super) busy: SmallVec<[PeerId; 1]>,
-    /// Who they said is in the way.
+    /// The blockers that peers have reported.
     pub(super) blockers: Blockers,
-    /// A local one's group.
+    /// The group of a local request.
     pub(super) group: Option<GroupId>,
-    /// A local one's promise for when it holds.
+    /// A local request's promise to yield, which applies once it is granted.
     pub(super) gives_way: Option<Duration>,
 }
 
 impl<L> Waiting<L> {
-    /// A request that has just come and waits for ever; with a `try_limit`, a `try` that waits so long for answers.
+    /// Creates a queue entry without a deadline. If `try_limit` is given, the entry is a `try`
+    /// request that waits that long for answers.
     pub(super) fn new(
         now: Time,
         order: Order,
@@ -135,12 +140,12 @@ impl<L> Waiting<L> {
     }
 }
 
-/// The party on whose behalf a request waits.
+/// The requester of a queued request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Asker {
-    /// A local holder that wants to hold something else.
+    /// A local holder that is converting its hold.
     Convert(Token),
-    /// A debtor, with that version of its want.
+    /// A debtor, with the version of its want.
     Debtor(PeerId, Version),
     /// A local request.
     Local(Token),
@@ -183,22 +188,23 @@ impl<L> Waiting<L> {
     }
 }
 
-/// A look at a request that waits.
+/// A read-only view of a waiting request.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct WaitingView<'a, L> {
-    /// Its place.
+    /// The request's position in the global request order.
     pub order: Order,
-    /// The time at which it came to this owner.
+    /// The time at which the request arrived at this owner.
     pub since: Time,
-    /// A local one's token.
+    /// The token, if the request is local.
     pub token: Option<Token>,
-    /// The debtor it came from.
+    /// The debtor that sent the request, if it is a want.
     pub debtor: Option<PeerId>,
-    /// A debtor's: the level its loan must reach. A local one's: what it wants to hold.
+    /// For a debtor's want, the level that its loan must reach. For a local request, the final
+    /// level of the hold.
     pub level: &'a L,
-    /// It does not wait for holders or older requests.
+    /// Whether the request fails instead of waiting for holders or older requests.
     pub try_only: bool,
-    /// For people.
+    /// A human-readable description of the request.
     pub note: Option<&'a Arc<Note>>,
 }

@@ -1,13 +1,18 @@
-//! Forced release: what is lent is taken back though somebody uses it.
+//! Forced release: revoking loans that are still in use.
 //!
-//! * *Politely* ([`Owner::revoke`]) the debtor is asked. Its holds are lost, those below it are asked in turn, and all
-//!   comes back with its fencing number. Exclusion holds. Who does not answer keeps its loan as long as its lease.
-//! * *Hard* ([`Owner::close_loans`]) the loan is closed in the book at once. Its name is dead, so what comes back late doubles
-//!   nothing; later tokens are above its limit. Nothing says that the old holder has stopped: it is told, if it hears.
+//! * A *cooperative* revocation ([`Owner::revoke`]) notifies the debtor. The debtor drops its
+//!   holds, revokes its own loans, and returns all credit together with its fencing counter. This
+//!   preserves mutual exclusion. An unresponsive debtor keeps its loan until its lease expires.
+//! * A *hard* revocation ([`Owner::close_loans`]) closes the loan in the ledger immediately. The
+//!   loan ID becomes invalid, so a late return cannot duplicate credit, and later fencing tokens
+//!   exceed the loan's limit. The debtor is notified if it is reachable, but the old holder may
+//!   still be running.
 //!
-//! Rules that change do the former to what a debtor may not have any more ([`Owner::enforce`]).
+//! When the access rules change, [`Owner::enforce`] cooperatively revokes the loans that they no
+//! longer allow.
 //!
-//! **Fairness.** Neither is a request: nobody waits for it, and no request that waits loses its place.
+//! **Fairness.** A revocation is not a request. It does not enter the queue, and waiting requests
+//! keep their positions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,9 +30,10 @@ use crate::resource::ResourceType;
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// Asks a debtor, or all of them, to give back what they have, whoever holds it.
+    /// Asks `peer`, or all debtors if it is `None`, to return all credit even if it is in use.
     ///
-    /// An absent debtor hears nothing: its loan ends by its lease, or by [`close_loans`](Self::close_loans).
+    /// An absent debtor receives no message. Its loan ends when its lease expires, or through
+    /// [`close_loans`](Self::close_loans).
     pub fn revoke(&mut self, peer: Option<PeerId>, reason: &Arc<str>, fx: &mut Effects<T>) {
         for (to, debtor) in self.debtors.lessees() {
             if let (Some(loan), None) = (debtor.id, debtor.absent)
@@ -39,8 +45,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The rules have changed: what a debtor waits for and may not have any more is denied, and a loan that is more than it
-    /// may have is revoked, politely. `allowance` says how much each may have.
+    /// Applies changed access rules. Denies the wants and cooperatively revokes the loans that are
+    /// no longer allowed. `allowance` returns the permitted access for each debtor.
     pub fn enforce(
         &mut self,
         now: Time,
@@ -80,7 +86,8 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// The debtors that have more than they may have: those that [`enforce`](Self::enforce) asked, as long as they do not answer.
+    /// Returns the debtors whose loans exceed their permitted access. These are the debtors that
+    /// have not yet answered a revocation by [`enforce`](Self::enforce).
     pub(crate) fn beyond<'a>(
         &'a self,
         allowance: &'a dyn Fn(PeerId) -> Allowance,
@@ -91,7 +98,7 @@ impl<T: ResourceType> Owner<T> {
         peers.filter(|&peer| self.check_loan(peer, &allowance(peer)).is_err())
     }
 
-    /// Returns whether a debtor may have what it has.
+    /// Checks that a debtor's loan is within its permitted access.
     fn check_loan<'a>(&self, peer: PeerId, allowance: &'a Allowance) -> Result<(), &'a Forbidden> {
         let loan = self.level_held(&self.debtors[peer].loan);
         if loan.is_zero() {
@@ -100,7 +107,8 @@ impl<T: ResourceType> Owner<T> {
         allowance.check(T::access(&loan, &self.capital))
     }
 
-    /// Closes the loan of a debtor, or of all, absent ones too, at once. What they had is free.
+    /// Immediately closes the loan of `peer` and frees its credit. If `peer` is `None`, closes all
+    /// loans, including those of absent debtors.
     pub fn close_loans(
         &mut self,
         now: Time,
@@ -122,7 +130,8 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// A loan is over, whatever its debtor does: later tokens are above all that it can have given out.
+    /// Ends a loan without the debtor's cooperation. Later fencing tokens exceed all tokens that
+    /// the debtor could have issued.
     pub(super) fn close_loan(&mut self, peer: PeerId) {
         let (loan, limit) = self.end_loan(peer);
         if T::may_tick(&loan, &self.capital) {
@@ -133,18 +142,19 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The creditor takes all of a loan away.
+    /// Handles the creditor's revocation of a loan.
     pub(super) fn on_revoke(&mut self, loan: LoanId, reason: &Arc<str>, fx: &mut Effects<T>) {
         if self.present_loan() != Some(loan) || self.borrowed.is_empty() {
             return;
         }
         if self.is_orphan() {
-            // It cannot shrink. What the claim brings goes back.
+            // An orphaned loan cannot shrink, so drop it entirely. Any credit that the claim
+            // confirms is then returned.
             self.lose_orphan(LostReason::Revoked, fx);
             return;
         }
         if !self.holds.is_empty() && Self::may_write(&self.borrowed, &self.capital) {
-            // A holder may be in the middle of what the value speaks of.
+            // A holder may be in the middle of an update that the value describes.
             self.doubt_value();
         }
         for (token, hold) in self.holds.take_all() {
@@ -160,7 +170,7 @@ impl<T: ResourceType> Owner<T> {
         self.return_revoked(fx);
     }
 
-    /// Sends back what is here of a loan that was revoked, before anybody can use it.
+    /// Returns the cached part of a revoked loan to the creditor before any request can use it.
     pub(super) fn return_revoked(&mut self, fx: &mut Effects<T>) {
         if self.is_revoked {
             let all = self.cached.clone();

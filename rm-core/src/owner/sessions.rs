@@ -1,7 +1,8 @@
-//! Inputs to an owner about its sessions, and about the epoch.
+//! Handling of session and epoch changes.
 //!
-//! What a session's end means for the credit that went over it: at the debtor it is lost, with every hold; at the
-//! creditor it is taken back, once the debtor cannot trust it any more. Between the two the caller keeps the lease.
+//! When a session ends, the debtor loses the credit borrowed over it, along with all holds. The
+//! creditor reclaims the credit once the debtor's lease can no longer be valid. The caller is
+//! responsible for tracking the lease between these two events.
 
 use super::{Debtor, Owner, Spare, Upstream, sum};
 use crate::credit::Credit;
@@ -12,13 +13,16 @@ use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// The next session will be with another creditor than the last, or with another run of it. The names it gives its
-    /// loans say nothing about those of the former: they may well be smaller.
+    /// Resets the loan IDs because the next session is with a different creditor, or with a new
+    /// incarnation of the same one. The new creditor's loan IDs are unrelated to the old ones and
+    /// may be smaller.
     ///
-    /// A root needs no such word, because its epoch rises with each run. A loan that is to be claimed of one keeps its name.
+    /// This is unnecessary if the creditor is a root, because a root's epoch increases with each
+    /// restart. A loan with a pending claim keeps its ID.
     ///
     /// # Panics
-    /// If there is a session with a creditor.
+    ///
+    /// Panics if there is still a session with a creditor.
     pub fn on_creditor_replaced(&mut self) {
         let has_claim = self.has_claim();
         if let Upstream::Debtor {
@@ -26,13 +30,16 @@ impl<T: ResourceType> Owner<T> {
         } = &mut self.upstream
             && !has_claim
         {
-            assert!(peer.is_none(), "the session with the former is over");
+            assert!(
+                peer.is_none(),
+                "the session with the previous creditor must have ended"
+            );
             (*loan, *dead) = (LoanId::default(), LoanId::default());
         }
     }
 
-    /// The session with the creditor is over, or its lease ran out: what was borrowed over it is lost, with
-    /// every hold. Requests that wait go on waiting.
+    /// Handles the end of the creditor session or the expiry of its lease. The borrowed credit and
+    /// all holds are lost. Waiting requests keep waiting.
     pub fn on_creditor_down(&mut self, now: Time, why: LostReason, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer, loan, dead, ..
@@ -46,7 +53,8 @@ impl<T: ResourceType> Owner<T> {
             self.lose_loan(why, fx);
         }
         if let Some(orphan) = &mut self.orphan {
-            // It shares the fate of its claim: the root may have confirmed it, and takes it back with the session.
+            // The orphaned loan ends with its claim's session. The root may have confirmed the
+            // claim, and reclaims the credit when the session ends.
             orphan.claim = None;
         }
         self.forget_creditor();
@@ -54,10 +62,10 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// Writes off what was borrowed, and with it what was held and lent of it.
+    /// Discards all borrowed credit, including the parts that are held or lent.
     pub(super) fn lose_loan(&mut self, why: LostReason, fx: &mut Effects<T>) {
         for (token, _) in self.holds.take_all() {
-            // A conversion goes with its hold.
+            // A conversion ends with its hold.
             self.waiting.take_conversion(token);
             fx.push(Effect::Lost { token, why });
         }
@@ -66,13 +74,15 @@ impl<T: ResourceType> Owner<T> {
         self.lent = T::Credit::empty();
         self.forget_value();
         self.colour = None;
-        // A debtor's loan came out of what is lost: what it returns now is dropped by its loan's name.
-        // Its limit ends with it: what this owner borrows next may have a lower one.
+        // The debtors' loans were part of the lost credit, so their later returns are ignored by
+        // loan ID. Their fencing limits are reset too, because this owner's next loan may have a
+        // lower limit.
         let room = self.settings.fence_room;
         for (_, debtor) in self.debtors.iter_mut() {
             *debtor = Debtor {
                 silent: debtor.silent,
-                // Its wants go on waiting, and what they were checked against still bounds what is lent with them.
+                // The debtor's wants stay queued, so its permitted access must still limit any
+                // extra credit.
                 may_have: debtor.may_have,
                 ..Debtor::new(room)
             };
@@ -81,13 +91,14 @@ impl<T: ResourceType> Owner<T> {
         self.recalling = 0;
     }
 
-    /// A debtor may not hear us: its wants do not count until [`on_debtor_heard`](Self::on_debtor_heard), so
-    /// that no credit is parked where it cannot be used. What was lent stays lent until the lease ends.
+    /// Marks a debtor as unresponsive. Its wants are skipped until
+    /// [`on_debtor_heard`](Self::on_debtor_heard) is called, so that no credit is sent where it
+    /// cannot be used. Its existing loan remains until the lease expires.
     pub fn on_debtor_silent(&mut self, now: Time, peer: PeerId, fx: &mut Effects<T>) {
         self.set_silent(now, peer, true, fx);
     }
 
-    /// A debtor that was silent is heard again.
+    /// Marks a debtor as responsive again.
     pub fn on_debtor_heard(&mut self, now: Time, peer: PeerId, fx: &mut Effects<T>) {
         self.set_silent(now, peer, false, fx);
     }
@@ -101,8 +112,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The session with a debtor is over and its lease has run out: its loan is taken back, its wants are
-    /// forgotten.
+    /// Reclaims a debtor's loan and discards its wants. Call this after the debtor's session has
+    /// ended and its lease has expired.
     pub fn on_debtor_down(&mut self, now: Time, peer: PeerId, fx: &mut Effects<T>) {
         self.forget_claim(peer);
         if !self.debtors.contains(peer) {
@@ -113,18 +124,19 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// A root enters a new epoch: its tokens and loans are above those of all older ones.
+    /// Moves a root into a new epoch, whose fencing tokens and loan IDs exceed those of all earlier
+    /// epochs.
     pub fn on_epoch(&mut self, now: Time, epoch: u32, fx: &mut Effects<T>) {
         if self.is_root() && epoch > self.last_loan.epoch {
             self.fence.enter_epoch(epoch);
             self.last_loan = LoanId { epoch, counter: 0 };
             if T::LENDING == Lending::UsedUp && !self.is_gathering() {
-                // What the old epoch had left is a hole.
+                // The unused credit of the old epoch is discarded, which leaves a gap.
                 self.borrowed = self.borrowed.less(&self.cached);
                 self.cached = self.opening();
                 self.borrowed = sum(&self.borrowed, &self.cached);
             }
-            // A debtor may have waited for numbers that the old epoch no longer had.
+            // A debtor may be waiting for fencing tokens that the old epoch could not supply.
             self.answer_limits(fx);
             self.balance(now, Spare::Keep, fx);
         }
@@ -132,8 +144,8 @@ impl<T: ResourceType> Owner<T> {
 
     pub(super) fn open_loan(&mut self) -> LoanId {
         self.last_loan.counter = self.last_loan.counter.checked_add(1).unwrap_or_else(|| {
-            // 2^32 loans of one resource in one epoch: go on in the numbers of the next one. A root that
-            // reaches that epoch later starts above them.
+            // After 2^32 loans of one resource in one epoch, continue with the IDs of the next
+            // epoch. If the root later enters that epoch, it starts above these IDs.
             self.last_loan.epoch += 1;
             1
         });

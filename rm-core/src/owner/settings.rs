@@ -11,24 +11,28 @@ use crate::policy::Policy;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The party that keeps the book: named to those it is in the way of.
+    /// The process incarnation that keeps the ledger. Blocked requests report it as the blocker.
     pub party: Party,
-    /// The description, for people, of a local holder that said nothing of itself.
+    /// The human-readable description used for local holders that did not provide one.
     pub unlabelled: Arc<Note>,
-    /// The policy where nothing is said for the type or the resource: how much is granted beyond what was asked.
+    /// The default lending policy, which determines how much extra credit is granted. It applies
+    /// unless the type or the resource has its own.
     pub policy: Policy,
-    /// A `try` waits no longer than this for the answers of peers; the silent count as busy. 1 s by default.
+    /// How long a `try` request waits for answers from peers. Peers that do not answer count as
+    /// busy. Defaults to 1 second.
     pub try_limit: Duration,
-    /// So long after its time is over, at most, a request waits for the creditor to say who was in the way; never longer than it has
-    /// waited. Not at all by default.
+    /// How long an expired request may wait for the creditor to report its blockers. The extra wait
+    /// never exceeds the time that the request has already waited. Defaults to zero.
     pub answer_limit: Duration,
-    /// The number of wants of one debtor that may wait here; more are refused. 4,096 by default.
+    /// Maximum number of queued wants per debtor. Further wants are denied. Defaults to 4,096.
     pub wants_per_debtor_max: usize,
-    /// The most bytes of a value, written here or by a debtor: the same at all nodes, 1,024 by default. No more count
-    /// than [`VALUE_BYTES_MAX`](crate::value::VALUE_BYTES_MAX).
+    /// Maximum size in bytes of a value that is written locally or by a debtor. It must be the same
+    /// on all nodes, and is capped at [`VALUE_BYTES_MAX`](crate::value::VALUE_BYTES_MAX). Defaults
+    /// to 1,024.
     pub value_bytes_max: usize,
-    /// The number of exclusive holds that a fresh loan allows before its owner has to ask for a higher limit of the fence. 4,096
-    /// by default; 0 counts as 1. With the least of it, a simulation soon reaches every limit.
+    /// Number of exclusive holds that a new loan allows before the debtor must request a higher
+    /// fencing limit. Defaults to 4,096, and 0 is treated as 1. Simulations use a small value to
+    /// reach the limits quickly.
     pub fence_room: u64,
 }
 
@@ -48,7 +52,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Sets the party that keeps the resource, and the name of its node.
+    /// Sets the process incarnation that keeps the ledger, and the name of its node.
     #[must_use]
     pub fn with_party(mut self, party: Party, name: &str) -> Self {
         self.party = party;
@@ -63,13 +67,13 @@ impl Settings {
         self
     }
 
-    /// Sets the limit for `try`.
+    /// Sets how long a `try` request waits for answers from peers.
     #[must_use]
     pub const fn with_try_limit(mut self, try_limit: Duration) -> Self {
         self.try_limit = try_limit;
         self
     }
-    /// Sets the limit for what a creditor says of a request whose time is over.
+    /// Sets how long an expired request may wait for the creditor to report its blockers.
     #[must_use]
     pub const fn with_answer_limit(mut self, answer_limit: Duration) -> Self {
         self.answer_limit = answer_limit;

@@ -1,7 +1,8 @@
-//! The second half of `balance`, which carries out what its walk worked out: policy, returns, wants, grants and recalls.
+//! The second phase of `balance`, which applies the lending policy to the walk's results and sends
+//! returns, wants, grants and recalls.
 //!
-//! The order in which messages leave matters: a return goes before the busy, unwant or want of the same
-//! balance, so that the creditor's book never claims more for a debtor than the debtor has asked to keep.
+//! The message order matters. A return is sent before any `Busy`, `Unwant` or `Want` from the same
+//! run, so that the creditor's ledger never shows more credit than the debtor has asked to keep.
 
 use smallvec::SmallVec;
 
@@ -15,7 +16,7 @@ use crate::policy::Decision;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Above so many loans of one resource in one epoch the root asks for the next one.
+/// Number of loans of one resource in one epoch after which the root requests a new epoch.
 const LOANS_LOW: u32 = u32::MAX / 2;
 
 impl<T: ResourceType> Owner<T> {
@@ -32,9 +33,11 @@ impl<T: ResourceType> Owner<T> {
         self.tell_debtors(walk, fx);
     }
 
-    /// The policy's extra on top of grants, out of what nothing waits for.
+    /// Adds the policy's extra credit to the grants, using only credit that no request is waiting
+    /// for.
     fn add_extra(&mut self, walk: &mut Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
-        // It goes with the last grant to each. A walk makes a bounded number of them.
+        // Add the extra credit to each debtor's last grant. The number of grants per walk is
+        // bounded.
         for index in 0..walk.grants.len() {
             let peer = walk.grants[index].peer;
             if walk.grants[index + 1..]
@@ -64,7 +67,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Gives back what is recalled and free, with the policy's part of what is spare beside it.
+    /// Returns recalled credit that is free, plus any spare credit that the policy adds.
     fn give_back(
         &mut self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -72,12 +75,12 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) {
         if spare == Spare::Return && T::LENDING == Lending::UsedUp && !self.is_root() {
-            // Nobody takes it back: it leaves a hole.
+            // Consumable credit cannot be returned, so discard it and leave a gap.
             self.borrowed = self.borrowed.less(&walk.free);
             self.cached = self.cached.less(&walk.free);
             walk.free = T::Credit::empty();
         }
-        // An orphan cannot shrink.
+        // An orphaned loan cannot shrink.
         let Some(creditor) = self.creditor().filter(|_| !self.is_orphan()) else {
             return;
         };
@@ -88,7 +91,8 @@ impl<T: ResourceType> Owner<T> {
         walk.free = walk.free.less(&beside);
         let give = sum(&walk.give, &beside);
         self.give(&give, fx);
-        // A step that is met asks for nothing: only a grant could undo that, and it replaces the register.
+        // Drop satisfied steps. Only a grant could make them unsatisfied again, and a grant
+        // replaces all steps.
         let borrowed = &self.borrowed;
         self.recall
             .retain(|recalled| !Self::has_met(borrowed, &recalled.step.keep));
@@ -97,7 +101,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Sends credit that is cached here back to the creditor.
+    /// Returns the given cached credit to the creditor.
     pub(super) fn give(&mut self, give: &T::Credit, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer: Some(creditor),
@@ -135,7 +139,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Makes the wants at the creditor those that the walk found.
+    /// Updates the outstanding wants at the creditor to match the result of the walk.
     fn settle_wants(&mut self, now: Time, walk: &Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer: Some(creditor),
@@ -162,12 +166,13 @@ impl<T: ResourceType> Owner<T> {
             }
             fx.send(creditor, Message::Want(self.want(now, *order, level)));
         }
-        // Only now: a want that is taken back before another one comes would let younger requests pass that one.
+        // Withdraw wants last. Withdrawing a want before its replacement arrives would let newer
+        // requests overtake the replacement.
         self.wants.retain(|want| {
             let place = walk
                 .wanted
                 .binary_search_by_key(&want.order, |wanted| wanted.0);
-            // Those that a walk has not seen are still wanted.
+            // Keep the wants of requests that a truncated walk did not visit.
             let is_unseen = walk.is_cut && self.waiting.find(want.order).is_ok();
             let is_wanted = place.is_ok() || is_unseen;
             if !is_wanted {
@@ -179,7 +184,7 @@ impl<T: ResourceType> Owner<T> {
 
     fn want(&self, now: Time, order: Order, level: &T::Level) -> Want<T::Level> {
         let place = self.waiting.find(order);
-        let waiting = &self.waiting[place.expect("only what waits here is wanted")];
+        let waiting = &self.waiting[place.expect("every want must belong to a waiting request")];
         Want {
             order,
             version: self.version,
@@ -190,7 +195,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Gives each debtor under a recall a plan, so that a recall which the walk did not renew is lifted.
+    /// Creates a plan for each debtor with a pending recall, so that recalls that the walk did not
+    /// renew are withdrawn.
     fn plan_recalled(&self, walk: &mut Walk<T::Credit, T::Level>) {
         if self.recalling > 0 && !walk.is_cut {
             let recalled = self
@@ -203,10 +209,12 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Sends the grants, each with its debtor's register, and the registers that changed otherwise.
+    /// Sends the grants, each with its debtor's recall steps, and sends a recall to every other
+    /// debtor whose steps have changed.
     fn tell_debtors(&mut self, mut walk: Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
         self.plan_recalled(&mut walk);
-        // By peer, as the plans are; those to one peer in the order in which they were given.
+        // Sort by peer to match the plans. The stable sort preserves the order of each peer's
+        // grants.
         let mut grants = core::mem::take(&mut walk.grants);
         grants.sort_by_key(|grant| grant.peer);
         let mut grants = grants.into_iter().peekable();
@@ -226,8 +234,8 @@ impl<T: ResourceType> Owner<T> {
             if debtor.absent.is_some() {
                 continue;
             }
-            // Steps that the debtor has met are not in `sent`; so an empty register here lifts one that
-            // could still do something.
+            // `sent` contains only unsatisfied steps, so an empty list is sent only to withdraw a
+            // recall that is still in effect.
             if mine.is_empty() && (walk.is_cut || plan.steps == debtor.sent) {
                 continue;
             }
@@ -256,8 +264,8 @@ impl<T: ResourceType> Owner<T> {
                 ..
             } in mine
             {
-                // Also where the loan was open: what the debtor had of it may be on its way back, and then it has
-                // forgotten the value.
+                // Send the value even for an existing loan. The debtor may be returning all of its
+                // credit, in which case it has forgotten the value.
                 let value = self.known.value.clone();
                 fx.send(
                     peer,
@@ -277,7 +285,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Asks the creditor for a higher limit of the fence, once, when half of it is used or a debtor needs it.
+    /// Requests a higher fencing limit from the creditor if half of the token range is used or a
+    /// debtor needs more. Only one request is outstanding at a time.
     pub(super) fn ask_for_limit(&mut self, fx: &mut Effects<T>) {
         let Upstream::Debtor {
             peer: Some(creditor),
@@ -296,12 +305,14 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether a debtor waits for a limit that this owner cannot give, and nobody has asked for it.
+    /// Returns `true` if a debtor needs a fencing limit above this owner's own, and the creditor
+    /// has not been asked yet.
     fn owes_limit(&self) -> bool {
         !self.fence.is_asked() && self.debtors.owes_limits()
     }
 
-    /// Returns whether the fencing numbers or the loans of this epoch run out: the root needs a new one.
+    /// Returns `true` if the root needs a new epoch because it is running out of fencing tokens,
+    /// loan IDs or consumable credit.
     #[must_use]
     pub fn needs_epoch(&self) -> bool {
         self.is_root()
@@ -311,7 +322,8 @@ impl<T: ResourceType> Owner<T> {
                 || self.is_used_up())
     }
 
-    /// Returns whether the root needs a new epoch to have anything to give: little is left, or less than somebody waits for.
+    /// Returns `true` if this epoch's consumable credit is running low or cannot satisfy a waiting
+    /// request.
     fn is_used_up(&self) -> bool {
         if T::LENDING == Lending::Loaned {
             return false;

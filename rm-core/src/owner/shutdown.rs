@@ -1,23 +1,25 @@
-//! Graceful drain ("wind-up") of an owner: nothing new, holders are waited for, debtors are asked for all they have, and what is
-//! free goes home.
+//! Graceful shutdown of an owner. The owner denies new requests, waits for its holders, recalls all
+//! loans and returns free credit.
 //!
 //! ```text
-//! new requests, wants          denied at once
-//! what waits                   denied at once: it holds nothing, and a conversion keeps its hold
-//! holders here                 told that somebody waits, and waited for: only one that promised to give way is taken
-//! debtors                      asked for everything, by a step of the wind-up's order
-//! free credit                  returned at once, whenever there is any; a root keeps it
+//! new requests and wants   denied immediately
+//! waiting requests         denied immediately; a denied conversion keeps its hold
+//! local holders            notified and awaited; revoked only if they promised to yield
+//! debtors                  sent a recall for all credit, with the shutdown's order
+//! free credit              returned as soon as it is free; a root keeps it
 //! ```
 //!
-//! **Invariants.** Nothing leaves upward but what is free here: neither what a holder has nor what a debtor has.
-//! From the first input on nothing waits, nothing is wanted and nothing is lent any more, so the book only
-//! empties: an owner that [is wound up](Owner::is_wound_up) stays so, whatever arrives late.
+//! **Invariants.** Only free credit is returned to the creditor, never held or lent credit. Once
+//! the shutdown starts, the owner queues no requests, sends no wants and makes no loans, so the
+//! ledger can only shrink. An owner that [has finished shutting down](Owner::is_wound_up) stays in
+//! that state even if late messages arrive.
 //!
-//! **Fairness.** The wind-up is the last item of each walk: what the creditor recalls goes first, so that its `try`
-//! gets its answer. Its step has the order of the wind-up, so a debtor serves requests that are older out of what it
-//! has, and younger ones wait behind it; without that a debtor that is used all the time would never let go.
+//! **Fairness.** The shutdown is the last item of each walk. The creditor's recall steps come
+//! first, so that its `try` requests are answered. The shutdown's own recall step carries the
+//! shutdown's order. A debtor therefore still serves older requests from its loan, while newer
+//! requests wait. Otherwise a continuously busy debtor would never return its credit.
 //!
-//! **Cancellation.** There is none. A wind-up ends with the owner.
+//! **Cancellation.** A graceful shutdown cannot be canceled.
 
 use super::notice::Missed;
 use super::walk::{Asking, Walk};
@@ -30,10 +32,11 @@ use crate::resource::ResourceType;
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// From now on it refuses everything new, waits for its holders, recalls what debtors have, and returns
-    /// what is free. [`is_wound_up`](Self::is_wound_up) says when that is done. A second time does nothing.
+    /// Starts a graceful shutdown. The owner denies new requests, waits for its holders, recalls
+    /// all loans and returns free credit. [`is_wound_up`](Self::is_wound_up) reports when it has
+    /// finished. Further calls have no effect.
     ///
-    /// `order` is the age of the wind-up among the requests of the cluster, of class `New`.
+    /// `order` is the shutdown's position in the global request order, and must have class `New`.
     pub fn wind_up(&mut self, now: Time, order: Order, fx: &mut Effects<T>) {
         if self.is_winding_up() {
             return;
@@ -45,14 +48,14 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Return, fx);
     }
 
-    /// Returns whether the owner was told to wind up.
+    /// Returns `true` if a graceful shutdown has started.
     #[must_use]
     pub const fn is_winding_up(&self) -> bool {
         self.winding_up.is_some()
     }
 
-    /// Returns whether the owner was told to wind up and has: nothing is held, lent or wanted here, and (but at a root) nothing
-    /// borrowed. It stays so.
+    /// Returns `true` if a graceful shutdown has finished. The owner then has no holds, debtors or
+    /// wants and, unless it is a root, no borrowed credit. This state is permanent.
     #[must_use]
     pub fn is_wound_up(&self) -> bool {
         let is_home = self.is_root() || self.borrowed.is_empty();
@@ -63,7 +66,7 @@ impl<T: ResourceType> Owner<T> {
             && self.wants.is_empty()
     }
 
-    /// Decides what becomes of credit that nothing waits for.
+    /// Decides whether to keep unused credit cached or return it to the creditor.
     pub(super) fn spare(&self, asked: Spare) -> Spare {
         if self.is_orphan() {
             Spare::Keep
@@ -74,7 +77,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The last item of a walk: every debtor is asked for what it still keeps, and holders here are told.
+    /// Processes the graceful shutdown as the last item of a walk. Recalls all remaining loans and
+    /// notifies local holders.
     pub(super) fn visit_wind_up(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
@@ -110,8 +114,9 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// The order of the wind-up's step: its own, or, where the creditor recalls for a younger request, one behind
-/// that. A register is sorted, and the wind-up asks last. If there is none behind, it asks when that step is met.
+/// Returns the order for the shutdown's recall step. Steps must be sorted and this one comes last,
+/// so the order is moved behind any newer step from the creditor. Returns `None` if no later order
+/// exists, which defers the recall until that step is satisfied.
 fn behind<C>(order: Order, steps: &[RecallStep<C>]) -> Option<Order> {
     let Some(last) = steps.last().map(|last| last.step.order) else {
         return Some(order);

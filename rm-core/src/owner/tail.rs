@@ -1,12 +1,13 @@
-//! The tail of a long queue: requests that stand behind others which take all that can come.
+//! The tail of a long queue: the requests behind those that reserve all obtainable credit.
 //!
-//! A walk that has given out, reserved and asked for everything ends there: each later request would find nothing free,
-//! nobody to ask, and nothing to tell. So what an input costs does not depend on how many wait behind. A request that
-//! comes into the tail is put there without a walk, and one that leaves it is taken out without one.
+//! A walk stops once it has granted, reserved or requested all credit. Later requests would find no
+//! free credit, no peer to ask and no holder to notify. The cost of an input therefore does not
+//! depend on the length of the tail. Requests also join and leave the tail without a walk.
 //!
-//! **Invariant.** A walk over the whole queue would decide nothing more. While the registers have room for every request
-//! (up to [`STEPS_MAX`]) that is exact, and builds with assertions try it. Behind more requests, those in the tail are
-//! asked for when others before them were served.
+//! **Invariant.** A walk over the whole queue would make no additional decision. This holds exactly
+//! while recalls can list every request (up to [`STEPS_MAX`]), and builds with debug assertions
+//! verify it. In longer queues, credit for the tail is requested after earlier requests have been
+//! served.
 
 use super::queue::Tail;
 use super::walk::Walk;
@@ -19,7 +20,8 @@ use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
-    /// The tail behind the request that a walk has just seen, if all that comes later can only wait.
+    /// Returns the tail that starts after `last`, the most recently visited request, if all later
+    /// requests can only wait.
     pub(super) fn tail_behind(
         &self,
         walk: &Walk<T::Credit, T::Level>,
@@ -44,12 +46,12 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns whether no debtor can be asked for more.
+    /// Returns `true` if no more credit can be recalled from any debtor.
     fn has_asked_debtors(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         if walk.keep_total.is_empty() {
             return true;
         }
-        // Not after each request: all debtors are looked at.
+        // This check scans all debtors, so do not run it after every request.
         walk.waits >= STEPS_MAX
             && walk.waits.is_power_of_two()
             && self.debtors.lessees().all(|(peer, _)| {
@@ -58,13 +60,15 @@ impl<T: ResourceType> Owner<T> {
             })
     }
 
-    /// Returns whether the creditor, if there is one, was asked for all there is, or for enough.
+    /// Returns `true` if there is no creditor, or if enough credit has already been requested from
+    /// it.
     fn has_asked_creditor(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         let all = T::Level::of(&self.capital);
         if self.is_root() || walk.loan.reaches(&all) {
             return true;
         }
-        // Enough is only what every later request must wait for, whichever component it asks for.
+        // The wants suffice only if they cover every component, so that each later request must
+        // wait for them.
         walk.wanted.len() >= WANTS_MAX && walk.waits.is_power_of_two() && {
             let nothing = T::Level::of(&T::Credit::empty());
             let wanted = walk.wanted.iter();
@@ -73,12 +77,12 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether holders here need not hear of a later request.
+    /// Returns `true` if later requests would cause no further notices to local holders.
     fn has_told_holders(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         self.holds.is_empty() || walk.is_missed_enough(&self.capital)
     }
 
-    /// Returns whether what is reserved is reserved for debtors that want nothing else.
+    /// Returns `true` if no debtor with reserved credit has a want later in the queue.
     fn reserves_for_nobody_later(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         walk.reserved_for.iter().all(|peer| {
             let seen = walk.plans.get(peer).map_or(0, |plan| plan.wants);
@@ -86,7 +90,7 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// Returns whether a new request stands in the tail, and so can only wait.
+    /// Returns `true` if a new request belongs to the tail, and can therefore only wait.
     pub(super) fn joins_tail(&self, item: &Waiting<T::Level>) -> bool {
         let hears = item
             .asker
@@ -98,7 +102,7 @@ impl<T: ResourceType> Owner<T> {
             && self.waiting.is_in_tail(item.order, item.asker)
     }
 
-    /// Puts a request into the tail. A `try` is over: it waits for nobody.
+    /// Adds a request to the tail. A `try` request is denied instead, because it must not wait.
     pub(super) fn join_tail(&mut self, item: Box<Waiting<T::Level>>, fx: &mut Effects<T>) {
         if item.try_only {
             self.deny(&item, Refusal::Busy, fx);
@@ -107,7 +111,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Ends an input that changed nothing but the tail.
+    /// Finishes an input that changed only the tail.
     pub(super) fn decide_nothing(&mut self, now: Time) {
         self.forget_strangers();
         if cfg!(debug_assertions) {
@@ -116,5 +120,6 @@ impl<T: ResourceType> Owner<T> {
     }
 }
 
-/// A debtor has no more wants than this at its creditor, where each of them waits for the same.
+/// Number of wants at the creditor after which a debtor can stop sending more, if later requests
+/// would wait for the same credit.
 const WANTS_MAX: usize = 64;

@@ -1,27 +1,31 @@
-//! The root's side of a change of root: gathering, activation, suspension, and the book that is handed on.
+//! The root's side of a root change: recovery, activation, suspension and handover of the ledger.
 //!
 //! ```text
-//! gathering ──── activate ────> active ──── book: written down for the next root, and gone
-//! (records)   (opens a book)      │ ↑
+//! recovering ──── activate ────> active ──── export ────> ledger handed to the next root
+//! (only records)                  │ ↑
 //!                          suspend│ │resume
 //!                                 v │
-//!                              (records)
+//!                              suspended
+//!                            (only records)
 //! ```
 //!
-//! **Gathering.** The view has made this node the root, but an older one may still act: it may take a silent debtor's loan
-//! back and lend it again. So nothing is granted, confirmed or recalled here until every member has adopted the view.
+//! **Recovering.** The view has made this node the root, but the previous root may still be active.
+//! That root could reclaim an unresponsive debtor's loan and lend the credit again. The new root
+//! therefore does not grant, confirm or recall anything until every member has adopted the view.
 //!
-//! **Suspended.** The membership is not known to be good: another root may have been made. The book is kept, and what
-//! comes back goes into it; nothing is said that somebody could trust.
+//! **Suspended.** This node's membership is uncertain, so another root may have been chosen. The
+//! root keeps its ledger and records returns, but sends nothing that a peer could rely on.
 //!
 //! **Invariants.**
-//! * While it is silent (gathering or suspended) no message leaves but a refusal, and `balance` decides nothing.
-//! * Recorded claims are answered, oldest first, before the first grant.
-//! * A loan of an absent debtor is in the book like any other, but nothing is sent to it. Its end is that of a dead
-//!   debtor's loan, or a claim.
 //!
-//! **Fairness.** A book carries the orders of the requests that waited. They bar younger requests until their own party
-//! asks again, or for a second: the party may be gone.
+//! * A recovering or suspended root sends only refusals, and `balance` makes no decisions.
+//! * Recorded claims are answered, oldest first, before the first grant.
+//! * An absent debtor (one without a session) has a normal loan in the ledger, but receives no
+//!   messages. The loan ends when it is claimed, or in the same way as the loan of a failed debtor.
+//!
+//! **Fairness.** A handed-over ledger includes the orders of the waiting requests. These *inherited
+//! barriers* block newer requests until the requester sends its wants again. They expire after one
+//! second, because the requester may have failed.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -35,25 +39,25 @@ use crate::message::{Claim, Message, Unclaimed};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// For so long requests that waited at the former root bar younger ones.
+/// How long requests that waited at the previous root block newer requests.
 const BARRED: Duration = Duration::from_secs(1);
 
-/// The rights of a root: since when it is one, and how far it may act.
+/// A root's term: when it began, and whether the root may currently act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Tenure {
-    /// Since this epoch, or a later one, it is the root without a gap.
+    /// The epoch from which this node counts as the root without interruption.
     pub(super) since: u32,
     pub(super) stage: TenureStage,
-    /// Its membership is not known to be good.
+    /// Whether the node's cluster membership is uncertain.
     pub(super) is_suspended: bool,
 }
 
-/// The stage of a root: whether it has a book yet.
+/// The stage of a root's term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum TenureStage {
-    /// Not yet.
+    /// The root is recovering and has no ledger yet.
     Gathering,
-    /// It has.
+    /// The root has a ledger.
     Active,
 }
 
@@ -67,18 +71,18 @@ impl Tenure {
     }
 }
 
-/// The rest of the work that a change of root left. No owner has an empty one.
+/// The work left over from a root change. An owner drops this state as soon as it is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Succession<C> {
-    /// Claims that are not answered, oldest first; one of each session.
+    /// Unanswered claims, oldest first, with at most one per session.
     pub(super) claims: Vec<RecordedClaim<C>>,
-    /// Requests that waited at the former root, by order.
+    /// Inherited barriers: the sorted orders of the requests that waited at the previous root.
     pub(super) bars: Vec<Order>,
-    /// When they bar no longer.
+    /// The time at which the inherited barriers expire.
     pub(super) barred_until: Time,
 }
 
-/// A claim that is not answered.
+/// A claim that has not been answered yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RecordedClaim<C> {
     pub(super) peer: PeerId,
@@ -101,10 +105,11 @@ impl<C> Succession<C> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// The book of a root that has been made one by the view of `epoch`, and knows nothing yet: it records wants and
-    /// claims until it is [activated](Self::activate).
+    /// Creates a recovering root, which was appointed by the view of `epoch` and has no ledger yet.
+    /// It only records wants and claims until it is [activated](Self::activate).
     ///
-    /// `fence` and `last_loan` are the highest numbers of the owners of this resource that vanished here before.
+    /// `fence` and `last_loan` are the highest fencing counter and loan ID of any owner of this
+    /// resource that this node has evicted.
     #[must_use]
     pub fn gathering(
         settings: Arc<Settings>,
@@ -118,7 +123,7 @@ impl<T: ResourceType> Owner<T> {
         owner
     }
 
-    /// Makes a new root one that [gathers](Self::gathering).
+    /// Puts a new root into the [recovering](Self::gathering) state.
     pub(crate) fn gather(&mut self, epoch: u32) {
         self.borrowed = T::Credit::empty();
         self.cached = T::Credit::empty();
@@ -128,12 +133,14 @@ impl<T: ResourceType> Owner<T> {
         });
     }
 
-    /// Every member has adopted the view: from now on this root lends. Claims that were recorded are answered first.
+    /// Activates a recovering root once every member has adopted the view. The root answers the
+    /// recorded claims and then starts to lend.
     ///
-    /// `epoch` is that of the present view. Does nothing where the owner is active already.
+    /// `epoch` is the epoch of the current view. Does nothing if the owner is already active.
     ///
     /// # Panics
-    /// If the opening is not [sound](Opening::is_sound).
+    ///
+    /// Panics if `opening` is not [sound](Opening::is_sound).
     pub fn activate(
         &mut self,
         now: Time,
@@ -146,7 +153,7 @@ impl<T: ResourceType> Owner<T> {
         }
         assert!(
             opening.is_sound(&self.capital),
-            "the loans are parts of one capital"
+            "the inherited loans must fit within the capital"
         );
         if let Upstream::Root(tenure) = &mut self.upstream {
             tenure.stage = TenureStage::Active;
@@ -175,7 +182,7 @@ impl<T: ResourceType> Owner<T> {
         self.speak(now, fx);
     }
 
-    /// A loan of somebody who has no session here.
+    /// Records an inherited loan whose debtor has no session with this root.
     fn inherit(&mut self, loan: Inherited<T::Credit>) {
         self.cached = self.cached.less(&loan.credit);
         self.lent = sum(&self.lent, &loan.credit);
@@ -187,21 +194,23 @@ impl<T: ResourceType> Owner<T> {
             ..Debtor::new(self.settings.fence_room)
         };
         let is_new = self.debtors.insert(loan.peer, debtor);
-        assert!(is_new, "a pseudo peer stands for one loan");
+        assert!(is_new, "each placeholder peer must have only one loan");
     }
 
-    /// Lends everything to a debtor that nobody has heard of: what a restarted root does until the leases of
-    /// its former life have run out. What is given for good is not waited for: each epoch has its own.
+    /// Lends all credit to a placeholder for unknown debtors. A restarted root does this until the
+    /// leases of its previous incarnation have expired. Consumable credit is not affected, because
+    /// each epoch has its own supply.
     ///
     /// # Panics
-    /// If anything has been lent or taken.
+    ///
+    /// Panics if any credit is already lent or held.
     pub fn lend_all_to_unknown(&mut self, peer: PeerId) {
         if T::LENDING == Lending::UsedUp {
             return;
         }
         assert!(
             self.cached == self.capital,
-            "only an untouched root can be in its grace"
+            "the grace period must start before any credit is lent or held"
         );
         let loan = Inherited {
             peer,
@@ -214,15 +223,16 @@ impl<T: ResourceType> Owner<T> {
         self.forget_colour();
     }
 
-    /// The membership of this root is not known to be good: from now on it only records.
+    /// Suspends this root because its cluster membership is uncertain. A suspended root only
+    /// records its inputs.
     pub const fn suspend(&mut self) {
         if let Upstream::Root(tenure) = &mut self.upstream {
             tenure.is_suspended = true;
         }
     }
 
-    /// The membership is good again, and was all the time: this root goes on as if nothing had been. Claims that came
-    /// meanwhile are answered before the first grant.
+    /// Resumes this root once its membership is known to have been valid throughout. Claims that
+    /// arrived during the suspension are answered before the first grant.
     pub fn resume(&mut self, now: Time, fx: &mut Effects<T>) {
         if let Upstream::Root(tenure) = &mut self.upstream {
             tenure.is_suspended = false;
@@ -230,19 +240,20 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns whether the owner is a root whose membership is not known to be good.
+    /// Returns `true` if the owner is a root whose cluster membership is uncertain.
     #[must_use]
     pub const fn is_suspended(&self) -> bool {
         matches!(self.upstream, Upstream::Root(tenure) if tenure.is_suspended)
     }
 
-    /// Returns whether the owner is a root that has no book yet.
+    /// Returns `true` if the owner is a recovering root, which has no ledger yet.
     #[must_use]
     pub const fn is_gathering(&self) -> bool {
         matches!(self.upstream, Upstream::Root(tenure) if matches!(tenure.stage, TenureStage::Gathering))
     }
 
-    /// Returns whether the owner is a root that may say nothing which anybody could trust: it gathers, or is suspended.
+    /// Returns `true` if the owner is a recovering or suspended root, which must not send anything
+    /// that a peer could rely on.
     #[must_use]
     pub const fn is_silent(&self) -> bool {
         match self.upstream {
@@ -253,7 +264,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Says what the owner could not while it was silent: answers to claims first.
+    /// Sends the messages that were deferred during recovery or suspension, starting with the
+    /// answers to claims.
     fn speak(&mut self, now: Time, fx: &mut Effects<T>) {
         if !self.is_silent() {
             let claims = self
@@ -269,19 +281,25 @@ impl<T: ResourceType> Owner<T> {
         self.balance(now, Spare::Keep, fx);
     }
 
-    /// The book as it is, for the next root. This owner is of no use any more.
+    /// Exports the current ledger for the next root. This owner must not be used afterward.
     ///
-    /// The loans are those of [`loans`](Self::loans), in that order; `lessee` says who stands behind a session, and is asked
-    /// of pseudo peers too: whoever keeps the leases learns so of whom there is a loan.
+    /// The loans appear in the same order as in [`loans`](Self::loans). `lessee` maps a session to
+    /// its loan holder. It is also called for placeholder peers, so that the caller, which tracks
+    /// the leases, sees every peer that has a loan.
     ///
     /// # Panics
-    /// If it has no book: it is no root, or gathers. Or if something is held here, which nobody could claim.
+    ///
+    /// Panics if the owner is not a root or is still recovering. Also panics if it has local holds,
+    /// which could not be claimed at the next root.
     pub fn book(&self, mut lessee: impl FnMut(PeerId) -> Lessee) -> Book<T::Credit> {
         assert!(
             self.is_root() && !self.is_gathering(),
-            "only an active root has a book"
+            "only an active root can export its ledger"
         );
-        assert!(self.holds.is_empty(), "a root that is replaced lends only");
+        assert!(
+            self.holds.is_empty(),
+            "a root that is being replaced must have no local holds"
+        );
         let loans = self.debtors.lessees().filter_map(|(peer, debtor)| {
             let id = debtor.id?;
             let asked = lessee(peer);
@@ -307,7 +325,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// A claim. What its debtor asked before is void: it asks anew.
+    /// Handles a claim. Discards the debtor's earlier wants, because the debtor sends them again.
     pub(super) fn on_claim(
         &mut self,
         (peer, party): (PeerId, Party),
@@ -344,8 +362,7 @@ impl<T: ResourceType> Owner<T> {
         fx.send(peer, Message::Unclaimed { epoch, old, why });
     }
 
-    /// The session over which it came is over.
-    /// Whether it knows that debtor, or remembers what it claimed.
+    /// Returns `true` if `peer` has a loan, a want or a recorded claim at this owner.
     pub(crate) fn is_concerned_with(&self, peer: PeerId) -> bool {
         let claims = self.succession.iter().flat_map(|left| &left.claims);
         self.knows(peer) || claims.into_iter().any(|recorded| recorded.peer == peer)
@@ -361,7 +378,8 @@ impl<T: ResourceType> Owner<T> {
     fn bar(&mut self, now: Time, mut orders: Vec<Order>) {
         orders.sort_unstable();
         orders.dedup();
-        // Who has come already waits here in its own place.
+        // A requester that has already resent its wants is in the queue and needs no inherited
+        // barrier.
         orders.retain(|order| self.waiting.iter().all(|w| w.order.party != order.party));
         if !orders.is_empty() {
             let succession = self.succession_mut();
@@ -374,23 +392,24 @@ impl<T: ResourceType> Owner<T> {
         self.succession.as_ref().map_or(&[], |left| &left.bars)
     }
 
-    /// Returns whether an older request that waited at the former root may still come.
+    /// Returns `true` if an older request that waited at the previous root may still arrive.
     pub(super) fn is_barred(&self, order: Order) -> bool {
         self.bars().first().is_some_and(|bar| *bar < order)
     }
 
-    /// Returns whether older requests may still come that waited at the former root.
+    /// Returns `true` if any request that waited at the previous root may still arrive.
     pub(super) fn is_barring(&self) -> bool {
         !self.bars().is_empty()
     }
 
-    /// The time from which they bar no longer.
+    /// Returns the time at which the inherited barriers expire.
     pub(super) fn next_unbarring(&self) -> Option<Time> {
         let left = self.succession.as_ref()?;
         (!left.bars.is_empty()).then_some(left.barred_until)
     }
 
-    /// A party asks. It does so in the order of its requests, so what it has not asked for by now is over.
+    /// Removes the requester's inherited barriers up to `order`. A debtor resends its wants in
+    /// order, so an older request that has not arrived by now has ended.
     pub(super) fn lift_bars(&mut self, order: Order) {
         if let Some(left) = &mut self.succession {
             left.bars
@@ -399,7 +418,7 @@ impl<T: ResourceType> Owner<T> {
         self.end_succession();
     }
 
-    /// Time has passed.
+    /// Removes the inherited barriers if they have expired.
     pub(super) fn lift_late_bars(&mut self, now: Time) {
         if let Some(left) = &mut self.succession
             && left.barred_until <= now

@@ -1,20 +1,26 @@
-//! An owner's knowledge of the value of its resource, and whom it believes.
+//! An owner's copy of the value that is attached to its resource, and the rules for updating it.
 //!
-//! A value keeps to one part of the credit, the *pen*: all of the capital, unless the type names less
-//! ([`ResourceType::written_with`]). Only who holds the whole pen writes, so while anybody has any of it, nobody else
-//! writes; therefore:
+//! The value is protected by the *write credit*. This is the entire capital, unless the type
+//! specifies a smaller part in [`ResourceType::written_with`]. Writing requires all of the write
+//! credit, so no other node can write while an owner has any of it. This has several consequences:
 //!
-//! * who has some of the pen has the value of its time, and who has none forgets it, but for the root;
-//! * every grant brings it: the debtor may have sent back all it had in the meantime, and forgotten it;
-//! * only an owner that has borrowed the whole pen can know more than its creditor. It tells with its next return;
-//! * a creditor believes only a debtor that had the whole pen: another one cannot have written.
+//! * An owner with any write credit has the current value. An owner without write credit forgets
+//!   the value, unless it is the root.
+//! * Every grant carries the value, because the debtor may have returned all of its credit and
+//!   forgotten the value in the meantime.
+//! * Only an owner that has borrowed all write credit can have a newer value than its creditor. It
+//!   sends that value with its next return.
+//! * A creditor accepts a value only from a debtor that had all write credit, because no other
+//!   debtor can have written it.
 //!
-//! Where a loan of the whole pen is taken back from one who was lost, a write may be lost with it: what is known is
-//! doubtful from then on. The same is true where nothing is known: there may have been a first write.
+//! If a loan of all write credit is reclaimed from a failed debtor, a write may have been lost, so
+//! the value is marked as possibly stale. This applies even if no value is known, because the first
+//! write may have been lost.
 //!
-//! A return that crosses a change of root is lost too. If the type
-//! [protects its value](ResourceType::PROTECTS_VALUE), the debtor keeps a *receipt* of the value
-//! that it returned, and sends it with its empty claim. The new root then has no reason for doubt.
+//! A return that crosses a root change is lost too. If the type [protects its
+//! value](ResourceType::PROTECTS_VALUE), the debtor keeps a *receipt* of the value that it
+//! returned, and sends it with its empty claim. The new root then does not need to mark the value
+//! as possibly stale.
 
 use std::sync::Arc;
 
@@ -26,18 +32,20 @@ use crate::message::{BLOCKER_VALUE_MAX, Blocker, BlockerKind};
 use crate::resource::{Lending, ResourceType};
 use crate::value::{READ_ONLY_LABEL, VALUE_BYTES_MAX, Value, ValueState, WriteError};
 
-/// The value as known here.
+/// An owner's local copy of the value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct KnownValue {
     pub(super) value: Option<Arc<Value>>,
-    /// The creditor does not know it yet.
+    /// Whether the value has yet to be sent to the creditor.
     pub(super) is_news: bool,
-    /// `value` is only a receipt: the debtor has no credit, and has written nothing later.
+    /// Whether `value` is only a receipt, which means that the debtor has no credit and has not
+    /// written since.
     pub(super) is_receipt: bool,
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// The value as known here; `None`: none was written. Only who holds something may rely on it.
+    /// Returns the local copy of the value, or `None` if none was written. Only a holder may rely
+    /// on the result.
     pub const fn value(&self) -> Option<&Arc<Value>> {
         if T::PROTECTS_VALUE && self.known.is_receipt {
             return None;
@@ -83,8 +91,9 @@ impl<T: ResourceType> Owner<T> {
         })
     }
 
-    /// The value as known here, for those who have nothing of the pen: *doubtful* where another node may have written since,
-    /// since the whole pen may be there. `None`: none was written.
+    /// Returns the local copy of the value for callers that hold no write credit, or `None` if none
+    /// was written. The value is marked as possibly stale if another node may have all write
+    /// credit, and could therefore have overwritten it.
     pub fn known_value(&self) -> Option<Arc<Value>> {
         let mut lessees = self.debtors.lessees();
         let may_be_old = !Self::may_read(&self.borrowed, &self.capital)
@@ -96,7 +105,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The value as a hold leaves it to those whom it refuses: where others may read beside a writer, and it is one.
+    /// Returns the value to report to requests that `hold` blocks. Returns `None` unless `hold` is
+    /// a writer and the type allows readers alongside a writer.
     pub(super) fn value_beside(&self, hold: &T::Credit) -> Option<Arc<Value>> {
         let has_readers_beside = T::written_with(&self.capital) != self.capital;
         if !has_readers_beside || !Self::may_write(hold, &self.capital) {
@@ -107,15 +117,22 @@ impl<T: ResourceType> Owner<T> {
         Some(value).filter(|value| value.bytes.len() <= BLOCKER_VALUE_MAX)
     }
 
-    /// Writes the value, in the name of a hold of the whole pen. Sends nothing: it goes up when credit does.
+    /// Writes the value on behalf of a hold that has all write credit. No message is sent until
+    /// credit is returned to the creditor.
     ///
     /// # Errors
-    /// [`WriteError::NotExclusive`] and [`WriteError::TooLarge`]. Nothing changed.
+    ///
+    /// Returns [`WriteError::NotExclusive`] if the hold may not write, or [`WriteError::TooLarge`]
+    /// if `bytes` exceeds the size limit. The value is then unchanged.
     ///
     /// # Panics
-    /// If the token holds nothing.
+    ///
+    /// Panics if the token has no hold.
     pub fn write_value(&mut self, token: Token, bytes: &[u8]) -> Result<(), WriteError> {
-        let hold = self.holds.get(token).expect("only a holder writes");
+        let hold = self
+            .holds
+            .get(token)
+            .expect("the writing token must have a hold");
         if !Self::may_write(hold.asked(), &self.capital) {
             return Err(WriteError::NotExclusive);
         }
@@ -124,7 +141,7 @@ impl<T: ResourceType> Owner<T> {
             let bytes = bytes.len();
             return Err(WriteError::TooLarge { bytes, max });
         }
-        // Another member of its group may have written, with a larger token.
+        // Another member of the group may have written with a larger token.
         let before = self.value().map_or(0, |value| value.version);
         let version = hold.fence.max(before);
         self.learn(Arc::new(Value {
@@ -135,15 +152,21 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// Makes the value doubtful, in the name of a hold of the whole pen: its holder cannot say what should stand there.
+    /// Marks the value as possibly stale on behalf of a hold that has all write credit. A holder
+    /// uses this if it cannot determine the correct value.
     ///
     /// # Errors
-    /// [`WriteError::NotExclusive`]. Nothing changed.
+    ///
+    /// Returns [`WriteError::NotExclusive`] if the hold may not write. The value is then unchanged.
     ///
     /// # Panics
-    /// If the token holds nothing.
+    ///
+    /// Panics if the token has no hold.
     pub fn doubt_value_by(&mut self, token: Token) -> Result<(), WriteError> {
-        let hold = self.holds.get(token).expect("only a holder doubts");
+        let hold = self
+            .holds
+            .get(token)
+            .expect("the invalidating token must have a hold");
         if !Self::may_write(hold.asked(), &self.capital) {
             return Err(WriteError::NotExclusive);
         }
@@ -151,7 +174,7 @@ impl<T: ResourceType> Owner<T> {
         Ok(())
     }
 
-    /// A write may have been lost: from now on the value is doubtful, until the next one.
+    /// Marks the value as possibly stale until the next write, because a write may have been lost.
     pub fn doubt_value(&mut self) {
         let known = self.value();
         let is_doubted = known.is_some_and(|value| value.is_doubtful());
@@ -161,13 +184,15 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// The value, if its creditor would doubt it without this owner, and a return of what is spare prevents that.
+    /// Returns the value if losing this owner would make the creditor mark it as possibly stale,
+    /// and returning the spare credit would prevent that.
     #[must_use]
     pub fn unreturned_value(&self) -> Option<&Arc<Value>> {
         self.value().filter(|_| self.can_prevent_doubt())
     }
 
-    /// Returns the size of the value, if returning the spare credit prevents a doubt that matters.
+    /// Returns the size of the value if returning the spare credit would keep it from becoming
+    /// possibly stale. A missing value counts as size 0 if the type protects its value.
     pub(crate) fn unreturned_bytes(&self) -> Option<usize> {
         let bytes = self.value().map(|value| value.bytes.len());
         let bytes = bytes.or(T::PROTECTS_VALUE.then_some(0));
@@ -178,39 +203,41 @@ impl<T: ResourceType> Owner<T> {
         !self.is_root() && Self::may_write(&self.borrowed, &self.capital) && !self.cached.is_empty()
     }
 
-    /// Returns whether a hold or a loan of that much lets its owner write.
+    /// Returns `true` if a hold or loan of `credit` allows writing the value.
     ///
-    /// Credit that is used up never comes together again, and has no value.
+    /// Consumable credit is never recombined, so such a resource has no value.
     pub(super) fn may_write(credit: &T::Credit, capital: &T::Credit) -> bool {
         T::LENDING == Lending::Loaned && credit.covers(&T::written_with(capital))
     }
 
-    /// Returns whether a hold or a loan of that much keeps others from writing, so that the value known with it is the last one.
+    /// Returns `true` if a hold or loan of `credit` excludes other writers, so that the locally
+    /// known value is current.
     pub(super) fn may_read(credit: &T::Credit, capital: &T::Credit) -> bool {
         let pen = T::written_with(capital);
         T::LENDING == Lending::Loaned && !credit.restrict(&pen).is_empty()
     }
 
-    /// Returns whether nothing is lost with the value if the owner vanishes. What is doubtful is doubtful for its successor
-    /// too, which the caller sees to; a type that protects its value keeps the owner instead.
+    /// Returns `true` if evicting the owner would not lose the value. The caller must carry the
+    /// possibly stale state over to the next owner. If the type protects its value, the owner is
+    /// kept instead.
     pub(super) fn has_no_bytes(&self) -> bool {
         let is_kept = |value: &Value| T::PROTECTS_VALUE && value.is_doubtful();
         self.value()
             .is_none_or(|value| value.bytes.is_empty() && !is_kept(value))
     }
 
-    /// Takes out the value that goes up with a return.
+    /// Takes the value to send with a return, if the creditor does not have it yet.
     pub(super) fn take_news(&mut self) -> Option<Arc<Value>> {
         let is_news = core::mem::take(&mut self.known.is_news);
         self.known.value.clone().filter(|_| is_news)
     }
 
-    /// A debtor's credit is gone, and whatever it knew may soon be out of date.
+    /// Forgets the value, which can become stale once the debtor has no credit.
     pub(super) fn forget_value(&mut self) {
         self.known = KnownValue::default();
     }
 
-    /// Forgets the value after a return that left nothing of the pen, or keeps it as a receipt.
+    /// Forgets the value after the last write credit has been returned, or keeps it as a receipt.
     pub(super) fn on_pen_returned(&mut self) {
         if T::PROTECTS_VALUE {
             self.known.is_receipt = true;
@@ -219,7 +246,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// From the creditor, which knows best: but not less than one who wrote.
+    /// Accepts a value from the creditor, unless the local copy is at least as recent.
     pub(super) fn on_value_from_above(&mut self, value: Option<Arc<Value>>) {
         let may_know = Self::may_read(&self.borrowed, &self.capital);
         if T::PROTECTS_VALUE && may_know && self.known.is_receipt {
@@ -231,11 +258,14 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// From a debtor that had the whole pen, up to `limit` of the fence.
+    /// Accepts a value from a debtor that had all write credit, provided that its version is within
+    /// the fencing limit `limit`.
     ///
-    /// Of what one hold wrote the last counts: nobody else wrote in between, and what it sends keeps its order.
+    /// If one hold wrote several times, the last write wins. No other hold wrote in between, and
+    /// the debtor's messages arrive in order.
     ///
-    /// The clock goes past the version, as past every token: or the next writer's could be smaller.
+    /// The fencing counter advances past the version, as it does for every token. Otherwise the
+    /// next writer could get a smaller version.
     pub(super) fn on_value_from_below(&mut self, value: Option<Arc<Value>>, limit: u64) {
         if let Some(value) = value
             && value.version <= limit
@@ -260,16 +290,16 @@ impl<T: ResourceType> Owner<T> {
             self.value().is_none()
                 || self.is_root()
                 || Self::may_read(&self.borrowed, &self.capital),
-            "who has nothing of the pen knows no value"
+            "a debtor without write credit must not know the value"
         );
         assert!(
             !known.is_news || (!self.is_root() && Self::may_write(&self.borrowed, &self.capital)),
-            "only who has the whole pen knows more than its creditor"
+            "only a debtor with all write credit may have a newer value than its creditor"
         );
     }
 }
 
-/// Checks that a peer's value has no more bytes than it may have.
+/// Checks that a value from a peer is within the size limit.
 pub(super) fn check_size(value: Option<&Arc<Value>>, max: usize) -> Result<(), PeerMisbehaved> {
     match value {
         Some(value) if value.bytes.len() > max.min(VALUE_BYTES_MAX) => {

@@ -1,12 +1,13 @@
-//! The state of an owner as an exploration sees it: its registers, and what tells one state from another.
+//! Access to an owner's state for the state-space explorer, including state hashing.
 //!
-//! Two owners are in the same state if they will do the same from now on. So some of what an owner knows is left out
-//! here: what is for people, and fencing numbers where nobody asks about them. Others count only by *rank*:
-//! versions of wants and names of loans are only compared with those on the same link, so a state in which
-//! they are all ten higher is the same state. Without that a livelock would never come back to where it was.
-//! They are noted apart from the hash, for the explorer to compare them over all of a link.
+//! Two owners are in the same state if their future behavior is the same. The hash therefore omits
+//! diagnostic data, and omits fencing counters unless the exploration checks them. Want versions
+//! and loan IDs count only by *rank*, because they are compared only with others on the same link.
+//! Adding ten to all of them yields the same state. Without this normalization, a livelock would
+//! never revisit a state. These numbers are collected separately from the hash, so that the
+//! explorer can rank them across the whole link.
 //!
-//! Every struct is taken apart field by field, so that a new field must be thought about here.
+//! Every struct is destructured in full, so that adding a field causes a compile error here.
 
 use core::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -20,24 +21,25 @@ use crate::value::Value;
 /// A number that is only compared with others of its kind on the same link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkNumber {
-    /// The debtor of the link, by its index in the tree, which is its [`PeerId`] too; [`OWN_LINK`] for the link
-    /// to the creditor of whoever has the number.
+    /// The link's debtor, identified by its index in the tree, which is also its [`PeerId`].
+    /// [`OWN_LINK`] denotes the link to the current node's creditor.
     pub(crate) link: u8,
     pub(crate) kind: NumberKind,
     pub(crate) value: u64,
 }
 
-/// The link between an owner, or a channel, and the creditor above it. The root is nobody's debtor.
+/// The link from an owner or channel to its creditor. Index 0 is available because the root is
+/// never a debtor.
 pub(crate) const OWN_LINK: u8 = 0;
 
-/// The kind of thing that a number names.
+/// The kind of a link number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NumberKind {
     Loan,
     Version,
 }
 
-/// The numbers that an owner or a message has, in the sequence in which they stand in it.
+/// The link numbers of an owner or message, in order of appearance.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LinkNumbers {
     list: Vec<LinkNumber>,
@@ -69,18 +71,19 @@ impl LinkNumbers {
     }
 }
 
-/// The treatment of fencing numbers: whether they are part of a state.
+/// Whether fencing counters are part of the hashed state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum FenceHashing {
-    /// Two states that differ in nothing else are one.
+    /// States that differ only in their fencing counters are equal.
     #[default]
     Forgotten,
-    /// They are.
+    /// Fencing counters are hashed.
     Kept,
 }
 
-/// In one exploration the number of a request tells its whole order; but the step of a wind-up may have a later
-/// stamp than the wind-up itself, and a group's request may change its class.
+/// Hashes an order. Within one exploration, the sequence number identifies a request. The timestamp
+/// and class are hashed too, because a shutdown's recall step can have a later timestamp than the
+/// shutdown, and a group request can change its class.
 pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
     state.write_u8(order.class as u8);
     state.write_u64(order.seq);
@@ -88,12 +91,12 @@ pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// The wants that stand at the creditor.
+    /// Returns the outstanding wants at the creditor.
     pub(crate) fn standing_wants(&self) -> impl Iterator<Item = (Order, Version)> {
         self.wants.iter().map(|want| (want.order, want.version))
     }
 
-    /// The wants of debtors that wait here.
+    /// Returns the debtors' wants that are queued here.
     pub(crate) fn debtors_wants(&self) -> impl Iterator<Item = (PeerId, Order, Version)> {
         self.waiting
             .iter()
@@ -103,23 +106,23 @@ impl<T: ResourceType> Owner<T> {
             })
     }
 
-    /// The steps of the creditor's recall that are not met.
+    /// Returns the unsatisfied steps of the creditor's recall.
     pub(crate) fn recall_steps(&self) -> impl Iterator<Item = &Step<T::Credit>> {
         self.recall.iter().map(|recalled| &recalled.step)
     }
 
-    /// The recall registers of the debtors as last sent, less the steps that are met.
+    /// Returns the unsatisfied recall steps that were last sent to each debtor.
     pub(crate) fn sent_steps(&self) -> impl Iterator<Item = (PeerId, &Step<T::Credit>)> {
         self.debtors
             .lessees()
             .flat_map(|(peer, d)| d.sent.iter().map(move |step| (peer, step)))
     }
 
-    /// Hashes what tells this state of the owner from another one, but for the numbers of its links: they are
-    /// noted.
+    /// Hashes the fields that distinguish this owner's state. Link numbers are appended to
+    /// `numbers` instead.
     #[expect(
         clippy::too_many_lines,
-        reason = "it names every field, so that a new one is not forgotten"
+        reason = "lists every field, so that a new one is not overlooked"
     )]
     pub(crate) fn hash_state<H: Hasher>(
         &self,
@@ -133,20 +136,20 @@ impl<T: ResourceType> Owner<T> {
             learned,
             capital: _,
             borrowed,
-            // These follow from the rest.
+            // These are derived from the other fields.
             cached: _,
             lent: _,
             recalling: _,
             upstream,
             debtors,
             holds,
-            // What holders are told follows from the rest.
+            // Contention notices are derived from the other fields.
             is_wanted: _,
             heard: _,
             waiting,
             recall,
             wants,
-            // The next version is larger than all in use, and the next loan too.
+            // The next version and the next loan ID are always larger than all those in use.
             version: _,
             last_loan: _,
             fence,
@@ -166,7 +169,7 @@ impl<T: ResourceType> Owner<T> {
             winding_up.map(|order| order.seq),
         )
             .hash(state);
-        // The others only count.
+        // Under other policies, the learned state affects only statistics.
         if let Policy::Adaptive(_) = policy {
             learned.hash(state);
         }
@@ -183,7 +186,7 @@ impl<T: ResourceType> Owner<T> {
                 numbers.note_loan(OWN_LINK, *dead);
             }
         }
-        // Explored worlds have one view, and neither.
+        // Explored models have a single view, so both fields are `None`.
         (orphan, succession).hash(state);
         if clocks == FenceHashing::Kept {
             state.write_u64(fence.now());
@@ -255,14 +258,15 @@ fn hash_debtor<C: Hash, H: Hasher>(
     numbers: &mut LinkNumbers,
     state: &mut H,
 ) {
-    // Limits matter only after thousands of exclusive holds, and no time passes.
+    // Fencing limits matter only after thousands of exclusive holds, and time does not advance
+    // during exploration.
     let Debtor {
         loan,
         id,
         limit: _,
         room: _,
         asked_at: _,
-        // The explorer has no rules.
+        // The explorer has no access rules.
         may_have: _,
         sent,
         silent,
@@ -284,11 +288,11 @@ fn hash_debtor<C: Hash, H: Hasher>(
 fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers, state: &mut H) {
     let Waiting {
         order,
-        // Nothing is decided by it.
+        // The arrival time does not affect any decision during exploration.
         since: _,
         asker,
         level,
-        // It follows from the level.
+        // This is derived from the level.
         is_empty: _,
         try_only,
         deadline,
@@ -322,7 +326,7 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         .hash(state);
 }
 
-/// A value. The bytes of an exploration tell which write it is, and so its version.
+/// Hashes a value. During exploration, the bytes identify the write and therefore its version.
 pub(crate) fn hash_value<H: Hasher>(
     value: Option<&Arc<Value>>,
     clocks: FenceHashing,
@@ -342,7 +346,7 @@ pub(crate) fn hash_value<H: Hasher>(
     }
 }
 
-/// A step, told from the end of a list by its first byte.
+/// Hashes a recall step. The leading byte distinguishes a step from the end of a list.
 pub(crate) fn hash_step<C: Hash, H: Hasher>(step: &Step<C>, state: &mut H) {
     let Step {
         order,

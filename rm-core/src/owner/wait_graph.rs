@@ -1,11 +1,14 @@
-//! The wait-for graph of one owner, for people: worked out from the book when somebody asks, and read by no decision.
+//! An owner's wait-for graph, for diagnostics. It is computed from the ledger on demand, and never
+//! affects decisions.
 //!
-//! Two things keep a request waiting. A *holder* or a *debtor* has credit that it needs. As in `balance`, what each of
-//! them has counts for the oldest request that needs it: the younger ones wait behind that. And an *older request* asks
-//! for what conflicts with it: what is free is kept for the older one, which is its barrier.
+//! A request can be blocked in two ways. First, a *holder* or *debtor* may have credit that it
+//! needs. As in `balance`, that credit is attributed to the oldest request that needs it, and newer
+//! requests wait behind that one. Second, a conflicting *older request* may reserve the free credit
+//! with its barrier pin.
 //!
-//! **Bound.** Only the oldest [`ITEMS_MAX`] requests and steps are looked at, each beside each, and each beside
-//! [`HOLDS_MAX`] holds; nothing where nobody waits. Whoever is younger waits behind them anyway.
+//! **Limits.** Only the oldest [`ITEMS_MAX`] requests and recall steps are examined, because newer
+//! ones wait behind them anyway. Each is compared with the others and with up to [`HOLDS_MAX`]
+//! holds. No work is done if nothing is waiting.
 
 use super::walk::Walk;
 use super::{Asker, Owner, Waiting};
@@ -14,39 +17,41 @@ use crate::id::{Order, PeerId, Token};
 use crate::inspect::EDGES_MAX;
 use crate::resource::{Lending, ResourceType};
 
-/// The most requests and steps that are looked at.
+/// Maximum number of requests and recall steps to examine.
 const ITEMS_MAX: usize = 64;
 
-/// The most holds that are looked at.
+/// Maximum number of holds to examine.
 const HOLDS_MAX: usize = 32;
 
-/// The requests that somebody waits behind, or that want what somebody has.
+/// A list of requests, identified by their orders.
 pub(crate) type Orders = Vec<Order>;
 
-/// The edges of the wait-for graph at one owner: who is in the way of whom.
+/// The edges of the wait-for graph at one owner.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WaitGraph {
-    /// Each request that waits behind older ones, and those; not those that these wait behind themselves.
+    /// Each request that waits behind older requests, with those requests. Transitive edges are
+    /// omitted.
     behind: Vec<(Order, Orders)>,
-    /// Each holder that is in the way, and of whom.
+    /// Each blocking hold, with the requests that it blocks.
     holds: Vec<(Token, Orders)>,
 }
 
 impl WaitGraph {
-    /// The older requests that this one waits behind.
+    /// Returns the older requests that directly block the request `order`.
     pub(crate) fn behind(&self, order: Order) -> Orders {
         let found = self.behind.iter().find(|(of, _)| *of == order);
         found.map_or_else(Orders::new, |(_, orders)| orders.clone())
     }
 
-    /// The requests that want what this hold has.
+    /// Returns the requests that are waiting for the credit of `hold`.
     pub(crate) fn wanting(&self, hold: Token) -> Orders {
         let found = self.holds.iter().find(|(of, _)| *of == hold);
         found.map_or_else(Orders::new, |(_, orders)| orders.clone())
     }
 }
 
-/// A waiting request, or a step of the creditor's recall, which stands for one elsewhere.
+/// A waiting request, or a step of the creditor's recall, which represents a request on another
+/// node.
 enum WaitVertex<'a, T: ResourceType> {
     Request(&'a Waiting<T::Level>),
     Step(Order, &'a T::Credit),
@@ -62,9 +67,10 @@ impl<T: ResourceType> WaitVertex<'_, T> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// The wait-for graph of this owner: who is in the way of whom here.
+    /// Computes the wait-for graph of this owner.
     pub(crate) fn wait_graph(&self) -> WaitGraph {
-        // What was given for good is never held by two, so nobody waits for a holder or for who asked before.
+        // Consumable credit is never returned, so no request waits for a holder or for an older
+        // request.
         if T::LENDING == Lending::UsedUp {
             return WaitGraph::default();
         }
@@ -73,13 +79,13 @@ impl<T: ResourceType> Owner<T> {
             return WaitGraph::default();
         }
         let holds = self.holds_in_the_way(&items);
-        // What each asks for, out of everything there is.
+        // Express each item's request as a part of the capital.
         let asked = items.iter().map(|item| match item {
             WaitVertex::Request(waiting) => waiting.level.draw(&self.capital),
             WaitVertex::Step(_, keep) => self.recalled_by(keep).draw(&self.capital),
         });
         let asked: Vec<T::Credit> = asked.collect();
-        // One bit for each item that is in front of it, near or far.
+        // For each item, a bit mask of the older items that block it directly or transitively.
         let mut in_front: Vec<u64> = Vec::with_capacity(items.len());
         let mut behind = Vec::new();
         for (index, item) in items.iter().enumerate() {
@@ -103,14 +109,14 @@ impl<T: ResourceType> Owner<T> {
         WaitGraph { behind, holds }
     }
 
-    /// The requests for which a debtor was asked to give back, as far as it has not.
+    /// Returns the requests for which `peer` has an unsatisfied recall.
     pub(crate) fn debtor_wanted_by(&self, peer: PeerId) -> Orders {
         let steps = self.debtors.get(peer).map(|debtor| &debtor.sent);
         let steps = steps.into_iter().flatten().take(EDGES_MAX);
         steps.map(|step| step.order).collect()
     }
 
-    /// Returns what waits here, and what the creditor asks for on behalf of others, in order.
+    /// Returns the waiting requests and the creditor's recall steps, sorted by order.
     fn items(&self) -> Vec<WaitVertex<'_, T>> {
         let requests = self.waiting.iter().take(ITEMS_MAX).map(WaitVertex::Request);
         let steps = self.recall.iter().take(ITEMS_MAX);
@@ -122,7 +128,8 @@ impl<T: ResourceType> Owner<T> {
         items
     }
 
-    /// Returns which holds have what the items miss: each part of one counts for the oldest that misses it.
+    /// Returns the holds that have credit that the items lack. Each part of a hold is attributed to
+    /// the oldest item that needs it.
     fn holds_in_the_way(&self, items: &[WaitVertex<'_, T>]) -> Vec<(Token, Orders)> {
         let mut walk = Walk::new(self);
         let mut owed = T::Level::of(&T::Credit::empty());

@@ -1,4 +1,4 @@
-//! The result of one walk of `balance`, and the two questions that the walk asks of the debtors.
+//! The working state of one walk of `balance`, and its operations on debtors' loans.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,65 +12,67 @@ use crate::id::{Class, GroupId, Note, Order, PeerId, Version};
 use crate::message::{Blockers, Step, Steps};
 use crate::resource::{Lending, ResourceType};
 
-/// The running account of a walk.
+/// The working state of one walk over the wait queue.
 pub(super) struct Walk<C, L> {
-    /// What is here, unused and not reserved.
+    /// The cached credit that is not yet granted or reserved.
     pub(super) free: C,
-    /// The loan from the creditor when the items so far are served.
+    /// The projected loan from the creditor once all visited items are served.
     pub(super) loan: L,
-    /// Of it, what the steps so far take.
+    /// The part of the loan that the visited recall steps take back.
     pub(super) owed: L,
-    /// What goes back to the creditor now.
+    /// The credit to return to the creditor now.
     pub(super) give: C,
-    /// What all debtors together keep after the concessions so far.
+    /// The total credit that debtors keep after the recalls planned so far.
     pub(super) keep_total: C,
-    /// Where debtors stand otherwise than in the book.
+    /// The projected state of each debtor that the walk has affected.
     pub(super) plans: BTreeMap<PeerId, DebtorPlan<C, L>>,
-    /// The least that covers what older conversions miss: those of each group, and those of none.
+    /// The smallest level that covers what older conversions lack, per group. `None` stands for
+    /// conversions without a group.
     pub(super) convert_missed: BTreeMap<Option<GroupId>, L>,
-    /// What is asked of the creditor, by order.
+    /// The wants to send to the creditor, sorted by order.
     pub(super) wanted: SmallVec<[(Order, L); 1]>,
-    /// Loans given, in order.
+    /// The grants to debtors, in the order in which they were made.
     pub(super) grants: SmallVec<[PendingGrant<C>; 1]>,
-    /// Steps that cannot be met at once.
+    /// Recall steps that cannot be satisfied immediately.
     pub(super) busy: Vec<(Order, Blockers)>,
-    /// A granted conversion gave something back, which older items may want.
+    /// Whether a granted conversion has released credit that older items may need.
     pub(super) gave_back: bool,
-    /// What is missing, oldest first: holders are told.
+    /// The amounts that waiting items lack, oldest first. Used to notify holders.
     pub(super) missed: Vec<Missed<L>>,
-    /// What the items so far could not get, and of which debtor they are.
+    /// The amounts that visited items could not get, each with the requesting debtor, if any.
     unmet: Vec<(Option<PeerId>, L)>,
-    /// The least that covers what is missing by others than holders and groups.
+    /// The smallest level that covers what requests lack, excluding conversions and group members.
     missed_by_new: L,
-    /// How many requests are over.
+    /// The number of requests that were granted or denied.
     pub(super) served: usize,
-    /// It has served as many as it may at once: what is free is for those that it has not seen.
+    /// Whether the walk stopped at its limit. The free credit is then kept for the unvisited
+    /// requests.
     pub(super) is_cut: bool,
-    /// How many requests were seen that wait on.
+    /// The number of visited requests that keep waiting.
     pub(super) waits: usize,
-    /// Of them, those that wait for nobody.
+    /// The number of `try` requests counted in `waits`.
     pub(super) tries: usize,
-    /// Debtors for which something is reserved.
+    /// Debtors for which credit is reserved.
     pub(super) reserved_for: SmallVec<[PeerId; 2]>,
 }
 
-/// The standing of one debtor in a walk.
+/// The projected state of one debtor during a walk.
 pub(super) struct DebtorPlan<C, L> {
-    /// Its loan after the concessions so far.
+    /// The debtor's loan after the recalls planned so far.
     pub(super) keep: C,
-    /// Its loan with its older wants served.
+    /// The level of the debtor's loan once its older wants are served.
     pub(super) projected: L,
-    /// What is reserved here for its wants.
+    /// The credit reserved here for the debtor's wants.
     pub(super) laid: C,
-    /// How many of its wants were seen that wait on.
+    /// The number of the debtor's visited wants that keep waiting.
     pub(super) wants: usize,
-    /// Its recall register.
+    /// The recall steps to send to the debtor.
     pub(super) steps: Steps<C>,
 }
 
 impl<C: Credit, L: Level<C>> DebtorPlan<C, L> {
-    /// A want of that level is served, or will be: younger ones ask for what they need beyond it. Where credit is
-    /// given for good there is no loan to reach, and each want says what it needs alone.
+    /// Records that a want for `level` is or will be served, so that newer wants need only the
+    /// difference. Does nothing for consumable credit, whose wants are not cumulative.
     pub(super) fn serve(&mut self, level: &L, lending: Lending) {
         if lending == Lending::Loaned {
             self.projected = self.projected.at_least(level);
@@ -78,18 +80,19 @@ impl<C: Credit, L: Level<C>> DebtorPlan<C, L> {
     }
 }
 
-/// A loan to be sent.
+/// A grant that has yet to be sent.
 pub(super) struct PendingGrant<C> {
     pub(super) peer: PeerId,
     pub(super) order: Order,
     pub(super) version: Version,
     pub(super) delta: C,
-    /// Of what is coloured of it.
+    /// The compatibility class of the class-tagged part of `delta`.
     pub(super) colour: Option<Colour>,
 }
 
 impl<C> PendingGrant<C> {
-    /// The answer to that version of a want. It gets its colour when it is lent.
+    /// Creates the answer to the given version of a want. The compatibility class is set when the
+    /// credit is lent.
     pub(super) const fn new(peer: PeerId, order: Order, version: Version, delta: C) -> Self {
         Self {
             peer,
@@ -101,9 +104,9 @@ impl<C> PendingGrant<C> {
     }
 }
 
-/// The request for which debtors are asked.
+/// The request on whose behalf credit is recalled from debtors.
 pub(super) struct Asking<'a> {
-    /// The debtor that asks: it is not asked.
+    /// The requesting debtor, if any, which is excluded from the recall.
     pub(super) debtor: Option<PeerId>,
     pub(super) order: Order,
     pub(super) try_only: bool,
@@ -113,7 +116,8 @@ pub(super) struct Asking<'a> {
 
 impl<C: Credit, L: Level<C>> Walk<C, L> {
     pub(super) fn new<T: ResourceType<Credit = C, Level = L>>(owner: &Owner<T>) -> Self {
-        // What was given for good is no loan: each want names what is missing for it, and nothing beside it.
+        // Consumable credit is not a loan, so each want states only the amount that its own request
+        // lacks.
         let loan = match T::LENDING {
             Lending::Loaned => L::of(&owner.borrowed),
             Lending::UsedUp => L::of(&C::empty()),
@@ -159,7 +163,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         self.free = self.free.less(credit);
     }
 
-    /// Somebody still misses something.
+    /// Records the amount that a waiting item lacks.
     pub(super) fn note_missed(&mut self, missed: Missed<L>) {
         if missed.converts.is_none() && missed.group.is_none() {
             self.missed_by_new = self.missed_by_new.at_least(&missed.level);
@@ -169,12 +173,13 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns whether holders will hear that all they have is wanted, or of as many requests as they ever do.
+    /// Returns `true` if the recorded items contend for all credit, or have reached the maximum
+    /// number that holders are notified about.
     pub(super) fn is_missed_enough(&self, capital: &C) -> bool {
         self.missed.len() >= MISSED_MAX || self.missed_by_new.reaches(&L::of(capital))
     }
 
-    /// A want waits on, and that much is reserved for it.
+    /// Records that a debtor's want keeps waiting, with `have` reserved for it.
     pub(super) fn reserve<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -189,7 +194,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Returns where a debtor stands; so far as in the book, if nothing was said.
+    /// Returns the plan for a debtor, initializing it from the ledger on first use.
     pub(super) fn plan<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -210,19 +215,21 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         })
     }
 
-    /// An item, of a debtor or not, cannot get so much.
+    /// Records that an item, which may be a want from `debtor`, could not get `miss`.
     pub(super) fn note_unmet(&mut self, debtor: Option<PeerId>, miss: &L) {
-        // Before any debtor has a plan nothing is reserved for one.
+        // Until some debtor has a plan, no credit is reserved for a debtor.
         if !self.plans.is_empty() && !miss.is_zero() {
             self.unmet.push((debtor, miss.clone()));
         }
     }
 
-    /// Returns what a want takes along of what is reserved for older wants of its debtor, if that is all of `tail`.
+    /// Returns the credit that a want can take from the reservations of the same debtor's older
+    /// wants. Returns `None` unless that credit covers all of `tail`.
     ///
-    /// What older items of others could not get stays: it is theirs if the older want turns out to be over, of which
-    /// word may be on its way. (Theirs are older than the want, and not older than what it takes along: they left
-    /// nothing of what they miss for anybody after them.)
+    /// Credit that other requesters' older items could not get is excluded. It belongs to them if
+    /// the debtor's older want has been withdrawn, and that withdrawal may already be in flight.
+    /// Those items are older than this want but not older than the reservations, because they leave
+    /// none of the credit that they lack for later items.
     pub(super) fn take_along<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -237,7 +244,8 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         tail.draw_all(&others.fold(laid, |laid, (_, miss)| laid.less(&miss.draw(&laid))))
     }
 
-    /// Returns what debtors still have to give, without the one that asks and those that said no.
+    /// Returns the credit that can still be recalled, excluding the requesting debtor and the
+    /// debtors in `busy`.
     pub(super) fn reach<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
@@ -254,15 +262,17 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         reach
     }
 
-    /// Asks every debtor but the asker for all that is missing, which is `miss` of what it has: nobody knows who can give it first, and a
-    /// share asked of one that holds it would wait beside another's that is free.
+    /// Recalls the missing credit from every debtor except the requester. `miss` selects the needed
+    /// part of each loan. Every debtor is asked for the full amount, because it is unknown which
+    /// can return it first. Otherwise the request might wait for held credit while another debtor's
+    /// credit is idle.
     pub(super) fn ask<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
         asking: &Asking<'_>,
         miss: impl Fn(&C) -> C,
     ) {
-        // What was given for good is never asked back, not even what an older want got in this very walk.
+        // Consumable credit is never recalled, even if an older want received it in this same walk.
         if T::LENDING == Lending::UsedUp || self.keep_total.is_empty() {
             return;
         }
@@ -288,9 +298,10 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// An older conversion misses this: a younger one that holds part of it waits in a circle.
+    /// Records the amount that a conversion lacks. A newer conversion that holds part of that
+    /// amount is deadlocked.
     ///
-    /// Members of one group hold together, so they do not wait for each other.
+    /// Members of a group share their hold, so they do not wait for each other.
     pub(super) fn note_convert(&mut self, order: Order, group: Option<GroupId>, miss: &L) {
         if order.class == Class::Convert && !miss.is_zero() {
             let missed = self.convert_missed.entry(group);

@@ -1,4 +1,4 @@
-//! Tests of the policy `Adaptive`: what it learns, and what it then does.
+//! Tests of the `Adaptive` lending policy.
 
 use super::units::*;
 use crate::access::Access;
@@ -12,7 +12,7 @@ const A: PeerId = PeerId(1);
 const B: PeerId = PeerId(2);
 const HALVES: Policy = Policy::adaptive(2);
 
-/// A debtor, and a creditor that is played by the test.
+/// A debtor whose creditor is simulated by the test.
 struct Leaf {
     owner: UnitsOwner,
     loan: LoanId,
@@ -20,7 +20,7 @@ struct Leaf {
 }
 
 impl Leaf {
-    /// Returns what was decided since the last time.
+    /// Returns the policy decisions counted since the last call.
     fn decided(&mut self) -> Vec<(Decision, u64)> {
         let counts = self.fx.take_counts().unwrap_or_default();
         counts.decisions().collect()
@@ -40,12 +40,12 @@ impl Leaf {
         sent
     }
 
-    /// Request `number` asks for `units`, and is lent just as many.
+    /// Issues request `number` for `units`, and grants exactly that amount.
     fn borrow(&mut self, number: u32, units: u64) {
         self.owner
             .acquire(NOW, request(number, units), &mut self.fx);
         let [Message::Want(Want { order, version, .. })] = self.sent()[..] else {
-            panic!("it asks the creditor");
+            panic!("expected a want");
         };
         if self.owner.borrowed() == &Units(0) {
             self.loan.epoch = 1;
@@ -72,7 +72,7 @@ impl Leaf {
         self.sent()
     }
 
-    /// The creditor asks for all but `keep`, on behalf of a request made at `stamp`.
+    /// Recalls all credit except `keep`, on behalf of a request with the timestamp `stamp`.
     fn recall(&mut self, stamp: u64, keep: u64) -> Vec<Message<Units>> {
         let step = Step {
             order: order(stamp),
@@ -90,7 +90,7 @@ impl Leaf {
 
     fn receive(&mut self, message: Message<Units>) {
         let done = self.owner.on_message(NOW, CREDITOR, message, &mut self.fx);
-        done.expect("a correct creditor");
+        done.expect("valid creditor message");
     }
 
     fn returned(&self, units: u64) -> [Message<Units>; 1] {
@@ -103,14 +103,18 @@ impl Leaf {
         }]
     }
 
-    /// Borrows, releases, and is recalled without having used it again.
+    /// Borrows and releases credit, and then recalls it before it is reused.
     fn is_recalled_unused(&mut self, number: u32) {
         self.borrow(number, 4);
-        assert_eq!(self.release(number), [], "it caches");
+        assert_eq!(
+            self.release(number),
+            [],
+            "the debtor should cache the credit"
+        );
         assert_eq!(self.recall(100, 0), self.returned(4));
     }
 
-    /// A debtor that has learnt to return with its release. It has used the numbers 1 and 2.
+    /// Creates a debtor that has learned to return credit on release. Uses request numbers 1 and 2.
     fn that_returns() -> Self {
         let mut leaf = Self::new(HALVES);
         leaf.is_recalled_unused(1);
@@ -130,11 +134,11 @@ fn wants(number: u64, version: u64, level: u64) -> Message<Units> {
     })
 }
 
-/// Returns what a creditor sends a debtor that asks for that level.
+/// Sends a want for `level` to a creditor, and returns the messages that it sends.
 fn ask(top: &mut UnitsOwner, from: PeerId, number: u64, level: u64) -> Vec<Message<Units>> {
     let mut fx = Fx::new();
     top.on_message(NOW, from, wants(number, number, level), &mut fx)
-        .expect("a correct debtor");
+        .expect("valid debtor message");
     sent(&fx)
 }
 
@@ -148,22 +152,26 @@ fn give_back(top: &mut UnitsOwner, from: PeerId, counter: u32, units: u64) -> Fx
         colour: None,
     };
     top.on_message(NOW, from, message, &mut fx)
-        .expect("a correct debtor");
+        .expect("valid debtor message");
     fx
 }
 
 #[test]
-fn a_debtor_alone_gets_everything_along_and_no_longer_once_it_had_to_be_recalled() {
+fn sole_debtor_gets_all_credit_until_a_recall() {
     let mut top = root(HALVES);
     ask(&mut top, A, 1, 1);
     assert_eq!(top.lent(), &Units(ALL));
     ask(&mut top, B, 2, 1);
     give_back(&mut top, A, 1, ALL);
-    assert_eq!(top.lent(), &Units(1 + 3), "half of what B left");
+    assert_eq!(
+        top.lent(),
+        &Units(1 + 3),
+        "expected half of the remainder as extra credit for B"
+    );
 }
 
 #[test]
-fn the_third_grant_to_a_lone_debtor_after_a_recall_is_generous_again() {
+fn third_grant_to_sole_debtor_after_recall_includes_all_credit() {
     let mut top = root(HALVES);
     ask(&mut top, A, 1, 1);
     ask(&mut top, B, 2, 1);
@@ -179,33 +187,41 @@ fn the_third_grant_to_a_lone_debtor_after_a_recall_is_generous_again() {
 }
 
 #[test]
-fn extra_goes_to_one_debtor_as_a_slice_where_another_has_a_loan() {
+fn extra_credit_is_a_slice_when_the_resource_is_shared() {
     let mut top = root(HALVES);
     let mut fx = Fx::new();
     top.acquire(NOW, request(9, 1), &mut fx);
     ask(&mut top, A, 1, 1);
-    assert_eq!(top.lent(), &Units(1 + 3), "half of what A left");
+    assert_eq!(
+        top.lent(),
+        &Units(1 + 3),
+        "expected half of the remainder as extra credit for A"
+    );
     ask(&mut top, B, 2, 1);
     assert_eq!(top.lent(), &Units(4 + 1 + 1));
 }
 
 #[test]
-fn what_a_waiting_request_could_use_is_no_extra() {
+fn credit_needed_by_waiting_request_is_not_lent_as_extra() {
     let mut top = root(HALVES);
     let mut fx = Fx::new();
     top.acquire(NOW, request(1, 3), &mut fx);
     top.acquire(NOW, request(2, ALL), &mut fx);
     top.on_message(NOW, A, wants(3, 1, 1), &mut fx)
-        .expect("a correct debtor");
-    assert_eq!(top.lent(), &Units(0), "the older request takes all");
-    // An older one than the request that waits is served, and nothing on top of it.
+        .expect("valid debtor message");
+    assert_eq!(
+        top.lent(),
+        &Units(0),
+        "the older request should reserve all credit"
+    );
+    // A want that is older than the waiting request is granted, but without extra credit.
     top.on_message(NOW, B, wants(0, 1, 1), &mut fx)
-        .expect("a correct debtor");
+        .expect("valid debtor message");
     assert_eq!(top.lent(), &Units(1));
 }
 
 #[test]
-fn with_the_answer_to_a_recall_half_of_the_spare_stays() {
+fn debtor_keeps_half_of_spare_credit_when_answering_recall() {
     let mut leaf = Leaf::new(HALVES);
     leaf.borrow(1, ALL);
     leaf.release(1);
@@ -221,7 +237,7 @@ fn with_the_answer_to_a_recall_half_of_the_spare_stays() {
 }
 
 #[test]
-fn after_two_recalls_of_unused_credit_a_debtor_returns_everything_with_its_release() {
+fn debtor_returns_on_release_after_two_recalls_of_unused_credit() {
     let mut leaf = Leaf::that_returns();
     leaf.borrow(3, 4);
     drop(leaf.fx.take_counts());
@@ -231,7 +247,7 @@ fn after_two_recalls_of_unused_credit_a_debtor_returns_everything_with_its_relea
 }
 
 #[test]
-fn under_a_fixed_policy_it_goes_on_caching() {
+fn debtor_with_fixed_policy_keeps_caching() {
     for policy in [Policy::Exact, Policy::Max, Policy::slice(2)] {
         let mut leaf = Leaf::new(policy);
         (1..10).for_each(|number| leaf.is_recalled_unused(number));
@@ -239,7 +255,7 @@ fn under_a_fixed_policy_it_goes_on_caching() {
 }
 
 #[test]
-fn credit_that_was_used_again_before_the_recall_was_worth_caching() {
+fn reuse_before_recall_keeps_debtor_caching() {
     let mut leaf = Leaf::new(HALVES);
     leaf.is_recalled_unused(1);
     leaf.borrow(2, 4);
@@ -249,11 +265,15 @@ fn credit_that_was_used_again_before_the_recall_was_worth_caching() {
     assert_eq!(leaf.recall(100, 0), leaf.returned(4));
     leaf.is_recalled_unused(4);
     leaf.borrow(5, 4);
-    assert_eq!(leaf.release(5), [], "one recall in vain since then");
+    assert_eq!(
+        leaf.release(5),
+        [],
+        "only one recall of unused credit since the reuse"
+    );
 }
 
 #[test]
-fn a_recall_that_meets_a_holder_says_nothing_about_caching() {
+fn recall_of_held_credit_does_not_affect_caching() {
     let mut leaf = Leaf::new(HALVES);
     for number in 1..5 {
         leaf.borrow(number, 4);
@@ -265,23 +285,23 @@ fn a_recall_that_meets_a_holder_says_nothing_about_caching() {
 }
 
 #[test]
-fn a_debtor_that_returns_keeps_what_another_holder_or_request_there_needs() {
+fn returning_debtor_keeps_credit_needed_locally() {
     let mut leaf = Leaf::that_returns();
     leaf.borrow(3, 4);
     leaf.owner.acquire(NOW, request(4, 4), &mut leaf.fx);
     let [Message::Want(_)] = leaf.sent()[..] else {
-        panic!("it asks for more");
+        panic!("expected a want for more credit");
     };
     let sent = leaf.release(3);
     let [Message::Unwant { .. }] = sent[..] else {
-        panic!("the next one is served here: {sent:?}");
+        panic!("the next request should be served locally: {sent:?}");
     };
     assert!(leaf.owner.hold(token(4)).is_some());
     assert_eq!(leaf.release(4), leaf.returned(4));
 }
 
 #[test]
-fn after_eight_returns_it_caches_once_more_and_goes_by_what_becomes_of_it() {
+fn debtor_retries_caching_after_eight_returns() {
     let mut leaf = Leaf::that_returns();
     let return_eight_times = |leaf: &mut Leaf, from: u32| {
         for number in from..from + 8 {
@@ -301,15 +321,15 @@ fn after_eight_returns_it_caches_once_more_and_goes_by_what_becomes_of_it() {
 }
 
 #[test]
-fn a_middle_owner_passes_on_what_its_last_debtor_returned() {
+fn relay_forwards_credit_returned_by_its_last_debtor() {
     let mut middle = Leaf::that_returns();
     middle.borrow(3, 4);
     let owner = &mut middle.owner;
     owner
         .on_message(NOW, A, wants(30, 1, 1), &mut middle.fx)
-        .expect("a correct debtor");
+        .expect("valid debtor message");
     let [Message::Want(Want { order, version, .. })] = middle.sent()[..] else {
-        panic!("the middle asks for it above");
+        panic!("expected a want from the relay");
     };
     middle.receive(Message::Grant(Grant {
         loan: middle.loan,
@@ -323,9 +343,9 @@ fn a_middle_owner_passes_on_what_its_last_debtor_returned() {
         colour: None,
     }));
     let [Message::Grant(Grant { loan, .. })] = middle.sent()[..] else {
-        panic!("and lends it on");
+        panic!("expected a grant from the relay");
     };
-    assert_eq!(middle.release(3), [], "the debtor has a loan");
+    assert_eq!(middle.release(3), [], "the debtor still has a loan");
     let back = Message::Return {
         loan,
         delta: Units(1),
@@ -336,12 +356,12 @@ fn a_middle_owner_passes_on_what_its_last_debtor_returned() {
     let owner = &mut middle.owner;
     owner
         .on_message(NOW, A, back, &mut middle.fx)
-        .expect("a correct debtor");
+        .expect("valid debtor message");
     assert_eq!(middle.sent(), middle.returned(5));
 }
 
 #[test]
-fn a_reader_whose_want_waits_over_the_loss_of_all_is_lent_nothing_on_top_afterwards() {
+fn read_only_debtor_gets_no_write_credit_after_relay_loses_its_loan() {
     let mut middle = debtor(Policy::Max);
     let reader = Origin {
         may_have: Access::Share,
@@ -350,7 +370,7 @@ fn a_reader_whose_want_waits_over_the_loss_of_all_is_lent_nothing_on_top_afterwa
     let mut fx = Fx::new();
     middle
         .on_message(NOW, reader, want(1, 2), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     middle.on_creditor_down(NOW, LostReason::LeaseExpired, &mut fx);
     middle.on_creditor_up(NOW, CREDITOR, 0, &mut fx);
     let (epoch, counter) = (1, 1);
@@ -361,6 +381,6 @@ fn a_reader_whose_want_waits_over_the_loss_of_all_is_lent_nothing_on_top_afterwa
             grant(LoanId { epoch, counter }, 1, ALL),
             &mut fx,
         )
-        .expect("a grant");
+        .expect("valid grant");
     assert_eq!(middle.lent(), &Units(2));
 }

@@ -1,4 +1,4 @@
-//! Tests of sure obstacles: what surely keeps a request waiting, and what only may.
+//! Tests that distinguish a request's definite blockers from its possible blockers.
 
 use core::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::policy::Policy;
 
 const DEBTORS: [PeerId; 3] = [PeerId(1), PeerId(2), PeerId(3)];
 
-/// Returns what is in the way of the request of that number, which asks for so much.
+/// Returns the blockers of request `number`, which asks for `units`.
 fn in_the_way(owner: &UnitsOwner, number: u64, units: u64, from: AskedFrom) -> OwnerObstacles {
     owner.in_the_way(Blocked {
         level: &Units(units),
@@ -36,11 +36,11 @@ fn want(owner: &mut UnitsOwner, from: PeerId, number: u64, units: u64) {
     };
     owner
         .on_message(NOW, from, Message::Want(want), &mut Fx::new())
-        .expect("a want");
+        .expect("valid want");
 }
 
 #[test]
-fn a_hold_is_in_the_way_only_where_both_are_more_than_there_is() {
+fn hold_is_a_blocker_only_if_it_conflicts() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     for (index, units) in [(1, 1), (2, 1), (3, ALL)] {
         owner.acquire(NOW, request(index, units), &mut fx);
@@ -48,7 +48,8 @@ fn a_hold_is_in_the_way_only_where_both_are_more_than_there_is() {
     let found = in_the_way(&owner, 3, ALL, AskedFrom::Here);
     assert_eq!(found.holds[..], [token(1), token(2)]);
 
-    // Two hold half each, and a third waits for one unit: either could give it.
+    // Two holders have half each, and a third request waits for one unit. Either holder could
+    // supply it, so neither is a definite blocker.
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     for (index, units) in [(1, ALL / 2), (2, ALL / 2), (3, 1)] {
         owner.acquire(NOW, request(index, units), &mut fx);
@@ -60,7 +61,7 @@ fn a_hold_is_in_the_way_only_where_both_are_more_than_there_is() {
 }
 
 #[test]
-fn a_holder_that_promised_to_give_way_is_in_nobodys_way() {
+fn holder_that_promised_to_yield_is_not_a_blocker() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     let promising = Request {
         gives_way: Some(Duration::from_secs(60)),
@@ -75,25 +76,25 @@ fn a_holder_that_promised_to_give_way_is_in_nobodys_way() {
 }
 
 #[test]
-fn of_older_requests_those_are_named_that_wait_for_more_than_the_younger_does() {
+fn older_requests_are_reported_only_if_they_need_more_credit() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     for (index, units) in [(1, 1), (2, ALL), (3, ALL), (4, 1), (5, ALL)] {
         owner.acquire(NOW, request(index, units), &mut fx);
     }
     let of_a_reader = in_the_way(&owner, 4, 1, AskedFrom::Here);
     assert_eq!(numbers(&of_a_reader.older), [2, 3]);
-    assert!(of_a_reader.holds.is_empty(), "readers share");
+    assert!(of_a_reader.holds.is_empty(), "readers do not conflict");
     let of_a_writer = in_the_way(&owner, 5, ALL, AskedFrom::Here);
     assert_eq!(
         numbers(&of_a_writer.older),
         [],
-        "it waits for all that they wait for"
+        "the writer has all the blockers of the older requests"
     );
     assert_eq!(of_a_writer.holds[..], [token(1)]);
 }
 
 #[test]
-fn a_look_goes_on_to_other_debtors_with_a_loan_and_only_for_a_want_that_stands() {
+fn probe_reaches_other_loan_holders_only_for_a_queued_want() {
     let mut owner = root(Policy::Exact);
     let [one, two, three] = DEBTORS;
     want(&mut owner, one, 1, 1);
@@ -112,19 +113,19 @@ fn a_look_goes_on_to_other_debtors_with_a_loan_and_only_for_a_want_that_stands()
 }
 
 #[test]
-fn a_request_stands_at_the_creditor_by_its_want_or_by_an_older_one_that_covers_it() {
+fn request_is_represented_at_creditor_by_own_or_older_covering_want() {
     let (mut owner, mut fx) = (debtor(Policy::Exact), Fx::new());
     for (index, units) in [(1, ALL), (2, ALL), (3, 1)] {
         owner.acquire(NOW, request(index, units), &mut fx);
     }
     for (number, units) in [(1, ALL), (2, ALL), (3, 1)] {
         let found = in_the_way(&owner, number, units, AskedFrom::Here);
-        assert_eq!(found.want, Some(order(1)), "of request {number}");
+        assert_eq!(found.want, Some(order(1)), "request {number}");
     }
 }
 
 #[test]
-fn a_request_that_misses_nothing_elsewhere_does_not_ask_the_creditor() {
+fn locally_blocked_request_has_no_want_at_the_creditor() {
     let (mut owner, mut fx) = (debtor(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     let loan = LoanId {
@@ -133,7 +134,7 @@ fn a_request_that_misses_nothing_elsewhere_does_not_ask_the_creditor() {
     };
     owner
         .on_message(NOW, CREDITOR, grant(loan, 1, ALL), &mut fx)
-        .expect("a grant");
+        .expect("valid grant");
     owner.acquire(NOW, request(2, 1), &mut fx);
     let found = in_the_way(&owner, 2, 1, AskedFrom::Here);
     assert_eq!((found.holds.len(), found.want), (1, None));

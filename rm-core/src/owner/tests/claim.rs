@@ -1,4 +1,4 @@
-//! Tests of the debtor's side of a change of root: what an orphan may do, what it claims, and which answer counts.
+//! Tests of the debtor's side of a root change: orphaned loans, claims and their answers.
 
 use super::units::*;
 use crate::access::Access;
@@ -11,18 +11,18 @@ use crate::owner::{Conversion, Origin};
 use crate::policy::Policy;
 use crate::value::{Value, ValueState};
 
-/// The root of the view of epoch 5.
+/// The root in the view of epoch 5.
 const NEXT: PeerId = PeerId(101);
-/// The loan of the first root.
+/// The loan's ID at the first root.
 const OLD: LoanId = loan(1, 3);
-/// Its name at the next.
+/// The loan's ID at the next root.
 const NEW: LoanId = loan(5, 1);
 
 const fn loan(epoch: u32, counter: u32) -> LoanId {
     LoanId { epoch, counter }
 }
 
-/// A debtor that holds 3 by request 1 and caches 2, of the loan `OLD`.
+/// Creates a debtor with the loan `OLD`. Request 1 holds 3 units, and 2 units are cached.
 fn borrower() -> UnitsOwner {
     let (mut owner, mut fx) = (debtor(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 3), &mut fx);
@@ -30,14 +30,14 @@ fn borrower() -> UnitsOwner {
     owner
 }
 
-/// The same when its root has moved, and before there is a session with the new one.
+/// Creates the same debtor after a root change, before it has a session with the new root.
 fn orphan() -> UnitsOwner {
     let mut owner = borrower();
     owner.on_root_moved(NOW, &mut Fx::new());
     owner
 }
 
-/// The same with its claim under way.
+/// Creates the same debtor with its claim in flight.
 fn claiming() -> UnitsOwner {
     let mut owner = orphan();
     owner.on_creditor_up(NOW, NEXT, 5, &mut Fx::new());
@@ -47,7 +47,7 @@ fn claiming() -> UnitsOwner {
 fn hear(owner: &mut UnitsOwner, from: PeerId, message: Message<Units>) -> Fx {
     let mut fx = Fx::new();
     let heard = owner.on_message(NOW, from, message, &mut fx);
-    heard.expect("a correct peer");
+    heard.expect("valid peer message");
     owner.check();
     fx
 }
@@ -93,7 +93,7 @@ fn wants(fx: &Fx) -> Vec<u64> {
 }
 
 #[test]
-fn an_orphan_serves_local_requests_out_of_what_it_has() {
+fn orphaned_loan_serves_local_requests() {
     let mut owner = orphan();
     assert!(owner.is_orphan());
     assert!(owner.take(NOW, token(2), &Units(2), None).is_some());
@@ -109,7 +109,7 @@ fn an_orphan_serves_local_requests_out_of_what_it_has() {
 }
 
 #[test]
-fn an_orphan_returns_nothing_though_it_is_told_to_or_winds_up() {
+fn orphaned_loan_is_not_returned_on_demand_or_during_shutdown() {
     for mut owner in [orphan(), claiming()] {
         let mut fx = Fx::new();
         owner.return_spare(NOW, &mut fx);
@@ -122,7 +122,7 @@ fn an_orphan_returns_nothing_though_it_is_told_to_or_winds_up() {
 }
 
 #[test]
-fn an_orphan_that_winds_up_returns_all_when_its_claim_is_confirmed() {
+fn shutdown_returns_orphaned_loan_once_claim_is_confirmed() {
     let mut owner = claiming();
     let mut fx = Fx::new();
     owner.release(NOW, token(1), &mut fx);
@@ -133,7 +133,7 @@ fn an_orphan_that_winds_up_returns_all_when_its_claim_is_confirmed() {
 }
 
 #[test]
-fn an_orphan_stays_though_its_owner_is_used_to_return_with_the_release() {
+fn adaptive_policy_does_not_return_orphaned_loan_on_release() {
     for is_moved in [false, true] {
         let mut owner = debtor(Policy::adaptive(2));
         for index in 1..=3 {
@@ -159,7 +159,7 @@ fn an_orphan_stays_though_its_owner_is_used_to_return_with_the_release() {
     }
 }
 
-/// Everything is asked for back.
+/// Builds a recall of all credit.
 fn recall(loan: LoanId) -> Message<Units> {
     let step = Step {
         order: order(70),
@@ -173,7 +173,7 @@ fn recall(loan: LoanId) -> Message<Units> {
 }
 
 #[test]
-fn a_move_clears_the_recall_and_a_recall_of_the_former_loan_is_not_followed() {
+fn root_change_clears_recall_and_ignores_recalls_of_old_loan() {
     let mut owner = borrower();
     hear(&mut owner, CREDITOR, recall(OLD));
     assert!(owner.is_recalled());
@@ -186,7 +186,7 @@ fn a_move_clears_the_recall_and_a_recall_of_the_former_loan_is_not_followed() {
 }
 
 #[test]
-fn an_orphan_takes_no_grant_and_sends_it_back_to_whoever_sent_it() {
+fn grant_for_orphaned_loan_is_returned_to_sender() {
     for from in [CREDITOR, NEXT] {
         let mut owner = claiming();
         let fx = hear(&mut owner, from, grant(OLD, 1, 2));
@@ -206,7 +206,7 @@ fn an_orphan_takes_no_grant_and_sends_it_back_to_whoever_sent_it() {
 }
 
 #[test]
-fn the_claim_goes_first_and_then_the_wants_in_their_order() {
+fn claim_is_sent_first_and_then_wants_in_order() {
     let mut owner = borrower();
     let mut fx = Fx::new();
     owner.acquire(NOW, request(9, 5), &mut fx);
@@ -230,7 +230,7 @@ fn the_claim_goes_first_and_then_the_wants_in_their_order() {
 }
 
 #[test]
-fn who_only_asked_claims_nothing_so_that_its_former_wants_are_forgotten() {
+fn debtor_with_only_wants_sends_empty_claim() {
     let (mut owner, mut fx) = (debtor(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 3), &mut fx);
     owner.on_root_moved(NOW, &mut Fx::new());
@@ -243,17 +243,17 @@ fn who_only_asked_claims_nothing_so_that_its_former_wants_are_forgotten() {
     assert_eq!(grants(&fx), [1]);
 }
 
-/// A grant that closes a later version of a want.
+/// Builds a grant that answers the given version of a want.
 fn relent(loan: LoanId, number: u64, version: u64, units: u64) -> Message<Units> {
     let Message::Grant(lent) = grant(loan, number, units) else {
-        unreachable!("a grant")
+        unreachable!("expected a grant")
     };
     let version = crate::id::Version(version);
     Message::Grant(Grant { version, ..lent })
 }
 
 #[test]
-fn who_has_returned_everything_claims_nothing_since_the_return_may_not_have_been_heard() {
+fn debtor_that_returned_everything_sends_empty_claim() {
     let mut owner = borrower();
     owner.release(NOW, token(1), &mut Fx::new());
     let mut fx = Fx::new();
@@ -268,7 +268,7 @@ fn who_has_returned_everything_claims_nothing_since_the_return_may_not_have_been
 }
 
 #[test]
-fn who_never_had_anything_makes_no_claim() {
+fn debtor_that_never_borrowed_sends_no_claim() {
     let mut owner = debtor(Policy::Exact);
     owner.on_root_moved(NOW, &mut Fx::new());
     let mut fx = Fx::new();
@@ -278,7 +278,7 @@ fn who_never_had_anything_makes_no_claim() {
 }
 
 #[test]
-fn a_confirmed_claim_makes_the_orphan_a_loan_under_its_new_name_and_limit() {
+fn confirmed_claim_gives_loan_a_new_id_and_limit() {
     let mut owner = claiming();
     let fx = hear(&mut owner, NEXT, claimed(5, OLD, NEW));
     assert!(!owner.is_orphan() && fx.is_empty());
@@ -291,7 +291,7 @@ fn a_confirmed_claim_makes_the_orphan_a_loan_under_its_new_name_and_limit() {
 }
 
 #[test]
-fn a_grant_under_a_name_that_was_claimed_away_goes_back() {
+fn grant_with_old_loan_id_is_returned_after_claim() {
     let mut owner = claiming();
     hear(&mut owner, NEXT, claimed(5, OLD, NEW));
     let fx = hear(&mut owner, NEXT, grant(OLD, 1, 2));
@@ -307,7 +307,10 @@ fn an_answer_to_another_claim_is_ignored() {
     ] {
         let mut owner = claiming();
         let fx = hear(&mut owner, NEXT, message);
-        assert!(fx.is_empty(), "to send it back would free what is trusted");
+        assert!(
+            fx.is_empty(),
+            "returning the credit would free a loan that is still valid"
+        );
         assert!(owner.is_orphan());
     }
 }
@@ -323,7 +326,7 @@ fn a_second_answer_changes_nothing() {
 }
 
 #[test]
-fn a_claim_confirmed_under_an_older_name_is_a_fault_of_the_root() {
+fn confirmation_without_newer_loan_id_is_a_violation() {
     let mut owner = claiming();
     let before = owner.clone();
     let heard = owner.on_message(NOW, NEXT, claimed(5, OLD, OLD), &mut Fx::new());
@@ -332,7 +335,7 @@ fn a_claim_confirmed_under_an_older_name_is_a_fault_of_the_root() {
 }
 
 #[test]
-fn a_refused_claim_loses_every_hold_and_what_waits_is_asked_for() {
+fn refused_claim_loses_all_holds_but_keeps_waiting_requests() {
     let mut owner = claiming();
     let mut fx = Fx::new();
     owner.acquire(NOW, request(2, ALL), &mut fx);
@@ -344,7 +347,7 @@ fn a_refused_claim_loses_every_hold_and_what_waits_is_asked_for() {
 }
 
 #[test]
-fn a_claim_that_is_too_early_is_made_again_in_the_present_view_with_all_wants() {
+fn early_claim_is_repeated_in_current_view_with_all_wants() {
     let mut owner = claiming();
     owner.acquire(NOW, request(2, ALL), &mut Fx::new());
     owner.on_view(6);
@@ -352,11 +355,14 @@ fn a_claim_that_is_too_early_is_made_again_in_the_present_view_with_all_wants() 
     assert_eq!(claims(&fx), [(6, OLD, 5)]);
     assert_eq!(wants(&fx), [2]);
     let fx = hear(&mut owner, NEXT, unclaimed(6, Unclaimed::Again));
-    assert!(fx.is_empty(), "there is no later view to claim in");
+    assert!(
+        fx.is_empty(),
+        "there is no later view in which to repeat the claim"
+    );
 }
 
 #[test]
-fn a_view_with_the_same_root_leaves_the_claim_as_it_is() {
+fn view_with_same_root_keeps_pending_claim() {
     let mut owner = claiming();
     owner.on_view(6);
     hear(&mut owner, NEXT, claimed(5, OLD, NEW));
@@ -364,13 +370,17 @@ fn a_view_with_the_same_root_leaves_the_claim_as_it_is() {
 }
 
 #[test]
-fn an_orphan_past_its_deadline_is_lost_and_claimed_as_nothing() {
+fn expired_orphaned_loan_is_lost_and_claimed_as_empty() {
     let mut owner = orphan();
     let mut fx = Fx::new();
     owner.on_orphan_lost(NOW, LostReason::LeaseExpired, &mut fx);
     assert_eq!(losses(&fx), [(1, LostReason::LeaseExpired)]);
-    assert_eq!(fx.as_slice()[0], Effect::Leaving, "what was cached leaves");
-    assert!(!owner.is_idle(), "its claim is still to be made");
+    assert_eq!(
+        fx.as_slice()[0],
+        Effect::Leaving,
+        "the loss of cached credit should be announced"
+    );
+    assert!(!owner.is_idle(), "the claim is still pending");
     let mut fx = Fx::new();
     owner.on_creditor_up(NOW, NEXT, 5, &mut fx);
     assert_eq!(claims(&fx), [(5, OLD, 0)]);
@@ -380,34 +390,39 @@ fn an_orphan_past_its_deadline_is_lost_and_claimed_as_nothing() {
 }
 
 #[test]
-fn what_is_confirmed_of_an_orphan_that_was_lost_meanwhile_goes_back() {
+fn confirmed_credit_is_returned_if_orphaned_loan_was_lost() {
     let mut owner = claiming();
     owner.on_orphan_lost(NOW, LostReason::LeaseExpired, &mut Fx::new());
     let fx = hear(&mut owner, NEXT, claimed(5, OLD, NEW));
     assert_eq!(returned(&fx), [(NEW, 5)]);
     assert!(owner.borrowed().is_empty() && owner.is_idle());
     let fx = hear(&mut owner, NEXT, grant(NEW, 1, 2));
-    assert_eq!(returned(&fx), [(NEW, 2)], "that name is over");
+    assert_eq!(returned(&fx), [(NEW, 2)], "the loan ID is no longer valid");
 }
 
 #[test]
-fn a_writer_that_was_lost_with_its_orphan_makes_the_value_doubtful() {
+fn writer_lost_with_orphaned_loan_marks_value_possibly_stale() {
     let mut owner = debtor(Policy::Exact);
     owner.acquire(NOW, request(1, ALL), &mut Fx::new());
     hear(&mut owner, CREDITOR, grant(OLD, 1, ALL));
     owner.on_root_moved(NOW, &mut Fx::new());
     owner.on_creditor_up(NOW, NEXT, 5, &mut Fx::new());
-    owner.write_value(token(1), b"late").expect("it may");
+    owner
+        .write_value(token(1), b"late")
+        .expect("the holder may write");
     owner.on_orphan_lost(NOW, LostReason::LeaseExpired, &mut Fx::new());
     let fx = hear(&mut owner, NEXT, claimed(5, OLD, NEW));
     let [Message::Return { value, .. }] = &sent(&fx)[..] else {
-        panic!("all goes back: {fx:?}")
+        panic!("expected a return of all credit: {fx:?}")
     };
-    assert_eq!(**value.as_ref().expect("a doubt"), Value::unknown());
+    assert_eq!(
+        **value.as_ref().expect("a possibly stale value"),
+        Value::unknown()
+    );
 }
 
 #[test]
-fn a_lost_orphan_is_claimed_as_nothing_of_each_next_root_until_one_answers() {
+fn lost_loan_is_claimed_as_empty_until_a_root_answers() {
     let mut owner = claiming();
     owner.on_orphan_lost(NOW, LostReason::LeaseExpired, &mut Fx::new());
     for epoch in 6..9 {
@@ -424,7 +439,7 @@ fn a_lost_orphan_is_claimed_as_nothing_of_each_next_root_until_one_answers() {
 }
 
 #[test]
-fn an_orphan_is_lost_with_the_session_that_its_claim_went_over() {
+fn orphaned_loan_is_lost_when_claim_session_ends() {
     let mut owner = claiming();
     let mut fx = Fx::new();
     owner.on_creditor_down(NOW, LostReason::SessionEnded, &mut fx);
@@ -435,7 +450,7 @@ fn an_orphan_is_lost_with_the_session_that_its_claim_went_over() {
 }
 
 #[test]
-fn an_orphan_that_moves_on_is_claimed_of_the_newest_root_alone() {
+fn orphaned_loan_is_claimed_only_at_the_newest_root() {
     let mut owner = claiming();
     owner.on_root_moved(NOW, &mut Fx::new());
     let mut fx = Fx::new();
@@ -446,7 +461,7 @@ fn an_orphan_that_moves_on_is_claimed_of_the_newest_root_alone() {
 }
 
 #[test]
-fn nothing_is_taken_while_a_claim_is_unanswered_and_the_want_is_made_anew() {
+fn grant_during_pending_claim_is_returned_and_want_is_resent() {
     let mut owner = claiming();
     owner.on_orphan_lost(NOW, LostReason::LeaseExpired, &mut Fx::new());
     owner.acquire(NOW, request(2, 1), &mut Fx::new());
@@ -456,7 +471,7 @@ fn nothing_is_taken_while_a_claim_is_unanswered_and_the_want_is_made_anew() {
 }
 
 #[test]
-fn a_grant_of_an_epoch_before_the_root_s_own_goes_back() {
+fn grant_from_before_the_roots_term_is_returned() {
     let mut owner = debtor(Policy::Exact);
     owner.on_root_moved(NOW, &mut Fx::new());
     owner.on_creditor_up(NOW, NEXT, 5, &mut Fx::new());
@@ -471,19 +486,19 @@ fn a_grant_of_an_epoch_before_the_root_s_own_goes_back() {
     let late = relent(loan(3, 1), 1, 1, 1);
     owner
         .on_message(NOW, origin(4), late, &mut fx)
-        .expect("it is only late");
+        .expect("a late message is not a violation");
     assert_eq!(returned(&fx), [(loan(3, 1), 1)]);
     assert_eq!(wants(&fx), [1]);
     let mut fx = Fx::new();
     let good = relent(NEW, 1, 2, 1);
     owner
         .on_message(NOW, origin(5), good, &mut fx)
-        .expect("of this view");
+        .expect("valid grant in the current view");
     assert_eq!(grants(&fx), [1]);
 }
 
 #[test]
-fn what_a_former_root_says_late_is_void() {
+fn late_messages_from_former_root_are_ignored() {
     let mut owner = claiming();
     for message in [
         Message::Recall {
@@ -504,10 +519,10 @@ fn what_a_former_root_says_late_is_void() {
 }
 
 #[test]
-fn an_orphan_asks_for_no_limit_and_takes_none() {
+fn orphaned_loan_neither_requests_nor_accepts_a_higher_limit() {
     let mut owner = debtor(Policy::Exact);
     let Message::Grant(all) = grant(OLD, 1, ALL) else {
-        unreachable!("a grant")
+        unreachable!("expected a grant")
     };
     owner.acquire(NOW, request(1, ALL), &mut Fx::new());
     let low = Message::Grant(Grant { limit: 8, ..all });
@@ -529,7 +544,7 @@ fn an_orphan_asks_for_no_limit_and_takes_none() {
 }
 
 #[test]
-fn a_middle_owner_lends_nothing_of_an_orphan_and_all_of_a_confirmed_loan() {
+fn relay_lends_from_orphaned_loan_only_after_confirmation() {
     let mut middle = orphan();
     let below = PeerId(1);
     let fx = hear(&mut middle, below, want(7, 2));
@@ -542,11 +557,11 @@ fn a_middle_owner_lends_nothing_of_an_orphan_and_all_of_a_confirmed_loan() {
 }
 
 #[test]
-fn what_comes_back_to_a_middle_owner_s_orphan_is_cached() {
+fn relay_with_orphaned_loan_caches_returned_credit() {
     let mut middle = borrower();
     let below = PeerId(1);
     hear(&mut middle, below, want(7, 2));
-    let lent = middle.loan_id(below).expect("it was lent");
+    let lent = middle.loan_id(below).expect("the debtor has a loan");
     middle.on_root_moved(NOW, &mut Fx::new());
     let back = Message::Return {
         loan: lent,
@@ -560,7 +575,7 @@ fn what_comes_back_to_a_middle_owner_s_orphan_is_cached() {
 }
 
 #[test]
-fn an_orphan_does_not_rest() {
+fn owner_with_orphaned_loan_is_not_compacted() {
     let mut owner = borrower();
     owner.release(NOW, token(1), &mut Fx::new());
     assert!(owner.compact().is_some());
@@ -573,18 +588,20 @@ fn an_orphan_does_not_rest() {
 }
 
 #[test]
-fn the_claim_of_a_writer_carries_its_value_which_is_no_news_afterwards() {
+fn writers_claim_carries_its_value() {
     let mut owner = debtor(Policy::Exact);
     owner.acquire(NOW, request(1, ALL), &mut Fx::new());
     hear(&mut owner, CREDITOR, grant(OLD, 1, ALL));
-    owner.write_value(token(1), b"v").expect("it may");
+    owner
+        .write_value(token(1), b"v")
+        .expect("the holder may write");
     owner.on_root_moved(NOW, &mut Fx::new());
     let mut fx = Fx::new();
     owner.on_creditor_up(NOW, NEXT, 5, &mut fx);
     let [Message::Claim(claim)] = &sent(&fx)[..] else {
-        panic!("one claim: {fx:?}")
+        panic!("expected one claim: {fx:?}")
     };
-    let value = claim.value.as_ref().expect("its value");
+    let value = claim.value.as_ref().expect("the claim has a value");
     assert_eq!(
         (&value.bytes[..], value.state),
         (&b"v"[..], ValueState::Sure)

@@ -1,4 +1,5 @@
-//! Tests of colour, on a bridge with one lane: cars of one direction cross it side by side, and those of the other wait.
+//! Tests of compatibility classes, modeled as a single-lane bridge. Cars in one direction cross
+//! together, while cars in the other direction wait.
 
 use super::units::{ALL, CREDITOR, NOW, Units, converting, order, settings, token};
 use crate::credit::{Colour, Credit as _, Level, Malformed};
@@ -15,7 +16,7 @@ const WEST: Colour = Colour(2);
 const LEFT: PeerId = PeerId(1);
 const RIGHT: PeerId = PeerId(2);
 
-/// So many cars, in a direction or (a lorry as wide as the bridge) in none.
+/// A number of cars and their direction. A truck takes up the whole bridge and has no direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Cars {
     count: u64,
@@ -121,7 +122,7 @@ fn request(number: u32, ask: Cars) -> Request<Cars> {
     Request::new(token(number), order(u64::from(number)), ask)
 }
 
-/// Asks for that, and says what follows.
+/// Issues a local request and returns the effects.
 fn ask(owner: &mut Owner<Bridge>, number: u32, ask: Cars) -> Fx {
     let mut fx = Fx::new();
     owner.acquire(NOW, request(number, ask), &mut fx);
@@ -166,11 +167,11 @@ fn back(loan: LoanId, units: u64, colour: Option<Colour>) -> Message<Units, Cars
     }
 }
 
-/// Hands over a message of a correct peer, and says what follows.
+/// Delivers a valid message and returns the effects.
 fn take(owner: &mut Owner<Bridge>, from: PeerId, message: Message<Units, Cars>) -> Fx {
     let mut fx = Fx::new();
     let taken = owner.on_message(NOW, from, message, &mut fx);
-    taken.expect("no misbehaviour");
+    taken.expect("valid peer message");
     fx
 }
 
@@ -182,12 +183,12 @@ fn granted(fx: &Fx) -> Vec<(u32, u64)> {
     fx.as_slice().iter().filter_map(granted).collect()
 }
 
-/// Returns who is granted.
+/// Returns the numbers of the granted requests.
 fn crosses(fx: &Fx) -> Vec<u32> {
     granted(fx).into_iter().map(|(number, _)| number).collect()
 }
 
-/// The credit that leaves: to whom, how much, in which colour.
+/// Returns the recipient, amount and compatibility class of each grant or return that was sent.
 fn moved(fx: &Fx) -> Vec<(PeerId, u64, Option<Colour>)> {
     let moved = |effect: &Effect<Bridge>| match effect {
         Effect::Send {
@@ -200,7 +201,7 @@ fn moved(fx: &Fx) -> Vec<(PeerId, u64, Option<Colour>)> {
     fx.as_slice().iter().filter_map(moved).collect()
 }
 
-/// Returns what is asked of the creditor.
+/// Returns the levels requested from the creditor.
 fn wanted(fx: &Fx) -> Vec<Cars> {
     let wanted = |effect: &Effect<Bridge>| match effect {
         Effect::Send {
@@ -212,7 +213,7 @@ fn wanted(fx: &Fx) -> Vec<Cars> {
     fx.as_slice().iter().filter_map(wanted).collect()
 }
 
-/// Returns what debtors are asked to keep.
+/// Returns the amount that each recalled debtor may keep.
 fn recalled(fx: &Fx) -> Vec<(PeerId, u64)> {
     let recalled = |effect: &Effect<Bridge>| match effect {
         Effect::Send {
@@ -231,7 +232,7 @@ fn release(owner: &mut Owner<Bridge>, number: u32) -> Fx {
 }
 
 #[test]
-fn cars_of_one_direction_cross_together_and_one_of_the_other_waits_for_all_of_them() {
+fn same_class_shares_and_other_class_waits_for_all_holders() {
     let mut owner = root();
     assert_eq!(crosses(&ask(&mut owner, 1, cars(1, EAST))), [1]);
     assert_eq!(crosses(&ask(&mut owner, 2, cars(1, EAST))), [2]);
@@ -242,7 +243,7 @@ fn cars_of_one_direction_cross_together_and_one_of_the_other_waits_for_all_of_th
 }
 
 #[test]
-fn one_that_waits_for_the_other_colour_is_not_passed_by_younger_ones() {
+fn request_waiting_for_class_change_is_not_overtaken() {
     let mut owner = root();
     ask(&mut owner, 1, cars(1, EAST));
     ask(&mut owner, 2, cars(1, WEST));
@@ -252,7 +253,7 @@ fn one_that_waits_for_the_other_colour_is_not_passed_by_younger_ones() {
 }
 
 #[test]
-fn what_a_change_of_colour_takes_beyond_the_request_is_free_again_at_once() {
+fn class_change_frees_surplus_credit_immediately() {
     let mut owner = root();
     ask(&mut owner, 1, cars(ALL, EAST));
     ask(&mut owner, 2, cars(1, WEST));
@@ -262,7 +263,7 @@ fn what_a_change_of_colour_takes_beyond_the_request_is_free_again_at_once() {
 }
 
 #[test]
-fn the_cache_serves_its_own_colour_without_a_decision_and_no_other() {
+fn cache_serves_only_the_class_in_use() {
     let mut owner = root();
     ask(&mut owner, 1, cars(1, EAST));
     let mut served = |to| owner.take(NOW, token(2), &cars(1, to), None).is_some();
@@ -271,18 +272,18 @@ fn the_cache_serves_its_own_colour_without_a_decision_and_no_other() {
 }
 
 #[test]
-fn the_cache_changes_its_colour_where_nobody_uses_any() {
+fn idle_cache_changes_its_class() {
     let mut owner = root();
     ask(&mut owner, 1, cars(1, EAST));
     release(&mut owner, 1);
     let former = owner.fence().now();
     let token = owner.take(NOW, token(2), &cars(1, WEST), None);
-    assert!(token.expect("nobody is on the bridge") > former);
+    assert!(token.expect("the bridge is empty") > former);
     assert_eq!(owner.colour(), Some(WEST));
 }
 
 #[test]
-fn a_hold_is_known_by_its_colour_unless_it_is_everything() {
+fn hold_reports_its_class_unless_it_has_all_credit() {
     let mut owner = root();
     ask(&mut owner, 1, cars(1, EAST));
     assert_eq!(owner.level_held(&Units(1)), cars(1, EAST));
@@ -292,7 +293,7 @@ fn a_hold_is_known_by_its_colour_unless_it_is_everything() {
 }
 
 #[test]
-fn what_asks_for_no_colour_takes_any_and_leaves_it() {
+fn request_without_class_leaves_class_unchanged() {
     let mut owner = root();
     ask(&mut owner, 1, cars(1, EAST));
     release(&mut owner, 1);
@@ -301,7 +302,7 @@ fn what_asks_for_no_colour_takes_any_and_leaves_it() {
 }
 
 #[test]
-fn tokens_rise_over_a_change_of_colour_and_not_within_one() {
+fn fencing_tokens_increase_only_when_class_changes() {
     let mut owner = root();
     let tokens: Vec<_> = [(1, EAST), (2, EAST), (3, WEST), (4, WEST)]
         .into_iter()
@@ -315,11 +316,11 @@ fn tokens_rise_over_a_change_of_colour_and_not_within_one() {
 }
 
 #[test]
-fn a_colour_is_not_changed_without_room_for_the_fence() {
+fn class_change_waits_for_a_fencing_token() {
     let mut owner = leaf();
     ask(&mut owner, 1, cars(1, EAST));
     let Message::Grant(mut all) = grant(1, ALL, Some(WEST)) else {
-        unreachable!("it is a grant");
+        unreachable!("expected a grant");
     };
     all.limit = 2;
     let fx = take(&mut owner, CREDITOR, Message::Grant(all.clone()));
@@ -330,7 +331,7 @@ fn a_colour_is_not_changed_without_room_for_the_fence() {
 }
 
 #[test]
-fn a_root_lends_a_share_in_the_colour_asked_for_and_keeps_the_rest_in_it() {
+fn root_lends_in_requested_class_and_keeps_that_class() {
     let mut top = root();
     let fx = take(&mut top, LEFT, want(1, 1, cars(1, EAST)));
     assert_eq!(moved(&fx), [(LEFT, 1, Some(EAST))]);
@@ -340,18 +341,18 @@ fn a_root_lends_a_share_in_the_colour_asked_for_and_keeps_the_rest_in_it() {
 }
 
 #[test]
-fn a_clash_recalls_all_of_the_old_colour_and_lends_what_was_asked_of_the_new_one() {
+fn class_conflict_recalls_all_credit_and_lends_requested_amount() {
     let mut top = root();
     take(&mut top, LEFT, want(1, 1, cars(2, EAST)));
     let fx = take(&mut top, RIGHT, want(2, 1, cars(1, WEST)));
     assert_eq!((moved(&fx), recalled(&fx)), (vec![], vec![(LEFT, 0)]));
-    let loan = top.loan_id(LEFT).expect("lent above");
+    let loan = top.loan_id(LEFT).expect("the debtor has a loan");
     let fx = take(&mut top, LEFT, back(loan, 2, Some(EAST)));
     assert_eq!(moved(&fx), [(RIGHT, 1, Some(WEST))]);
 }
 
 #[test]
-fn a_debtor_that_has_the_wrong_colour_asks_for_all_of_it() {
+fn debtor_with_wrong_class_requests_all_credit() {
     let mut owner = leaf();
     ask(&mut owner, 1, cars(1, EAST));
     take(&mut owner, CREDITOR, grant(1, 1, Some(EAST)));
@@ -360,13 +361,13 @@ fn a_debtor_that_has_the_wrong_colour_asks_for_all_of_it() {
 }
 
 #[test]
-fn a_debtor_that_has_none_asks_for_what_it_was_asked() {
+fn debtor_without_credit_does_not_widen_request() {
     let fx = ask(&mut leaf(), 1, cars(1, WEST));
     assert_eq!(wanted(&fx), [cars(1, WEST)]);
 }
 
 #[test]
-fn a_debtor_with_some_of_the_old_colour_is_lent_the_rest_of_it_and_changes_it_in_place() {
+fn debtor_with_old_class_borrows_the_rest_and_changes_class_locally() {
     let mut top = root();
     take(&mut top, LEFT, want(1, 1, cars(1, EAST)));
     let fx = take(&mut top, LEFT, want(2, 1, cars(1, WEST)));
@@ -383,20 +384,20 @@ fn a_debtor_with_some_of_the_old_colour_is_lent_the_rest_of_it_and_changes_it_in
 }
 
 #[test]
-fn who_lent_all_of_it_to_one_debtor_does_not_know_its_colour_until_some_comes_back() {
+fn class_is_unknown_while_one_debtor_has_all_credit() {
     let mut top = root();
     take(&mut top, LEFT, want(1, 1, cars(ALL, EAST)));
     assert_eq!(top.colour(), None);
     let fx = take(&mut top, RIGHT, want(2, 1, cars(1, EAST)));
     assert_eq!(recalled(&fx), [(LEFT, ALL - 1)]);
-    let loan = top.loan_id(LEFT).expect("lent above");
+    let loan = top.loan_id(LEFT).expect("the debtor has a loan");
     let fx = take(&mut top, LEFT, back(loan, 1, Some(WEST)));
     assert_eq!((moved(&fx), recalled(&fx)), (vec![], vec![(LEFT, 0)]));
     assert_eq!(top.colour(), Some(WEST));
 }
 
 #[test]
-fn who_has_returned_all_of_it_forgets_its_colour() {
+fn debtor_forgets_class_after_returning_all_credit() {
     let mut owner = leaf();
     ask(&mut owner, 1, cars(1, EAST));
     take(&mut owner, CREDITOR, grant(1, 1, Some(EAST)));
@@ -408,7 +409,7 @@ fn who_has_returned_all_of_it_forgets_its_colour() {
 }
 
 #[test]
-fn who_gives_all_of_it_to_an_older_request_wants_no_more_than_was_asked() {
+fn want_is_not_widened_if_older_recall_takes_all_credit() {
     let mut owner = leaf();
     ask(&mut owner, 1, cars(1, EAST));
     take(&mut owner, CREDITOR, grant(1, 1, Some(EAST)));
@@ -435,12 +436,12 @@ fn who_gives_all_of_it_to_an_older_request_wants_no_more_than_was_asked() {
 }
 
 #[test]
-fn a_try_behind_an_older_change_of_colour_of_the_same_debtor_is_denied_and_not_left_waiting() {
+fn try_behind_older_class_change_of_same_debtor_is_denied() {
     let mut top = root();
     take(&mut top, RIGHT, want(1, 1, cars(1, EAST)));
     take(&mut top, LEFT, want(2, 1, cars(1, WEST)));
     let Message::Want(tried) = want(3, 1, cars(2, WEST)) else {
-        unreachable!("it is a want");
+        unreachable!("expected a want");
     };
     let tried = Want {
         try_only: true,
@@ -458,17 +459,17 @@ fn a_try_behind_an_older_change_of_colour_of_the_same_debtor_is_denied_and_not_l
 }
 
 #[test]
-fn credit_that_never_had_a_colour_is_nobody_s_colour() {
+fn credit_without_class_matches_no_class() {
     let mut top = root();
     take(&mut top, LEFT, want(1, 1, LORRY));
-    let loan = top.loan_id(LEFT).expect("lent above");
+    let loan = top.loan_id(LEFT).expect("the debtor has a loan");
     take(&mut top, LEFT, back(loan, 1, None));
     let fx = take(&mut top, RIGHT, want(2, 1, cars(1, EAST)));
     assert_eq!((moved(&fx), recalled(&fx)), (vec![], vec![(LEFT, 0)]));
 }
 
 #[test]
-fn after_the_loss_of_one_who_had_all_of_it_the_next_request_of_any_colour_changes_it() {
+fn next_request_changes_class_after_sole_debtor_fails() {
     let mut top = root();
     let fx = take(&mut top, LEFT, want(1, 1, cars(ALL, EAST)));
     assert_eq!(moved(&fx), [(LEFT, ALL, Some(EAST))]);
@@ -479,7 +480,7 @@ fn after_the_loss_of_one_who_had_all_of_it_the_next_request_of_any_colour_change
 }
 
 #[test]
-fn a_holder_changes_colour_in_place_when_nobody_else_holds_any() {
+fn sole_holder_converts_to_another_class() {
     let mut owner = root();
     ask(&mut owner, 1, cars(1, EAST));
     ask(&mut owner, 2, cars(1, EAST));
@@ -493,7 +494,7 @@ fn a_holder_changes_colour_in_place_when_nobody_else_holds_any() {
 }
 
 #[test]
-fn a_lorry_that_becomes_a_car_takes_its_colour_at_once() {
+fn exclusive_hold_downgrades_to_any_class_immediately() {
     let mut owner = root();
     ask(&mut owner, 1, cars(1, EAST));
     release(&mut owner, 1);
@@ -507,7 +508,7 @@ fn a_lorry_that_becomes_a_car_takes_its_colour_at_once() {
 }
 
 #[test]
-fn members_of_a_group_that_ask_for_two_colours_hold_all_of_it() {
+fn group_with_two_classes_holds_all_credit() {
     let mut owner = root();
     let member = |number, to| Request {
         group: Some(GroupId(7)),
@@ -526,10 +527,10 @@ fn members_of_a_group_that_ask_for_two_colours_hold_all_of_it() {
 }
 
 #[test]
-fn credit_in_another_colour_than_the_rest_is_misbehaviour_and_changes_nothing() {
+fn return_in_wrong_class_is_a_violation_and_changes_nothing() {
     let mut top = root();
     take(&mut top, LEFT, want(1, 1, cars(2, EAST)));
-    let loan = top.loan_id(LEFT).expect("lent above");
+    let loan = top.loan_id(LEFT).expect("the debtor has a loan");
     let before = top.clone();
     for colour in [None, Some(WEST)] {
         let taken = top.on_message(NOW, LEFT, back(loan, 1, colour), &mut Fx::new());
@@ -539,7 +540,7 @@ fn credit_in_another_colour_than_the_rest_is_misbehaviour_and_changes_nothing() 
 }
 
 #[test]
-fn a_grant_of_a_loan_that_ended_goes_back_in_its_colour() {
+fn grant_for_ended_loan_is_returned_with_its_class() {
     let mut owner = leaf();
     ask(&mut owner, 1, cars(1, EAST));
     take(&mut owner, CREDITOR, grant(1, 1, Some(EAST)));
@@ -552,18 +553,18 @@ fn a_grant_of_a_loan_that_ended_goes_back_in_its_colour() {
 }
 
 #[test]
-fn an_owner_at_rest_keeps_the_colour() {
+fn compaction_preserves_the_class() {
     let mut owner = leaf();
     ask(&mut owner, 1, cars(1, EAST));
     take(&mut owner, CREDITOR, grant(1, 1, Some(EAST)));
     release(&mut owner, 1);
-    let compact = owner.compact().expect("nothing happens in it");
+    let compact = owner.compact().expect("the owner can be compacted");
     let woken = Owner::<Bridge>::restore(settings(Policy::Exact), Units(ALL), 0, &compact);
     assert_eq!(woken.colour(), Some(EAST));
 }
 
 #[test]
-fn a_type_without_colour_does_not_look_at_one() {
+fn type_without_classes_ignores_class_in_grant() {
     use super::units::{grant, request};
     let mut owner = super::units::debtor(Policy::Exact);
     let mut fx = super::units::Fx::new();
@@ -573,7 +574,7 @@ fn a_type_without_colour_does_not_look_at_one() {
         counter: 1,
     };
     let Message::Grant(mut message) = grant(loan, 1, 1) else {
-        unreachable!("it is a grant");
+        unreachable!("expected a grant");
     };
     message.colour = Some(WEST);
     let taken = owner.on_message(NOW, CREDITOR, Message::Grant(message), &mut fx);

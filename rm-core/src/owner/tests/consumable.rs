@@ -1,4 +1,4 @@
-//! Tests of credit that is given for good: any so many of 64 tickets, eight for each epoch.
+//! Tests of consumable credit, modeled as 64 interchangeable tickets with eight per epoch.
 
 use super::units::{CREDITOR, NOW, converting, order, settings, token};
 use crate::credit::{Bits, Level, Malformed};
@@ -10,7 +10,7 @@ use crate::owner::{Conversion, Owner, Request};
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 
-/// A number of tickets, whichever they are.
+/// A number of arbitrary tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Many(u32);
 
@@ -134,7 +134,7 @@ fn want(number: u64, many: u32) -> Message<Bits, Many> {
 }
 
 #[test]
-fn what_was_taken_is_never_taken_again() {
+fn consumed_credit_is_never_granted_again() {
     let mut owner = root();
     assert_eq!(take(&mut owner, 1, 3).0, Some(Bits(0b111)));
     assert_eq!(take(&mut owner, 2, 2).0, Some(Bits(0b1_1000)));
@@ -142,7 +142,7 @@ fn what_was_taken_is_never_taken_again() {
 }
 
 #[test]
-fn what_is_used_up_takes_no_fencing_numbers_of_which_a_debtor_would_run_out() {
+fn consumable_credit_uses_no_fencing_tokens() {
     let mut owner = root();
     let before = owner.fence().now();
     let _ = take(&mut owner, 1, 3);
@@ -151,7 +151,7 @@ fn what_is_used_up_takes_no_fencing_numbers_of_which_a_debtor_would_run_out() {
 }
 
 #[test]
-fn a_root_that_gave_any_must_not_vanish_and_one_that_gave_none_may() {
+fn root_cannot_be_evicted_after_giving_out_credit() {
     let mut owner = root();
     assert!(owner.is_idle());
     let _ = take(&mut owner, 1, 1);
@@ -159,13 +159,13 @@ fn a_root_that_gave_any_must_not_vanish_and_one_that_gave_none_may() {
 }
 
 #[test]
-fn what_is_given_to_a_debtor_is_no_loan_and_does_not_come_back_when_it_is_lost() {
+fn credit_given_to_debtor_is_not_reclaimed_when_it_fails() {
     let (mut owner, mut fx) = (root(), Effects::new());
     owner
         .on_message(NOW, PEER, want(1, 3), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     let [Message::Grant(grant)] = &sent(&fx)[..] else {
-        panic!("a grant: {fx:?}");
+        panic!("expected a grant: {fx:?}");
     };
     assert_eq!(grant.delta, Bits(0b111));
     assert_eq!(owner.lent(), &Bits(0));
@@ -174,20 +174,20 @@ fn what_is_given_to_a_debtor_is_no_loan_and_does_not_come_back_when_it_is_lost()
 }
 
 #[test]
-fn a_debtor_asks_for_what_it_misses_and_keeps_what_it_has_when_its_session_ends() {
+fn debtor_requests_missing_credit_and_keeps_it_after_session_ends() {
     let mut owner = debtor();
     let (got, fx) = take(&mut owner, 1, 3);
     assert_eq!(got, None);
     let [Message::Want(wanted)] = &sent(&fx)[..] else {
-        panic!("a want: {fx:?}");
+        panic!("expected a want: {fx:?}");
     };
     assert_eq!(wanted.level, Many(3));
     let (mut above, mut down) = (root(), Effects::new());
     above
         .on_message(NOW, PEER, want(9, 5), &mut down)
-        .expect("a want");
+        .expect("valid want");
     let [Message::Grant(grant)] = &sent(&down)[..] else {
-        panic!("a grant: {down:?}");
+        panic!("expected a grant: {down:?}");
     };
     let mut fx = Effects::new();
     let grant = crate::message::Grant {
@@ -197,7 +197,7 @@ fn a_debtor_asks_for_what_it_misses_and_keeps_what_it_has_when_its_session_ends(
     };
     owner
         .on_message(NOW, CREDITOR, Message::Grant(grant), &mut fx)
-        .expect("a grant");
+        .expect("valid grant");
     assert_eq!(
         owner.hold(token(1)).map(|hold| hold.credit),
         Some(Bits(0b111))
@@ -208,31 +208,31 @@ fn a_debtor_asks_for_what_it_misses_and_keeps_what_it_has_when_its_session_ends(
     assert_eq!(
         take(&mut owner, 2, 2).0,
         Some(Bits(0b1_1000)),
-        "without a session"
+        "the credit should be usable without a session"
     );
 }
 
 #[test]
-fn what_nobody_uses_is_dropped_and_not_sent_home() {
+fn unused_credit_is_dropped_instead_of_returned() {
     let (mut owner, mut fx) = (root(), Effects::new());
     owner
         .on_message(NOW, PEER, want(1, 3), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     let [Message::Grant(grant)] = &sent(&fx)[..] else {
-        panic!("a grant: {fx:?}");
+        panic!("expected a grant: {fx:?}");
     };
     let (mut owner, mut fx) = (debtor(), Effects::new());
     let grant = Message::Grant(grant.clone());
     owner
         .on_message(NOW, CREDITOR, grant, &mut fx)
-        .expect("a grant");
+        .expect("valid grant");
     owner.return_spare(NOW, &mut fx);
-    assert_eq!(sent(&fx), [], "nobody would take it");
+    assert_eq!(sent(&fx), [], "consumable credit cannot be returned");
     assert!(owner.is_idle());
 }
 
 #[test]
-fn a_hole_in_what_one_epoch_has_is_never_filled_and_the_next_one_has_its_own() {
+fn exhausted_credit_is_replenished_only_by_a_new_epoch() {
     let (mut owner, mut fx) = (root(), Effects::new());
     let _ = take(&mut owner, 1, 8);
     assert!(owner.needs_epoch());
@@ -246,17 +246,17 @@ fn a_hole_in_what_one_epoch_has_is_never_filled_and_the_next_one_has_its_own() {
 }
 
 #[test]
-fn what_an_older_want_just_got_is_not_recalled_for_a_younger_request() {
+fn credit_granted_to_older_want_is_not_recalled_for_newer_request() {
     let (mut owner, mut fx) = (root(), Effects::new());
     let _ = take(&mut owner, 1, 8);
     owner
         .on_message(NOW, PEER, want(2, 1), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     assert_eq!(take(&mut owner, 3, 8).0, None);
     let mut fx = Effects::new();
     owner.on_epoch(NOW, 1, &mut fx);
     let [Message::Grant(grant)] = &sent(&fx)[..] else {
-        panic!("a grant and no recall: {fx:?}");
+        panic!("expected a grant and no recall: {fx:?}");
     };
     assert_eq!(grant.delta, Bits(1 << 8));
     assert!(grant.steps.is_empty());
@@ -264,27 +264,27 @@ fn what_an_older_want_just_got_is_not_recalled_for_a_younger_request() {
 }
 
 #[test]
-fn each_want_says_what_it_needs_alone() {
+fn wants_for_consumable_credit_are_not_cumulative() {
     let mut owner = debtor();
     let (_, first) = take(&mut owner, 1, 6);
     let (_, second) = take(&mut owner, 2, 6);
     let level = |fx| match &sent(fx)[..] {
         [Message::Want(want)] => want.level,
-        other => panic!("one want: {other:?}"),
+        other => panic!("expected one want: {other:?}"),
     };
     assert_eq!([level(&first), level(&second)], [Many(6); 2]);
 }
 
 #[test]
-fn two_wants_of_one_debtor_are_both_served_at_once() {
+fn two_wants_of_one_debtor_are_served_together() {
     let (mut owner, mut fx) = (root(), Effects::new());
     let _ = take(&mut owner, 1, 8);
     owner
         .on_message(NOW, PEER, want(2, 1), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     owner
         .on_message(NOW, PEER, want(3, 2), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     let mut fx = Effects::new();
     owner.on_epoch(NOW, 1, &mut fx);
     assert_eq!(sent(&fx).len(), 2, "{fx:?}");
@@ -292,7 +292,7 @@ fn two_wants_of_one_debtor_are_both_served_at_once() {
 }
 
 #[test]
-fn what_a_member_of_a_group_converts_away_is_used_up_too() {
+fn credit_released_by_group_member_conversion_is_consumed() {
     let (mut owner, mut fx) = (root(), Effects::new());
     let member = |index, many| Request {
         group: Some(GroupId(1)),
@@ -302,17 +302,24 @@ fn what_a_member_of_a_group_converts_away_is_used_up_too() {
     owner.acquire(NOW, member(2, 1), &mut fx);
     let conversion = Conversion::new(token(1), converting(3), Many(1));
     owner.convert(NOW, conversion, &mut fx);
-    assert_eq!(owner.borrowed(), &Bits(0b1111_1001), "a hole");
+    assert_eq!(
+        owner.borrowed(),
+        &Bits(0b1111_1001),
+        "the released credit should leave a gap"
+    );
     assert_eq!(take(&mut owner, 4, 1).0, Some(Bits(0b1000)));
 }
 
 #[test]
-fn a_request_for_more_than_the_epoch_has_left_gets_the_next_one() {
+fn request_exceeding_remaining_credit_triggers_new_epoch() {
     let (mut owner, mut fx) = (root(), Effects::new());
     let _ = take(&mut owner, 1, 6);
     assert!(!owner.needs_epoch(), "two are left");
     assert_eq!(take(&mut owner, 2, 3).0, None);
-    assert!(owner.needs_epoch(), "or it and all behind it wait for ever");
+    assert!(
+        owner.needs_epoch(),
+        "otherwise this request and all later ones would wait forever"
+    );
     owner.on_epoch(NOW, 1, &mut fx);
     assert_eq!(
         owner.hold(token(2)).map(|hold| hold.credit),
@@ -321,7 +328,7 @@ fn a_request_for_more_than_the_epoch_has_left_gets_the_next_one() {
 }
 
 #[test]
-fn what_no_epoch_can_give_is_refused() {
+fn request_exceeding_one_epochs_supply_is_refused() {
     let (mut owner, mut fx) = (root(), Effects::new());
     owner.acquire(NOW, Request::new(token(1), order(1), Many(9)), &mut fx);
     assert_eq!(
@@ -334,7 +341,7 @@ fn what_no_epoch_can_give_is_refused() {
     let mut fx = Effects::new();
     owner
         .on_message(NOW, PEER, want(2, 9), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     let [Message::Deny { why, .. }] = &sent(&fx)[..] else {
         panic!("denied: {fx:?}");
     };

@@ -1,4 +1,4 @@
-//! Tests of groups: their members share one hold.
+//! Tests of groups, whose members share one hold.
 
 use core::time::Duration;
 
@@ -39,7 +39,7 @@ fn deadlocked(fx: &Fx) -> Vec<u32> {
 }
 
 #[test]
-fn members_hold_the_least_that_covers_what_each_asks() {
+fn group_holds_smallest_credit_that_covers_all_members() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, member(1, 2), &mut fx);
     owner.acquire(NOW, member(2, ALL), &mut fx);
@@ -49,13 +49,17 @@ fn members_hold_the_least_that_covers_what_each_asks() {
     owner.release(NOW, token(2), &mut fx);
     assert_eq!(held(&owner), 2);
     owner.release(NOW, token(1), &mut fx);
-    assert_eq!(held(&owner), 1, "what the last one asked for");
+    assert_eq!(
+        held(&owner),
+        1,
+        "the group should hold only what the last member requested"
+    );
     owner.release(NOW, token(3), &mut fx);
     assert_eq!(owner.cached(), &Units(ALL));
 }
 
 #[test]
-fn who_is_not_in_the_group_waits_for_all_of_it() {
+fn non_member_waits_for_the_whole_group() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, member(1, ALL), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
@@ -63,7 +67,7 @@ fn who_is_not_in_the_group_waits_for_all_of_it() {
     assert_eq!(
         grants(&fx),
         [1, 3],
-        "a member passes nobody: it takes nothing"
+        "a member needs no additional credit, so it does not wait"
     );
     let mut fx = Fx::new();
     owner.release(NOW, token(1), &mut fx);
@@ -73,7 +77,7 @@ fn who_is_not_in_the_group_waits_for_all_of_it() {
 }
 
 #[test]
-fn a_member_that_asks_for_more_goes_before_an_older_request_that_waits_for_its_group() {
+fn member_requesting_more_overtakes_older_request_blocked_by_its_group() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, member(1, 1), &mut fx);
     owner.acquire(NOW, request(2, 3), &mut fx);
@@ -81,14 +85,14 @@ fn a_member_that_asks_for_more_goes_before_an_older_request_that_waits_for_its_g
     owner.acquire(NOW, member(4, ALL), &mut fx);
     let mut fx = Fx::new();
     owner.release(NOW, token(2), &mut fx);
-    assert_eq!(grants(&fx), [4], "else each would wait for the other");
+    assert_eq!(grants(&fx), [4], "otherwise the requests would deadlock");
     owner.release(NOW, token(1), &mut fx);
     owner.release(NOW, token(4), &mut fx);
     assert_eq!(grants(&fx), [4, 3]);
 }
 
 #[test]
-fn those_who_wait_move_up_when_a_member_comes_to_hold() {
+fn waiting_members_are_promoted_when_group_gets_a_hold() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner.acquire(NOW, member(2, 1), &mut fx);
@@ -101,7 +105,7 @@ fn those_who_wait_move_up_when_a_member_comes_to_hold() {
 }
 
 #[test]
-fn a_member_converts_what_it_asked_for_and_the_group_keeps_what_others_need() {
+fn group_keeps_credit_needed_by_others_when_member_converts() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, member(1, 1), &mut fx);
     owner.acquire(NOW, member(2, 3), &mut fx);
@@ -115,18 +119,22 @@ fn a_member_converts_what_it_asked_for_and_the_group_keeps_what_others_need() {
 }
 
 #[test]
-fn over_nodes_a_group_is_only_a_label() {
+fn groups_do_not_share_holds_across_nodes() {
     let peer = PeerId(7);
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, member(1, ALL), &mut fx);
     owner
         .on_message(NOW, peer, want(2, 1), &mut fx)
-        .expect("a want");
-    assert_eq!(owner.lent(), &Units(0), "it waits like anybody else");
+        .expect("valid want");
+    assert_eq!(
+        owner.lent(),
+        &Units(0),
+        "the want should wait like any other request"
+    );
 }
 
 #[test]
-fn members_are_not_told_of_each_other() {
+fn members_get_no_notices_about_each_other() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, member(1, 1), &mut fx);
     owner.acquire(NOW, request(2, 3), &mut fx);
@@ -135,7 +143,7 @@ fn members_are_not_told_of_each_other() {
 }
 
 #[test]
-fn a_members_conversion_is_no_conflict_with_its_group() {
+fn member_conversion_does_not_conflict_with_its_group() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, member(1, 1), &mut fx);
     let promising = Request {
@@ -147,11 +155,15 @@ fn a_members_conversion_is_no_conflict_with_its_group() {
     let conversion = Conversion::new(token(1), converting(4), Units(ALL));
     owner.convert(NOW, conversion, &mut fx);
     assert_eq!(told(&fx), [(3, 4)]);
-    assert_eq!(owner.next_deadline(), None, "nobody waits for the promise");
+    assert_eq!(
+        owner.next_deadline(),
+        None,
+        "the yield timer should not start"
+    );
 }
 
 #[test]
-fn of_two_groups_that_wait_for_each_other_the_younger_request_is_denied() {
+fn newer_request_is_denied_when_two_groups_deadlock() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, of_group(1, 1, 1), &mut fx);
     owner.acquire(NOW, of_group(2, 2, 1), &mut fx);
@@ -179,7 +191,7 @@ fn a_member_is_not_deadlocked_by_its_own_group() {
 }
 
 #[test]
-fn who_holds_nothing_passes_nobody() {
+fn empty_hold_gives_no_priority() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, member(1, 0), &mut fx);
     owner.acquire(NOW, request(2, 0), &mut fx);

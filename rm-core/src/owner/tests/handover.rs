@@ -1,4 +1,4 @@
-//! Tests of a debtor between two roots, and of the messages between the three.
+//! Tests of a debtor's handover from one root to another.
 
 use super::units::*;
 use crate::access::Access;
@@ -10,10 +10,10 @@ use crate::message::Message;
 use crate::owner::{Origin, Owner};
 use crate::policy::Policy;
 
-/// What the roots call the debtor, and the pseudo peer that stands for it.
+/// The debtor's peer ID at both roots, and the placeholder peer that represents it.
 const DEBTOR: PeerId = PeerId(1);
 const ABSENT: PeerId = PeerId(1_000);
-/// What the debtor calls the second root.
+/// The second root's peer ID at the debtor.
 const SECOND: PeerId = PeerId(101);
 
 const PARTY: Party = Party {
@@ -21,7 +21,7 @@ const PARTY: Party = Party {
     boot: Boot(9),
 };
 
-/// The debtor, the first root and the second, which gathers.
+/// A debtor, its first root, and a second root that is recovering.
 struct Three {
     leaf: UnitsOwner,
     first: UnitsOwner,
@@ -39,7 +39,7 @@ fn from(peer: PeerId, epoch: u32) -> Origin {
 }
 
 impl Three {
-    /// The debtor holds 3 by request 1.
+    /// Creates the three owners. The debtor's request 1 holds 3 units.
     fn new() -> Self {
         let mut three = Self {
             leaf: debtor(Policy::Exact),
@@ -52,7 +52,8 @@ impl Three {
         three
     }
 
-    /// The first root's last word, with which the second begins. Returns what the second says.
+    /// Activates the second root with the first root's ledger, and returns the second root's
+    /// effects.
     fn activate(&mut self) -> Fx {
         let book = self.first.book(|_| Lessee::Party(PARTY));
         let mut fx = Fx::new();
@@ -60,7 +61,7 @@ impl Three {
         fx
     }
 
-    /// The debtor adopts the second view. Returns what it says to the second root.
+    /// Makes the debtor adopt the second view, and returns its messages to the second root.
     fn move_leaf(&mut self) -> Fx {
         let mut fx = Fx::new();
         self.leaf.on_root_moved(NOW, &mut Fx::new());
@@ -68,7 +69,7 @@ impl Three {
         fx
     }
 
-    /// Passes messages between debtor and second root until there are none.
+    /// Delivers messages between the debtor and the second root until none are left.
     fn settle(&mut self, mut up: Fx, mut down: Fx) {
         while !up.is_empty() || !down.is_empty() {
             let (ups, downs) = (sent(&up), sent(&down));
@@ -77,18 +78,18 @@ impl Three {
                 let heard = self
                     .second
                     .on_message(NOW, from(DEBTOR, 2), message, &mut down);
-                heard.expect("a correct debtor");
+                heard.expect("valid debtor message");
             }
             for message in downs {
                 let heard = self.leaf.on_message(NOW, from(SECOND, 2), message, &mut up);
-                heard.expect("a correct root");
+                heard.expect("valid root message");
             }
             self.leaf.check();
             self.second.check();
         }
     }
 
-    /// The book of the second root says of the debtor what it has.
+    /// Asserts that the debtor and the second root agree on a loan of `units`.
     #[track_caller]
     fn assert_agreed(&self, units: u64) {
         assert_eq!(self.leaf.borrowed(), &Units(units));
@@ -104,13 +105,16 @@ fn opening(book: Book<Units>) -> Opening<Units> {
 }
 
 #[test]
-fn a_loan_moves_with_its_hold_whether_the_claim_or_the_book_comes_first() {
+fn hold_survives_handover_whether_claim_or_ledger_arrives_first() {
     for claim_first in [true, false] {
         let mut three = Three::new();
         if claim_first {
             let up = three.move_leaf();
             three.settle(up, Fx::new());
-            assert!(three.leaf.is_orphan(), "it is answered by the book");
+            assert!(
+                three.leaf.is_orphan(),
+                "the claim cannot be answered without the ledger"
+            );
             let down = three.activate();
             three.settle(Fx::new(), down);
         } else {
@@ -125,7 +129,7 @@ fn a_loan_moves_with_its_hold_whether_the_claim_or_the_book_comes_first() {
 }
 
 #[test]
-fn a_hold_survives_the_loss_of_the_book() {
+fn hold_survives_loss_of_the_ledger() {
     let mut three = Three::new();
     let up = three.move_leaf();
     three.settle(up, Fx::new());
@@ -138,13 +142,13 @@ fn a_hold_survives_the_loss_of_the_book() {
 }
 
 #[test]
-fn a_grant_in_flight_from_the_former_root_goes_back_to_it_and_the_want_is_served_by_the_next() {
+fn late_grant_returns_to_former_root_and_new_root_serves_want() {
     let mut three = Three::new();
     let (mut up, mut late) = (Fx::new(), Fx::new());
     three.leaf.acquire(NOW, request(2, 2), &mut up);
     let want = sent(&up).remove(0);
     let heard = three.first.on_message(NOW, DEBTOR, want, &mut late);
-    heard.expect("a want");
+    heard.expect("valid want");
     three.activate();
     let up = three.move_leaf();
     let mut back = Fx::new();
@@ -152,9 +156,9 @@ fn a_grant_in_flight_from_the_former_root_goes_back_to_it_and_the_want_is_served
     let heard = three
         .leaf
         .on_message(NOW, from(CREDITOR, 1), grant, &mut back);
-    heard.expect("it is only late");
+    heard.expect("a late message is not a violation");
     let [Effect::Send { to: CREDITOR, .. }] = back.as_slice() else {
-        panic!("back to its sender: {back:?}")
+        panic!("expected a return to the sender: {back:?}")
     };
     three.settle(up, Fx::new());
     assert!(three.leaf.hold(token(2)).is_some());
@@ -162,7 +166,7 @@ fn a_grant_in_flight_from_the_former_root_goes_back_to_it_and_the_want_is_served
 }
 
 #[test]
-fn a_return_in_flight_to_the_former_root_is_free_at_the_next() {
+fn credit_in_flight_to_former_root_is_free_at_new_root() {
     let mut three = Three::new();
     let mut fx = Fx::new();
     three.leaf.acquire(NOW, request(2, 2), &mut fx);
@@ -177,7 +181,7 @@ fn a_return_in_flight_to_the_former_root_is_free_at_the_next() {
 }
 
 #[test]
-fn a_return_of_everything_in_flight_is_free_at_the_next_too() {
+fn full_return_in_flight_to_former_root_is_free_at_new_root() {
     let mut three = Three::new();
     three.leaf.release(NOW, token(1), &mut Fx::new());
     three.leaf.return_spare(NOW, &mut Fx::new());
@@ -188,7 +192,7 @@ fn a_return_of_everything_in_flight_is_free_at_the_next_too() {
 }
 
 #[test]
-fn an_orphan_that_ends_before_its_answer_is_sent_back_and_one_after_it_is_not() {
+fn orphaned_loan_is_returned_only_if_it_expires_before_confirmation() {
     let mut three = Three::new();
     let up = three.move_leaf();
     three.settle(up, Fx::new());
@@ -207,7 +211,7 @@ fn an_orphan_that_ends_before_its_answer_is_sent_back_and_one_after_it_is_not() 
 }
 
 #[test]
-fn an_orphan_that_was_lost_before_it_was_claimed_is_free_at_once() {
+fn orphaned_loan_lost_before_its_claim_is_freed_immediately() {
     let mut three = Three::new();
     three.activate();
     three.leaf.on_root_moved(NOW, &mut Fx::new());
@@ -220,7 +224,7 @@ fn an_orphan_that_was_lost_before_it_was_claimed_is_free_at_once() {
 }
 
 #[test]
-fn a_root_that_stays_one_while_the_debtor_skips_epochs_confirms_its_own_loan() {
+fn unchanged_root_confirms_own_loan_after_debtor_skips_epochs() {
     let mut three = Three::new();
     three.activate();
     let up = three.move_leaf();
@@ -248,9 +252,9 @@ fn a_claim_repeated_before_its_first_answer_leaves_one_loan() {
 }
 
 #[test]
-fn a_writer_after_a_move_has_a_larger_token_than_the_reader_before_it() {
+fn writer_after_root_change_has_larger_token_than_earlier_reader() {
     let mut three = Three::new();
-    let before = three.leaf.hold(token(1)).expect("it holds").fence;
+    let before = three.leaf.hold(token(1)).expect("the hold exists").fence;
     three.activate();
     let up = three.move_leaf();
     three.settle(up, Fx::new());
@@ -258,13 +262,17 @@ fn a_writer_after_a_move_has_a_larger_token_than_the_reader_before_it() {
     three.leaf.release(NOW, token(1), &mut up);
     three.leaf.acquire(NOW, request(2, ALL), &mut up);
     three.settle(up, Fx::new());
-    let after = three.leaf.hold(token(2)).expect("it holds").fence;
+    let after = three.leaf.hold(token(2)).expect("the hold exists").fence;
     assert!(after > before, "{after:#x} after {before:#x}");
-    assert_eq!(after >> 32, 2, "of the new root's epoch");
+    assert_eq!(
+        after >> 32,
+        2,
+        "the token should be from the new root's epoch"
+    );
 }
 
 #[test]
-fn an_orphan_whose_credit_was_closed_and_lent_again_is_refused() {
+fn claim_is_refused_if_loan_was_closed_and_credit_reused() {
     let mut three = Three::new();
     let mut fx = Fx::new();
     three.first.close_loans(NOW, None, &"admin".into(), &mut fx);

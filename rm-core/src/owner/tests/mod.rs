@@ -1,4 +1,4 @@
-//! Tests of owners: the exact effects of single inputs.
+//! Unit tests of the owner, which check the exact effects of individual inputs.
 
 mod adaptive;
 mod blockers;

@@ -1,4 +1,4 @@
-//! Tests of notices: what holders are told of those who wait.
+//! Tests of the contention notices that holders receive.
 
 use core::time::Duration;
 
@@ -15,17 +15,17 @@ const LOAN: LoanId = LoanId {
     counter: 1,
 };
 
-/// A debtor whose promising holder has everything.
+/// Creates a debtor with one holder that has all credit and has promised to yield.
 fn lent_all() -> UnitsOwner {
     let (mut owner, mut fx) = (debtor(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, ALL), &mut fx);
     owner
         .on_message(NOW, CREDITOR, grant(LOAN, 1, ALL), &mut fx)
-        .expect("a grant");
+        .expect("valid grant");
     owner
 }
 
-/// A recall of everything, for the request of that number.
+/// Builds a recall of all credit on behalf of request `number`.
 fn recalled(number: u64, try_only: bool) -> Message<Units> {
     let step = Step {
         order: order(number),
@@ -48,7 +48,7 @@ fn promising(index: u32, units: u64) -> Request<Units> {
 }
 
 #[test]
-fn a_holder_is_told_once_of_who_waits_for_what_it_holds() {
+fn holder_is_notified_of_contention_once() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     assert_eq!(told(&fx), []);
@@ -57,11 +57,15 @@ fn a_holder_is_told_once_of_who_waits_for_what_it_holds() {
     assert_eq!(told(&fx), [(1, 2)]);
     let mut fx = Fx::new();
     owner.acquire(NOW, request(3, 1), &mut fx);
-    assert_eq!(told(&fx), [], "an equal request says nothing new");
+    assert_eq!(
+        told(&fx),
+        [],
+        "an identical request should cause no new notice"
+    );
 }
 
 #[test]
-fn a_holder_is_told_again_when_somebody_waits_for_more_of_it() {
+fn holder_is_notified_again_when_more_credit_is_contended() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
@@ -71,12 +75,12 @@ fn a_holder_is_told_again_when_somebody_waits_for_more_of_it() {
 }
 
 #[test]
-fn a_holder_of_what_nobody_misses_is_told_nothing() {
+fn uncontended_holder_is_not_notified() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 1), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
     assert_eq!(told(&fx), []);
-    assert!(!owner.hold(token(1)).expect("it holds").is_wanted());
+    assert!(!owner.hold(token(1)).expect("the hold exists").is_wanted());
 }
 
 #[test]
@@ -92,25 +96,25 @@ fn the_grant_comes_before_the_notice() {
         Effect::Wanted { token: wanted, .. },
     ] = fx.as_slice()
     else {
-        panic!("a grant, then a notice: {fx:?}");
+        panic!("expected a grant and then a notice: {fx:?}");
     };
     assert_eq!((granted.index, wanted.index), (2, 2));
 }
 
 #[test]
-fn when_nobody_waits_any_more_the_next_one_to_wait_is_told_of_again() {
+fn holder_is_notified_again_after_contention_ends_and_resumes() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
     let mut fx = Fx::new();
     assert!(owner.cancel(NOW, token(2), &mut fx));
-    assert!(!owner.hold(token(1)).expect("it holds").is_wanted());
+    assert!(!owner.hold(token(1)).expect("the hold exists").is_wanted());
     owner.acquire(NOW, request(3, 1), &mut fx);
     assert_eq!(told(&fx), [(1, 3)]);
 }
 
 #[test]
-fn who_asks_for_more_does_not_wait_for_itself() {
+fn conversion_does_not_notify_its_own_holder() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 1), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
@@ -120,7 +124,7 @@ fn who_asks_for_more_does_not_wait_for_itself() {
 }
 
 #[test]
-fn a_recall_tells_the_holders_of_what_is_missing_and_cached_credit_is_told_to_leave() {
+fn recall_notifies_holders_and_announces_return_of_cached_credit() {
     let (mut owner, mut fx) = (debtor(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 2), &mut fx);
     let loan = LoanId {
@@ -130,7 +134,7 @@ fn a_recall_tells_the_holders_of_what_is_missing_and_cached_credit_is_told_to_le
     let grant = grant(loan, 1, 3);
     owner
         .on_message(NOW, CREDITOR, grant, &mut fx)
-        .expect("a grant");
+        .expect("valid grant");
     let mut fx = Fx::new();
     let step = Step {
         order: order(9),
@@ -143,7 +147,7 @@ fn a_recall_tells_the_holders_of_what_is_missing_and_cached_credit_is_told_to_le
     let recall = Message::Recall { loan, steps };
     owner
         .on_message(NOW, CREDITOR, recall, &mut fx)
-        .expect("a recall");
+        .expect("valid recall");
     assert_eq!(told(&fx), [(1, 9)]);
     let leaves = |effect: &Effect<_>| matches!(effect, Effect::Leaving);
     let returns = |effect: &Effect<_>| {
@@ -159,17 +163,20 @@ fn a_recall_tells_the_holders_of_what_is_missing_and_cached_credit_is_told_to_le
         )
     };
     let place = |what: &dyn Fn(&Effect<_>) -> bool| fx.as_slice().iter().position(what);
-    assert!(place(&leaves) < place(&returns), "before it leaves: {fx:?}");
+    assert!(
+        place(&leaves) < place(&returns),
+        "`Leaving` should precede the return: {fx:?}"
+    );
     assert!(place(&leaves).is_some());
 }
 
 #[test]
-fn a_hold_that_promised_to_give_way_is_lost_when_it_does_not() {
+fn hold_is_lost_if_holder_breaks_promise_to_yield() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, ALL), &mut fx);
-    assert_eq!(owner.next_deadline(), None, "nobody waits");
+    assert_eq!(owner.next_deadline(), None, "no request is waiting");
     owner.acquire(NOW, request(2, 1), &mut fx);
-    let due = owner.next_deadline().expect("the promise runs");
+    let due = owner.next_deadline().expect("the yield timer is running");
     assert_eq!(due, NOW.after(Duration::from_secs(1)));
     let mut fx = Fx::new();
     owner.on_deadline(due, &mut fx);
@@ -178,7 +185,7 @@ fn a_hold_that_promised_to_give_way_is_lost_when_it_does_not() {
 }
 
 #[test]
-fn the_promise_stops_when_nobody_waits_any_more() {
+fn yield_timer_stops_when_contention_ends() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, ALL), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
@@ -190,13 +197,13 @@ fn the_promise_stops_when_nobody_waits_any_more() {
 }
 
 #[test]
-fn the_promise_of_a_debtors_holder_runs_from_the_recall() {
+fn want_from_debtor_starts_yield_timer() {
     let peer = PeerId(7);
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, ALL), &mut fx);
     owner
         .on_message(NOW, peer, want(2, 1), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     let later = NOW.after(Duration::from_secs(1));
     let mut fx = Fx::new();
     owner.on_deadline(later, &mut fx);
@@ -205,7 +212,7 @@ fn the_promise_of_a_debtors_holder_runs_from_the_recall() {
 }
 
 #[test]
-fn a_try_waits_for_nobody_and_tells_nobody() {
+fn try_request_triggers_no_notice() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, ALL), &mut fx);
     owner.acquire(NOW, tried(2, 1), &mut fx);
@@ -213,17 +220,21 @@ fn a_try_waits_for_nobody_and_tells_nobody() {
     let (mut owner, mut fx) = (lent_all(), Fx::new());
     owner
         .on_message(NOW, CREDITOR, recalled(9, true), &mut fx)
-        .expect("a recall");
+        .expect("valid recall");
     assert_eq!(told(&fx), []);
-    assert_eq!(owner.next_deadline(), None, "the promise does not run");
+    assert_eq!(
+        owner.next_deadline(),
+        None,
+        "the yield timer should not start"
+    );
     owner
         .on_message(NOW, CREDITOR, recalled(9, false), &mut fx)
-        .expect("a recall");
+        .expect("valid recall");
     assert_eq!(told(&fx), [(1, 9)]);
 }
 
 #[test]
-fn a_promise_is_kept_by_both_parts_of_a_hold() {
+fn both_parts_of_split_hold_inherit_promise_to_yield() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, ALL), &mut fx);
     owner.split_hold(token(1), &Units(3), token(2));
@@ -236,7 +247,7 @@ fn a_promise_is_kept_by_both_parts_of_a_hold() {
 }
 
 #[test]
-fn a_promise_that_runs_goes_on_in_both_parts_and_neither_is_told_again() {
+fn split_preserves_running_yield_timer_without_new_notices() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, ALL), &mut fx);
     owner.acquire(NOW, request(3, ALL), &mut fx);
@@ -250,7 +261,7 @@ fn a_promise_that_runs_goes_on_in_both_parts_and_neither_is_told_again() {
 }
 
 #[test]
-fn holds_that_promised_different_things_are_not_merged() {
+fn holds_with_different_promises_are_not_merged() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, 1), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
@@ -271,7 +282,7 @@ fn holds_that_promised_different_things_are_not_merged() {
 }
 
 #[test]
-fn a_wind_up_waits_for_the_holders_here_and_they_are_told() {
+fn graceful_shutdown_notifies_and_waits_for_local_holders() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, promising(1, 2), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);

@@ -1,4 +1,4 @@
-//! Tests of an owner with the capital and local requests only.
+//! Tests of a root owner that has only local requests.
 
 use super::units::*;
 use crate::credit::Credit;
@@ -9,16 +9,17 @@ use crate::owner::Conversion;
 use crate::policy::Policy;
 
 #[test]
-fn what_is_cached_is_granted_at_once() {
+fn cached_credit_is_granted_immediately() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 3), &mut fx);
     assert_eq!(grants(&fx), [1]);
     assert_eq!(owner.cached(), &Units(5));
 }
 
-/// A build with assertions looks at all there is after each input, as long as that is little.
+/// With debug assertions, the owner checks its whole state after each input, but only while that
+/// state is small.
 #[test]
-fn an_input_beside_many_holds_costs_the_same_with_assertions_however_many_there_are() {
+fn debug_check_cost_does_not_grow_with_many_holds() {
     let cost_beside = |holds: u32| {
         let capital = Units(10_000);
         let settings = settings(Policy::Exact);
@@ -31,7 +32,7 @@ fn an_input_beside_many_holds_costs_the_same_with_assertions_however_many_there_
 }
 
 #[test]
-fn a_younger_small_request_does_not_pass_an_older_large_one() {
+fn newer_small_request_does_not_overtake_older_large_one() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 1), &mut fx);
     owner.acquire(NOW, request(2, ALL), &mut fx);
@@ -46,7 +47,7 @@ fn a_younger_small_request_does_not_pass_an_older_large_one() {
 }
 
 #[test]
-fn a_cancelled_large_request_lets_the_small_one_behind_it_through() {
+fn canceling_large_request_unblocks_small_one_behind_it() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 1), &mut fx);
     owner.acquire(NOW, request(2, ALL), &mut fx);
@@ -57,7 +58,7 @@ fn a_cancelled_large_request_lets_the_small_one_behind_it_through() {
 }
 
 #[test]
-fn an_old_order_that_turns_up_late_overtakes() {
+fn older_request_that_arrives_late_overtakes() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(5, ALL), &mut fx);
     owner.acquire(NOW, request(7, ALL), &mut fx);
@@ -68,7 +69,7 @@ fn an_old_order_that_turns_up_late_overtakes() {
 }
 
 #[test]
-fn a_try_that_meets_a_holder_is_busy_at_once() {
+fn try_blocked_by_holder_fails_immediately() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 1), &mut fx);
     let mut fx = Fx::new();
@@ -86,7 +87,7 @@ fn a_try_that_meets_a_holder_is_busy_at_once() {
 }
 
 #[test]
-fn more_than_the_capital_is_refused() {
+fn request_exceeding_capital_is_refused() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL + 1), &mut fx);
     assert_eq!(
@@ -99,7 +100,7 @@ fn more_than_the_capital_is_refused() {
 }
 
 #[test]
-fn a_holder_that_becomes_less_keeps_its_place_without_a_gap() {
+fn reducing_a_hold_frees_credit_without_releasing_it() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner.acquire(NOW, request(2, 1), &mut fx);
@@ -111,7 +112,7 @@ fn a_holder_that_becomes_less_keeps_its_place_without_a_gap() {
 }
 
 #[test]
-fn a_deadline_that_passed_denies_and_names_who_is_ahead() {
+fn expired_request_is_denied_with_its_queue_position() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 1), &mut fx);
     owner.acquire(NOW, request(2, ALL), &mut fx);
@@ -131,20 +132,23 @@ fn a_deadline_that_passed_denies_and_names_who_is_ahead() {
         },
     ] = fx.as_slice()
     else {
-        panic!("out of time: {fx:?}");
+        panic!("expected a timeout: {fx:?}");
     };
     assert_eq!((token.index, *ahead), (3, 1));
 }
 
 #[test]
-fn of_two_holders_that_wait_for_each_other_the_younger_is_told_at_once() {
+fn newer_of_two_deadlocked_conversions_is_denied_immediately() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 2), &mut fx);
     owner.acquire(NOW, request(2, 2), &mut fx);
     let mut fx = Fx::new();
     let conversion = Conversion::new(token(1), converting(3), Units(ALL));
     owner.convert(NOW, conversion, &mut fx);
-    assert!(grants(&fx).is_empty(), "it waits for the other holder");
+    assert!(
+        grants(&fx).is_empty(),
+        "the conversion should wait for the other holder"
+    );
     let mut fx = Fx::new();
     let conversion = Conversion::new(token(2), converting(4), Units(ALL));
     owner.convert(NOW, conversion, &mut fx);
@@ -155,7 +159,7 @@ fn of_two_holders_that_wait_for_each_other_the_younger_is_told_at_once() {
         },
     ] = fx.as_slice()
     else {
-        panic!("a deadlock: {fx:?}");
+        panic!("expected a deadlock: {fx:?}");
     };
     assert_eq!(*younger, token(2));
     let mut fx = Fx::new();
@@ -164,14 +168,14 @@ fn of_two_holders_that_wait_for_each_other_the_younger_is_told_at_once() {
 }
 
 #[test]
-fn a_hold_in_two_parts_has_one_fencing_token_and_each_part_ends_by_itself() {
+fn split_holds_share_a_fencing_token_and_end_independently() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner.acquire(NOW, request(2, 3), &mut fx);
     owner.split_hold(token(1), &Units(3), token(3));
     owner.check();
     let hold = |owner: &UnitsOwner, index| {
-        let hold = owner.hold(token(index)).expect("it holds");
+        let hold = owner.hold(token(index)).expect("the hold exists");
         (hold.credit, hold.fence)
     };
     let (kept, parted) = (hold(&owner, 1), hold(&owner, 3));
@@ -179,14 +183,14 @@ fn a_hold_in_two_parts_has_one_fencing_token_and_each_part_ends_by_itself() {
     assert_eq!(kept.1, parted.1);
     let mut fx = Fx::new();
     owner.release(NOW, token(3), &mut fx);
-    assert_eq!(grants(&fx), [2], "what one part gave up is free");
+    assert_eq!(grants(&fx), [2], "the released part should be free");
     assert_eq!(hold(&owner, 1), kept);
 }
 
 #[test]
-fn merged_holds_have_the_larger_token_and_end_as_one() {
+fn merged_hold_has_larger_token_and_is_released_as_one() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
-    // Parts of a writer keep its token, and what is taken beside them has a later one.
+    // The parts of a split write hold keep its token. A hold acquired afterward has a larger one.
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner.split_hold(token(1), &Units(3), token(2));
     owner.split_hold(token(1), &Units(2), token(3));
@@ -202,13 +206,13 @@ fn merged_holds_have_the_larger_token_and_end_as_one() {
 }
 
 #[test]
-fn holds_that_only_together_exclude_others_get_a_token_of_their_own() {
+fn merge_that_becomes_exclusive_gets_a_new_token() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 1), &mut fx);
     owner.acquire(NOW, request(2, ALL - 1), &mut fx);
     let fence = owner
         .merge_holds(NOW, token(1), token(2), &mut fx)
-        .expect("there is room");
+        .expect("a fencing token is available");
     assert_eq!(fence % 2, 1, "a writer's token is odd");
     owner.release(NOW, token(1), &mut fx);
     owner.acquire(NOW, request(3, 1), &mut fx);
@@ -217,7 +221,7 @@ fn holds_that_only_together_exclude_others_get_a_token_of_their_own() {
 }
 
 #[test]
-fn the_token_of_a_writer_in_parts_is_no_writer_s_again_after_one_part_ended() {
+fn split_writers_token_is_not_reused_after_partial_release() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner.split_hold(token(1), &Units(3), token(2));
@@ -229,7 +233,7 @@ fn the_token_of_a_writer_in_parts_is_no_writer_s_again_after_one_part_ended() {
 }
 
 #[test]
-fn without_room_for_a_new_token_holds_stay_apart() {
+fn merge_fails_if_no_fencing_token_is_available() {
     let mut owner = debtor(Policy::Exact);
     let mut fx = Fx::new();
     for (index, units) in [(1, 1), (2, ALL - 1)] {
@@ -237,7 +241,7 @@ fn without_room_for_a_new_token_holds_stay_apart() {
     }
     for message in sent(&fx) {
         let crate::message::Message::Want(want) = message else {
-            panic!("only wants are sent");
+            panic!("expected only wants");
         };
         let grant = crate::message::Grant {
             loan: LoanId {
@@ -249,7 +253,7 @@ fn without_room_for_a_new_token_holds_stay_apart() {
             delta: want.level.less(owner.borrowed()),
             steps: crate::message::Steps::new(),
             fence: 2,
-            // Readers need no room.
+            // Readers do not consume fencing tokens.
             limit: 2,
             value: None,
             colour: None,
@@ -261,7 +265,7 @@ fn without_room_for_a_new_token_holds_stay_apart() {
                 crate::message::Message::Grant(grant),
                 &mut fx,
             )
-            .expect("a correct creditor");
+            .expect("valid creditor message");
     }
     assert_eq!(owner.merge_holds(NOW, token(1), token(2), &mut fx), None);
     owner.check();

@@ -1,4 +1,4 @@
-//! Tests of forced release, politely and hard.
+//! Tests of forced release, both cooperative and hard.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ fn reason() -> Arc<str> {
     "admin: maintenance".into()
 }
 
-/// A root, and a debtor that holds 3 by request 1 and caches 2.
+/// Creates a root and a debtor. The debtor's request 1 holds 3 units, and 2 units are cached.
 fn lent() -> (UnitsOwner, UnitsOwner) {
     let (mut top, mut leaf) = (root(Policy::Exact), debtor(Policy::Exact));
     for (index, units) in [(1, 3), (2, 2)] {
@@ -28,19 +28,19 @@ fn lent() -> (UnitsOwner, UnitsOwner) {
     (top, leaf)
 }
 
-/// Delivers what was sent to the debtor, and returns all that it did.
+/// Delivers the sent messages to the debtor and returns its effects.
 fn down(leaf: &mut UnitsOwner, fx: &Fx) -> Fx {
     let mut below = Fx::new();
     for message in sent(fx) {
         leaf.on_message(NOW, CREDITOR, message, &mut below)
-            .expect("a correct creditor");
+            .expect("valid creditor message");
         leaf.check();
     }
     below
 }
 
 #[test]
-fn a_debtor_that_is_asked_loses_its_holds_and_returns_all_with_its_number() {
+fn revoked_debtor_loses_holds_and_returns_credit_with_fencing_counter() {
     let (mut top, mut leaf) = lent();
     let mut fx = Fx::new();
     top.revoke(Some(DEBTOR), &reason(), &mut fx);
@@ -55,7 +55,7 @@ fn a_debtor_that_is_asked_loses_its_holds_and_returns_all_with_its_number() {
         },
     ] = sent(&below)[..]
     else {
-        panic!("one return: {below:?}")
+        panic!("expected one return: {below:?}")
     };
     assert_eq!((delta, number), (Units(5), fence));
     run((&mut top, DEBTOR), &mut leaf, below, Fx::new());
@@ -64,7 +64,7 @@ fn a_debtor_that_is_asked_loses_its_holds_and_returns_all_with_its_number() {
 }
 
 #[test]
-fn what_waits_at_a_debtor_that_is_asked_gets_nothing_of_it_and_is_asked_for_anew() {
+fn waiting_request_at_revoked_debtor_must_borrow_again() {
     let (mut top, mut leaf) = lent();
     top.acquire(NOW, request(8, 3), &mut Fx::new());
     let mut up = Fx::new();
@@ -93,23 +93,24 @@ fn a_revocation_of_a_former_loan_does_nothing() {
     let reason = reason();
     let mut fx = Fx::new();
     leaf.on_message(NOW, CREDITOR, Message::Revoke { loan, reason }, &mut fx)
-        .expect("it is only late");
+        .expect("a late message is not a violation");
     assert!(fx.is_empty());
     assert_eq!(leaf, before);
 }
 
 #[test]
-fn a_writer_that_is_revoked_leaves_a_doubtful_value() {
+fn revoking_a_writer_marks_value_possibly_stale() {
     let (mut top, mut leaf) = (root(Policy::Exact), debtor(Policy::Exact));
     let mut fx = Fx::new();
     leaf.acquire(NOW, request(1, ALL), &mut fx);
     run((&mut top, DEBTOR), &mut leaf, fx, Fx::new());
-    leaf.write_value(token(1), b"half").expect("it may");
+    leaf.write_value(token(1), b"half")
+        .expect("the holder may write");
     let mut fx = Fx::new();
     top.revoke(None, &reason(), &mut fx);
     let below = down(&mut leaf, &fx);
     run((&mut top, DEBTOR), &mut leaf, below, Fx::new());
-    let value = top.value().expect("what it wrote");
+    let value = top.value().expect("the written value");
     assert_eq!(
         (&value.bytes[..], value.is_doubtful()),
         (&b"half"[..], true)
@@ -117,7 +118,7 @@ fn a_writer_that_is_revoked_leaves_a_doubtful_value() {
 }
 
 #[test]
-fn a_middle_owner_passes_it_on_and_keeps_nothing_of_what_comes() {
+fn relay_forwards_revocation_and_returns_all_credit() {
     let (mut middle, below) = (debtor(Policy::Exact), PeerId(7));
     let name = crate::id::LoanId {
         epoch: 1,
@@ -126,11 +127,13 @@ fn a_middle_owner_passes_it_on_and_keeps_nothing_of_what_comes() {
     let mut fx = Fx::new();
     middle
         .on_message(NOW, below, want(1, 3), &mut fx)
-        .expect("a want");
+        .expect("valid want");
     middle
         .on_message(NOW, CREDITOR, grant(name, 1, 5), &mut fx)
-        .expect("a grant");
-    let lent = middle.loan_id(below).expect("lent on");
+        .expect("valid grant");
+    let lent = middle
+        .loan_id(below)
+        .expect("the relay has lent the credit");
     let revoke = Message::Revoke {
         loan: name,
         reason: reason(),
@@ -138,7 +141,7 @@ fn a_middle_owner_passes_it_on_and_keeps_nothing_of_what_comes() {
     let mut fx = Fx::new();
     middle
         .on_message(NOW, CREDITOR, revoke, &mut fx)
-        .expect("a correct creditor");
+        .expect("valid creditor message");
     let passed = Effect::Send {
         to: below,
         message: Message::Revoke {
@@ -148,7 +151,7 @@ fn a_middle_owner_passes_it_on_and_keeps_nothing_of_what_comes() {
     };
     assert!(fx.as_slice().contains(&passed));
     assert_eq!(middle.borrowed(), &Units(3));
-    // An older request here would take what comes, if it could.
+    // Without the revocation, this local request would take the returned credit.
     middle.acquire(NOW, request(2, 3), &mut Fx::new());
     let back = Message::Return {
         loan: lent,
@@ -160,14 +163,14 @@ fn a_middle_owner_passes_it_on_and_keeps_nothing_of_what_comes() {
     let mut fx = Fx::new();
     middle
         .on_message(NOW, below, back, &mut fx)
-        .expect("a return");
+        .expect("valid return");
     assert_eq!(grants(&fx), []);
     assert!(middle.borrowed().is_empty());
     middle.check();
 }
 
 #[test]
-fn a_loan_closed_at_once_is_free_with_later_numbers_and_a_late_return_doubles_nothing() {
+fn hard_revocation_frees_credit_advances_tokens_and_ignores_late_return() {
     let (mut top, leaf) = lent();
     let limit = leaf.fence().limit();
     let id = top.loan_id(DEBTOR).expect("lent");
@@ -176,7 +179,7 @@ fn a_loan_closed_at_once_is_free_with_later_numbers_and_a_late_return_doubles_no
     top.close_loans(NOW, Some(DEBTOR), &reason(), &mut fx);
     top.check();
     let [Effect::Send { .. }, Effect::Grant { fence, .. }] = fx.as_slice() else {
-        panic!("told, and granted: {fx:?}")
+        panic!("expected a revocation and a grant: {fx:?}")
     };
     assert!(*fence > limit);
     let late = Message::Return {
@@ -187,13 +190,13 @@ fn a_loan_closed_at_once_is_free_with_later_numbers_and_a_late_return_doubles_no
         colour: None,
     };
     top.on_message(NOW, DEBTOR, late, &mut Fx::new())
-        .expect("it is only late");
+        .expect("a late message is not a violation");
     top.check();
     assert_eq!(top.borrowed(), &Units(ALL));
 }
 
 #[test]
-fn the_old_holder_is_told_and_can_borrow_again() {
+fn old_holder_is_notified_and_can_borrow_again() {
     let (mut top, mut leaf) = lent();
     let mut up = Fx::new();
     leaf.acquire(NOW, request(3, ALL), &mut up);
@@ -208,7 +211,7 @@ fn the_old_holder_is_told_and_can_borrow_again() {
 }
 
 #[test]
-fn a_writer_s_loan_closed_at_once_leaves_a_doubtful_value() {
+fn hard_revocation_of_a_writer_marks_value_possibly_stale() {
     let (mut top, mut leaf) = (root(Policy::Exact), debtor(Policy::Exact));
     let mut fx = Fx::new();
     leaf.acquire(NOW, request(1, ALL), &mut fx);

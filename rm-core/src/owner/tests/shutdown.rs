@@ -1,4 +1,4 @@
-//! Tests of an owner's graceful drain: what it denies, waits for, asks for and returns.
+//! Tests of an owner's graceful shutdown.
 
 use super::units::*;
 use crate::effect::Effect;
@@ -73,7 +73,7 @@ fn denied(index: u32) -> Effect<UnitsType> {
     }
 }
 
-/// What an owner has lent its debtor is the first loan that it opened.
+/// The ID of the first loan that the owner issues to its debtor.
 const LENT: LoanId = LoanId {
     epoch: 0,
     counter: 1,
@@ -96,7 +96,7 @@ fn returned_by_debtor(units: u64) -> Message<Units> {
     }
 }
 
-/// Returns what was sent, and to whom.
+/// Returns the sent messages with their recipients.
 fn mail(fx: &Fx) -> Vec<(PeerId, Message<Units>)> {
     let mail = |effect: &Effect<UnitsType>| match effect {
         Effect::Send { to, message } => Some((*to, message.clone())),
@@ -108,7 +108,7 @@ fn mail(fx: &Fx) -> Vec<(PeerId, Message<Units>)> {
 fn say(owner: &mut UnitsOwner, from: PeerId, message: Message<Units>) -> Fx {
     let mut fx = Fx::new();
     let done = owner.on_message(NOW, from, message, &mut fx);
-    done.expect("a correct peer");
+    done.expect("valid peer message");
     fx
 }
 
@@ -118,14 +118,14 @@ fn wind_up(owner: &mut UnitsOwner, stamp: u64) -> Fx {
     fx
 }
 
-/// A debtor that has borrowed `units`.
+/// Creates a debtor that has borrowed `units`.
 fn borrower(units: u64) -> UnitsOwner {
     let mut owner = debtor(Policy::Exact);
     say(&mut owner, CREDITOR, grant(units));
     owner
 }
 
-/// An owner that has borrowed five units, and lent two of them.
+/// Creates a relay that has borrowed five units and lent two of them.
 fn middle() -> UnitsOwner {
     let mut owner = borrower(5);
     say(&mut owner, DEBTOR, want(1, 2));
@@ -133,15 +133,15 @@ fn middle() -> UnitsOwner {
 }
 
 #[test]
-fn an_owner_that_has_nothing_is_wound_up_at_once() {
+fn idle_owner_shuts_down_immediately() {
     let mut owner = root(Policy::Exact);
-    assert!(!owner.is_wound_up(), "nobody told it");
+    assert!(!owner.is_wound_up(), "the shutdown has not started");
     assert!(wind_up(&mut owner, 1).is_empty());
     assert!(owner.is_wound_up());
 }
 
 #[test]
-fn what_is_cached_goes_up_at_once_and_what_is_held_when_it_is_released() {
+fn cached_credit_is_returned_immediately_and_held_credit_on_release() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 2), &mut Fx::new());
     let fx = wind_up(&mut owner, 3);
@@ -154,7 +154,7 @@ fn what_is_cached_goes_up_at_once_and_what_is_held_when_it_is_released() {
 }
 
 #[test]
-fn new_requests_are_denied_also_out_of_the_cache() {
+fn new_requests_are_denied_even_if_credit_is_cached() {
     let mut owner = root(Policy::Exact);
     wind_up(&mut owner, 1);
     assert_eq!(owner.take(NOW, token(2), &Units(1), None), None);
@@ -164,7 +164,7 @@ fn new_requests_are_denied_also_out_of_the_cache() {
 }
 
 #[test]
-fn what_waits_is_denied_and_a_conversion_keeps_its_hold() {
+fn waiting_requests_are_denied_and_conversion_keeps_its_hold() {
     let mut owner = root(Policy::Exact);
     owner.acquire(NOW, request(1, 2), &mut Fx::new());
     owner.acquire(NOW, request(6, 1), &mut Fx::new());
@@ -181,7 +181,7 @@ fn what_waits_is_denied_and_a_conversion_keeps_its_hold() {
 }
 
 #[test]
-fn a_holder_may_become_less_but_not_more() {
+fn holder_may_downgrade_but_not_upgrade() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 3), &mut Fx::new());
     wind_up(&mut owner, 3);
@@ -203,7 +203,7 @@ fn a_holder_may_become_less_but_not_more() {
 }
 
 #[test]
-fn its_wants_are_withdrawn_and_a_grant_that_comes_late_goes_back() {
+fn wants_are_withdrawn_and_late_grant_is_returned() {
     let mut owner = borrower(1);
     owner.acquire(NOW, request(2, 3), &mut Fx::new());
     let fx = wind_up(&mut owner, 3);
@@ -217,7 +217,7 @@ fn its_wants_are_withdrawn_and_a_grant_that_comes_late_goes_back() {
 }
 
 #[test]
-fn a_debtor_is_asked_for_all_and_its_wants_are_denied() {
+fn loans_are_recalled_and_debtors_wants_are_denied() {
     let mut owner = middle();
     say(&mut owner, DEBTOR, want(2, ALL));
     let fx = wind_up(&mut owner, 3);
@@ -242,7 +242,7 @@ fn a_debtor_is_asked_for_all_and_its_wants_are_denied() {
 }
 
 #[test]
-fn what_a_debtor_returns_goes_up_part_by_part() {
+fn partial_returns_are_forwarded_to_the_creditor() {
     let mut owner = middle();
     wind_up(&mut owner, 3);
     let fx = say(&mut owner, DEBTOR, returned_by_debtor(1));
@@ -254,7 +254,7 @@ fn what_a_debtor_returns_goes_up_part_by_part() {
 }
 
 #[test]
-fn the_loan_of_a_debtor_that_is_gone_goes_up() {
+fn failed_debtors_loan_is_returned_to_the_creditor() {
     let mut owner = middle();
     wind_up(&mut owner, 3);
     let mut fx = Fx::new();
@@ -273,7 +273,7 @@ fn the_loan_of_a_debtor_that_is_gone_goes_up() {
 }
 
 #[test]
-fn a_root_keeps_what_comes_home() {
+fn root_keeps_returned_credit() {
     let mut owner = root(Policy::Exact);
     say(&mut owner, DEBTOR, want(1, 2));
     let fx = wind_up(&mut owner, 2);
@@ -284,7 +284,7 @@ fn a_root_keeps_what_comes_home() {
 }
 
 #[test]
-fn a_recall_of_the_creditor_is_met_beside_it() {
+fn creditors_recall_is_satisfied_during_shutdown() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 2), &mut Fx::new());
     wind_up(&mut owner, 3);
@@ -297,19 +297,19 @@ fn a_recall_of_the_creditor_is_met_beside_it() {
 }
 
 #[test]
-fn a_younger_step_of_the_creditor_goes_down_before_that_of_the_wind_up() {
+fn newer_creditor_step_is_forwarded_before_shutdown_step() {
     let mut owner = middle();
     wind_up(&mut owner, 3);
     let fx = say(&mut owner, CREDITOR, recall([step(7, 1)]));
     let [(DEBTOR, Message::Recall { steps, .. })] = &mail(&fx)[..] else {
-        panic!("a recall: {fx:?}");
+        panic!("expected a recall: {fx:?}");
     };
     let orders: Vec<_> = steps.iter().map(|s| (s.order.stamp.0, s.keep)).collect();
     assert_eq!(orders, [(7, Units(1)), (8, Units(0))]);
 }
 
 #[test]
-fn a_try_of_the_creditor_is_answered() {
+fn creditors_try_is_answered_during_shutdown() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 2), &mut Fx::new());
     wind_up(&mut owner, 3);
@@ -322,7 +322,7 @@ fn a_try_of_the_creditor_is_answered() {
 }
 
 #[test]
-fn without_its_creditor_it_has_nothing_and_borrows_nothing_from_the_next() {
+fn losing_the_creditor_completes_shutdown_permanently() {
     let mut owner = borrower(5);
     owner.acquire(NOW, request(2, 2), &mut Fx::new());
     wind_up(&mut owner, 3);
@@ -340,14 +340,14 @@ fn without_its_creditor_it_has_nothing_and_borrows_nothing_from_the_next() {
 }
 
 #[test]
-fn a_second_wind_up_changes_nothing() {
+fn second_graceful_shutdown_has_no_effect() {
     let mut owner = middle();
     wind_up(&mut owner, 3);
     assert!(wind_up(&mut owner, 9).is_empty());
 }
 
 #[test]
-fn below_a_creditor_that_winds_up_requests_are_denied_and_holds_stay() {
+fn creditor_shutdown_denies_requests_but_keeps_holds() {
     let mut owner = borrower(1);
     owner.acquire(NOW, request(2, 1), &mut Fx::new());
     owner.acquire(NOW, request(3, 1), &mut Fx::new());

@@ -1,4 +1,5 @@
-//! Tests of succession: what a new root takes over beside loans, which is the value, and the places of those who waited.
+//! Tests of the state that a new root inherits in addition to loans: the value and the positions of
+//! waiting requests.
 
 use core::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::ledger::Opening;
 use crate::message::{Claim, Message, Want};
 
 #[test]
-fn a_claim_of_any_credit_brings_the_value_of_its_time() {
+fn nonempty_claim_provides_the_current_value() {
     for known in [Some(value(4, b"v")), None] {
         let mut owner = bereft();
         owner.doubt_value();
@@ -20,19 +21,23 @@ fn a_claim_of_any_credit_brings_the_value_of_its_time() {
         hear(&mut owner, DEBTOR, Message::Claim(claim));
         assert_eq!(owner.value(), known.as_ref());
         owner.on_debtor_down(NOW, UNKNOWN, &mut Fx::new());
-        assert_eq!(owner.value(), known.as_ref(), "no writer can have been");
+        assert_eq!(
+            owner.value(),
+            known.as_ref(),
+            "no other node can have written"
+        );
     }
 }
 
 #[test]
-fn the_value_is_doubtful_where_the_unknown_may_have_written() {
+fn value_is_possibly_stale_if_unknown_debtor_may_have_written() {
     let mut owner = bereft();
     owner.on_debtor_down(NOW, UNKNOWN, &mut Fx::new());
     assert!(owner.value().is_some_and(|value| value.is_doubtful()));
 }
 
 #[test]
-fn the_value_is_doubtful_where_a_writer_claims_nothing() {
+fn value_is_possibly_stale_if_writer_sends_empty_claim() {
     for (units, doubtful) in [(ALL, true), (ALL - 1, false)] {
         let mut opening = opening(units);
         opening.value = Some(value(4, b"v"));
@@ -52,28 +57,27 @@ fn of(peer: PeerId, number: u64) -> Order {
 
 fn want_of(peer: PeerId, number: u64, units: u64) -> Message<Units> {
     let Message::Want(asked) = want(number, units) else {
-        unreachable!("a want")
+        unreachable!("expected a want")
     };
     let order = of(peer, number);
     Message::Want(Want { order, ..asked })
 }
 
 #[test]
-fn a_request_that_waited_bars_younger_ones_until_its_party_asks() {
+fn inherited_barrier_blocks_newer_requests_until_want_is_resent() {
     let mut opening = Opening::free();
     opening.waiting = vec![of(DEBTOR, 3)];
     let mut owner = activated(opening);
     let fx = hear(&mut owner, OTHER, want_of(OTHER, 4, 2));
     assert!(fx.is_empty());
     let fx = hear(&mut owner, OTHER, want_of(OTHER, 2, 1));
-    assert_eq!(granted(&fx), [2], "an older one is not barred");
+    assert_eq!(granted(&fx), [2], "an older request should not be blocked");
     let fx = hear(&mut owner, DEBTOR, want_of(DEBTOR, 3, ALL - 1));
     assert_eq!(granted(&fx), [3]);
 }
 
 #[test]
-fn a_request_that_waited_bars_nobody_when_its_party_asks_for_something_younger_or_a_second_is_over()
-{
+fn inherited_barrier_ends_with_newer_want_or_after_one_second() {
     let mut opening = Opening::free();
     opening.waiting = vec![of(DEBTOR, 3)];
     let mut owner = activated(opening.clone());

@@ -1,4 +1,5 @@
-//! Tests of the root's side of a change of root: gathering, activation, answers to claims, suspension, and the book.
+//! Tests of the root's side of a root change: recovery, activation, claims, suspension and ledger
+//! export.
 
 use super::units::*;
 use crate::access::Access;
@@ -15,10 +16,10 @@ use crate::value::{Value, ValueState};
 pub(super) const EPOCH: u32 = 5;
 pub(super) const DEBTOR: PeerId = PeerId(1);
 pub(super) const OTHER: PeerId = PeerId(2);
-/// Stand for those who have not come.
+/// Placeholder peers for debtors that have no session yet.
 pub(super) const ABSENT: PeerId = PeerId(1_000);
 pub(super) const UNKNOWN: PeerId = PeerId(1_001);
-/// The debtor's loan at the former root.
+/// The ID of the debtor's loan at the previous root.
 pub(super) const OLD: LoanId = loan(1, 3);
 
 const fn loan(epoch: u32, counter: u32) -> LoanId {
@@ -37,12 +38,13 @@ pub(super) fn gathering() -> UnitsOwner {
     Owner::gathering(settings, Units(ALL), EPOCH, 0, LoanId::default())
 }
 
-/// A root whose former one is lost with its book.
+/// Creates a root whose predecessor failed without handing over its ledger.
 pub(super) fn bereft() -> UnitsOwner {
     activated(Opening::unknown(UNKNOWN, Units(ALL)))
 }
 
-/// A root with a book in which the debtor, absent, has so much, up to a limit of 100.
+/// Creates a root whose inherited ledger lends `units` to the absent debtor, with a fencing limit
+/// of 100.
 pub(super) fn heir(units: u64) -> UnitsOwner {
     activated(opening(units))
 }
@@ -77,7 +79,7 @@ pub(super) fn hear(owner: &mut UnitsOwner, from: PeerId, message: Message<Units>
     };
     owner
         .on_message(NOW, origin, message, &mut fx)
-        .expect("a correct debtor");
+        .expect("valid debtor message");
     owner.check();
     fx
 }
@@ -101,7 +103,7 @@ fn again(epoch: u32, units: u64) -> Message<Units> {
     Message::Claim(claim_of(epoch, OLD, units))
 }
 
-/// Returns who got which answer.
+/// Returns the recipient and outcome of each answer to a claim.
 fn answers(fx: &Fx) -> Vec<(PeerId, Option<Unclaimed>)> {
     let answer = |effect: &Effect<UnitsType>| match effect {
         Effect::Send {
@@ -134,7 +136,7 @@ pub(super) fn granted(fx: &Fx) -> Vec<u64> {
 }
 
 #[test]
-fn a_root_that_gathers_says_nothing_to_wants_and_claims() {
+fn recovering_root_does_not_answer_wants_or_claims() {
     let mut owner = gathering();
     assert!(hear(&mut owner, DEBTOR, claim(2)).is_empty());
     assert!(hear(&mut owner, DEBTOR, want(1, 3)).is_empty());
@@ -165,7 +167,11 @@ fn recorded_claims_are_answered_oldest_first_and_before_the_first_grant() {
         [(OTHER, Some(Unclaimed::Refused)), (DEBTOR, None)]
     );
     assert_eq!(owner.loan(DEBTOR), Some(&Units(4)));
-    assert_eq!(owner.cached(), &Units(4), "what was more is free");
+    assert_eq!(
+        owner.cached(),
+        &Units(4),
+        "the unclaimed credit should be free"
+    );
 }
 
 #[test]
@@ -197,7 +203,7 @@ fn a_recorded_claim_ends_with_its_session() {
 }
 
 #[test]
-fn a_claim_makes_what_the_debtor_asked_before_void() {
+fn claim_discards_debtors_earlier_wants() {
     let mut owner = gathering();
     hear(&mut owner, DEBTOR, want(1, 3));
     hear(&mut owner, DEBTOR, claim(0));
@@ -209,7 +215,7 @@ fn a_claim_makes_what_the_debtor_asked_before_void() {
 }
 
 #[test]
-fn a_claim_is_one_loan_of_exactly_what_is_claimed_under_a_new_name() {
+fn claim_creates_loan_of_claimed_amount_with_new_id() {
     for (in_book, of_it, free) in [(3, 3, 5), (5, 3, 5), (3, 0, 8)] {
         let mut owner = heir(in_book);
         let fx = hear(&mut owner, DEBTOR, claim(of_it));
@@ -224,7 +230,7 @@ fn a_claim_is_one_loan_of_exactly_what_is_claimed_under_a_new_name() {
 }
 
 #[test]
-fn what_a_book_does_not_have_comes_out_of_the_unknown() {
+fn claim_beyond_ledger_entry_is_taken_from_unknown_debtors() {
     let mut opening = opening(2);
     opening.loans.push(Inherited {
         peer: UNKNOWN,
@@ -241,23 +247,23 @@ fn what_a_book_does_not_have_comes_out_of_the_unknown() {
 }
 
 #[test]
-fn more_than_the_book_and_the_unknown_is_refused_and_changes_nothing() {
+fn excessive_claim_is_refused_and_changes_nothing() {
     let mut owner = heir(3);
     let before = owner.clone();
     let fx = hear(&mut owner, DEBTOR, claim(4));
     assert_eq!(answers(&fx), [(DEBTOR, Some(Unclaimed::Refused))]);
-    assert_eq!(owner, before, "what the book says may still be trusted");
+    assert_eq!(owner, before, "the recorded loan may still be valid");
 }
 
 #[test]
-fn another_party_s_loan_is_not_claimed() {
+fn debtor_cannot_claim_another_debtors_loan() {
     let mut owner = heir(3);
     let fx = hear(&mut owner, OTHER, claim(3));
     assert_eq!(answers(&fx), [(OTHER, Some(Unclaimed::Refused))]);
 }
 
 #[test]
-fn a_claim_made_again_finds_its_loan_by_its_former_name() {
+fn repeated_claim_finds_its_loan_by_the_old_id() {
     let mut owner = heir(3);
     let first = claimed(&hear(&mut owner, DEBTOR, claim(3))).loan;
     hear(&mut owner, DEBTOR, want(1, 5));
@@ -271,7 +277,7 @@ fn a_claim_made_again_finds_its_loan_by_its_former_name() {
 }
 
 #[test]
-fn a_fresh_loan_under_another_name_stays_untouched() {
+fn claim_leaves_newer_loan_with_other_id_unchanged() {
     let mut owner = heir(3);
     hear(&mut owner, OTHER, want(1, 2));
     let fresh = owner.loan_id(OTHER).expect("lent");
@@ -284,12 +290,12 @@ fn a_fresh_loan_under_another_name_stays_untouched() {
 }
 
 #[test]
-fn nothing_more_is_lent_under_a_name_that_its_debtor_sends_back() {
+fn nothing_is_lent_under_an_id_that_the_debtor_rejects() {
     let mut owner = heir(3);
     hear(&mut owner, OTHER, want(1, 2));
     hear(&mut owner, OTHER, want(2, 4));
     let fresh = owner.loan_id(OTHER).expect("lent");
-    // The grants are on their way: it sends them back one by one, and asks anew.
+    // The grants are in flight. The debtor returns them one by one and sends a new want.
     hear(&mut owner, OTHER, claim(0));
     let back = || Message::Return {
         loan: fresh,
@@ -305,7 +311,7 @@ fn nothing_more_is_lent_under_a_name_that_its_debtor_sends_back() {
 }
 
 #[test]
-fn a_claim_older_than_the_tenure_is_to_be_made_again() {
+fn claim_from_before_the_roots_term_must_be_repeated() {
     let mut owner = heir(3);
     let fx = hear(&mut owner, DEBTOR, again(EPOCH - 1, 3));
     assert_eq!(answers(&fx), [(DEBTOR, Some(Unclaimed::Again))]);
@@ -315,7 +321,7 @@ fn a_claim_older_than_the_tenure_is_to_be_made_again() {
 }
 
 #[test]
-fn what_returns_late_under_a_name_that_was_claimed_is_dropped() {
+fn late_return_with_claimed_loan_id_is_ignored() {
     let mut owner = heir(5);
     hear(&mut owner, DEBTOR, claim(3));
     let late = Message::Return {
@@ -330,19 +336,19 @@ fn what_returns_late_under_a_name_that_was_claimed_is_dropped() {
 }
 
 #[test]
-fn known_credit_is_lent_at_once_and_only_what_is_out_waits_for_its_end() {
+fn new_root_lends_free_credit_immediately_and_waits_for_inherited_loans() {
     let mut owner = heir(3);
     let fx = hear(&mut owner, OTHER, want(1, 5));
     assert_eq!(granted(&fx), [1]);
     let fx = hear(&mut owner, OTHER, want(2, ALL));
-    assert!(fx.is_empty(), "nobody is there to be asked");
+    assert!(fx.is_empty(), "an absent debtor cannot receive a recall");
     let mut fx = Fx::new();
     owner.on_debtor_down(NOW, ABSENT, &mut fx);
     assert_eq!(granted(&fx), [2]);
 }
 
 #[test]
-fn the_end_of_an_inherited_loan_moves_the_clock_past_its_limit() {
+fn ending_inherited_loan_advances_fencing_counter_past_its_limit() {
     let mut opening = opening(3);
     let limit = epoch_start(EPOCH) + 1_000;
     opening.loans[0].limit = limit;
@@ -353,7 +359,7 @@ fn the_end_of_an_inherited_loan_moves_the_clock_past_its_limit() {
 }
 
 #[test]
-fn the_numbers_of_a_new_root_are_above_those_of_its_book_and_of_older_epochs() {
+fn new_roots_tokens_and_loan_ids_exceed_inherited_ones() {
     let mut opening = Opening::free();
     opening.fence = epoch_start(4) + 77;
     opening.last_loan = loan(4, 9);
@@ -370,7 +376,7 @@ fn the_numbers_of_a_new_root_are_above_those_of_its_book_and_of_older_epochs() {
 }
 
 #[test]
-fn a_claim_brings_its_numbers_but_none_above_its_limit() {
+fn claim_advances_fencing_counter_only_up_to_its_limit() {
     let mut opening = opening(3);
     let limit = epoch_start(EPOCH) + 1_000;
     opening.loans[0].limit = limit;
@@ -387,7 +393,7 @@ fn a_claim_brings_its_numbers_but_none_above_its_limit() {
 }
 
 #[test]
-fn a_claim_out_of_the_unknown_cannot_move_the_clock() {
+fn claim_by_unknown_debtor_cannot_advance_fencing_counter() {
     let mut owner = bereft();
     let claim = Claim {
         fence: u64::MAX,
@@ -398,7 +404,7 @@ fn a_claim_out_of_the_unknown_cannot_move_the_clock() {
 }
 
 #[test]
-fn a_suspended_root_records_and_takes_back_and_says_nothing() {
+fn suspended_root_records_inputs_but_sends_nothing() {
     let mut owner = heir(3);
     hear(&mut owner, OTHER, want(1, 2));
     let id = owner.loan_id(OTHER).expect("lent");
@@ -423,7 +429,7 @@ fn a_suspended_root_records_and_takes_back_and_says_nothing() {
 }
 
 #[test]
-fn a_root_activated_while_it_is_suspended_speaks_when_it_resumes() {
+fn root_activated_while_suspended_answers_on_resume() {
     let mut owner = gathering();
     hear(&mut owner, DEBTOR, claim(3));
     owner.suspend();
@@ -435,7 +441,7 @@ fn a_root_activated_while_it_is_suspended_speaks_when_it_resumes() {
 }
 
 #[test]
-fn a_root_that_gathers_and_resumes_still_says_nothing() {
+fn recovering_root_still_sends_nothing_after_resume() {
     let mut owner = gathering();
     hear(&mut owner, DEBTOR, claim(3));
     owner.suspend();
@@ -445,7 +451,7 @@ fn a_root_that_gathers_and_resumes_still_says_nothing() {
 }
 
 #[test]
-fn a_book_names_each_loan_and_opens_as_what_it_was() {
+fn exported_ledger_lists_every_loan_and_restores_the_state() {
     let mut opening = opening(3);
     opening.value = Some(value(4, b"v"));
     let mut owner = activated(opening);
@@ -456,11 +462,7 @@ fn a_book_names_each_loan_and_opens_as_what_it_was() {
         asked.push(peer);
         Lessee::Party(party(peer))
     });
-    assert_eq!(
-        asked.len(),
-        2,
-        "of each loan it is asked who stands behind it"
-    );
+    assert_eq!(asked.len(), 2, "the callback should run once per loan");
     let id = owner.loan_id(OTHER).expect("lent");
     let limit = owner.fence().now() + 2 * crate::fence::ROOM_MIN;
     let of_other = BookLoan {
@@ -495,13 +497,16 @@ fn a_book_names_each_loan_and_opens_as_what_it_was() {
 }
 
 #[test]
-fn an_opening_of_more_than_there_is_is_not_sound() {
+fn opening_that_exceeds_the_capital_is_not_sound() {
     assert!(opening(ALL).is_sound(&Units(ALL)));
     assert!(!opening(ALL + 1).is_sound(&Units(ALL)));
     assert!(!opening(0).is_sound(&Units(ALL)));
     let mut twice = opening(2);
     twice.loans.push(twice.loans[0].clone());
-    assert!(!twice.is_sound(&Units(ALL)), "one peer stands for one loan");
+    assert!(
+        !twice.is_sound(&Units(ALL)),
+        "each placeholder peer must have only one loan"
+    );
     twice.loans[1].peer = UNKNOWN;
     assert!(twice.is_sound(&Units(ALL)));
     twice.loans[1].credit = Units(u64::MAX);
@@ -519,7 +524,7 @@ pub(super) fn value(version: u64, bytes: &[u8]) -> std::sync::Arc<Value> {
 }
 
 #[test]
-fn a_root_that_stays_one_raises_its_numbers_with_the_epoch() {
+fn new_epoch_advances_tokens_and_loan_ids_of_unchanged_root() {
     let mut owner = heir(3);
     owner.on_epoch(NOW, EPOCH + 3, &mut Fx::new());
     assert_eq!(owner.fence().now(), epoch_start(EPOCH + 3));
@@ -528,7 +533,7 @@ fn a_root_that_stays_one_raises_its_numbers_with_the_epoch() {
 }
 
 #[test]
-fn a_restarted_root_answers_claims_out_of_what_it_lent_to_the_unknown() {
+fn restarted_root_confirms_claims_from_loan_to_unknown_debtors() {
     let mut owner = Owner::root(
         settings(Policy::Exact),
         Units(ALL),
@@ -545,21 +550,24 @@ fn a_restarted_root_answers_claims_out_of_what_it_lent_to_the_unknown() {
 }
 
 #[test]
-fn a_root_rests_when_the_absent_have_come() {
+fn root_can_be_compacted_once_absent_debtors_have_claimed() {
     let mut owner = heir(3);
     assert!(owner.compact().is_none());
     let name = claimed(&hear(&mut owner, DEBTOR, claim(3))).loan;
-    let compact = owner.compact().expect("nothing happens");
+    let compact = owner.compact().expect("the owner can be compacted");
     let woken = Owner::restore(settings(Policy::Exact), Units(ALL), EPOCH, &compact);
     assert_eq!(woken.loan_id(DEBTOR), Some(name));
     let mut woken = woken;
     let fx = hear(&mut woken, DEBTOR, again(EPOCH + 2, 0));
     assert_eq!(answers(&fx), [(DEBTOR, None)]);
-    assert!(woken.lent().is_empty(), "its former name was kept");
+    assert!(
+        woken.lent().is_empty(),
+        "the loan should still match its old ID"
+    );
 }
 
 #[test]
-fn a_root_that_is_activated_in_a_later_view_than_it_gathered_in_has_the_numbers_of_that_one() {
+fn root_activated_in_later_view_uses_that_views_epoch() {
     let (mut owner, later) = (gathering(), EPOCH + 2);
     owner.activate(NOW, later, Opening::free(), &mut Fx::new());
     assert_eq!(owner.fence().now(), epoch_start(later));
@@ -567,9 +575,10 @@ fn a_root_that_is_activated_in_a_later_view_than_it_gathered_in_has_the_numbers_
     assert_eq!(owner.loan_id(DEBTOR), Some(loan(later, 1)));
 }
 
-/// A table relies on it: it makes a new root of a resource that is known to be free.
+/// The resource table relies on this when it creates a new root for a resource that is known to be
+/// free.
 #[test]
-fn a_root_that_is_activated_with_a_free_opening_is_a_new_root() {
+fn activation_with_free_opening_equals_a_new_root() {
     for fence in [0, 7, epoch_start(EPOCH) + 10, epoch_start(EPOCH + 1)] {
         for last_loan in [LoanId::default(), OLD, loan(EPOCH, 9)] {
             let settings = || settings(Policy::Exact);

@@ -14,7 +14,7 @@ use crate::time::Time;
 
 const DEBTOR: PeerId = PeerId(1);
 
-/// A root, and a debtor that holds `units` by its request 1.
+/// Creates a root and a debtor whose request 1 holds `units`.
 fn lent(policy: Policy, units: u64) -> (UnitsOwner, UnitsOwner) {
     let (mut top, mut leaf, mut fx) = (root(policy), debtor(policy), Fx::new());
     leaf.acquire(NOW, request(1, units), &mut fx);
@@ -22,27 +22,27 @@ fn lent(policy: Policy, units: u64) -> (UnitsOwner, UnitsOwner) {
     assert_eq!(
         (count, below),
         (2, vec![1]),
-        "alone, a request costs two messages"
+        "an uncontended request should take two messages"
     );
     (top, leaf)
 }
 
 #[test]
-fn exact_lends_what_was_asked_slice_a_part_more_and_max_everything() {
+fn policy_determines_how_much_is_lent() {
     assert_eq!(lent(Policy::Exact, 1).1.borrowed(), &Units(1));
     assert_eq!(lent(Policy::slice(2), 1).1.borrowed(), &Units(1 + 3));
     assert_eq!(lent(Policy::Max, 1).1.borrowed(), &Units(ALL));
 }
 
 #[test]
-fn what_is_cached_is_taken_again_without_a_message() {
+fn cached_credit_is_reacquired_without_a_message() {
     let (_, mut leaf) = lent(Policy::Exact, 1);
     leaf.release(NOW, token(1), &mut Fx::new());
     assert!(leaf.take(NOW, token(1), &Units(1), None).is_some());
 }
 
 #[test]
-fn a_writer_above_recalls_and_waits_for_the_reader_below() {
+fn writer_at_root_recalls_and_waits_for_reader_at_debtor() {
     let (mut top, mut leaf) = lent(Policy::Exact, 1);
     let mut down = Fx::new();
     top.acquire(NOW, request(2, ALL), &mut down);
@@ -50,7 +50,7 @@ fn a_writer_above_recalls_and_waits_for_the_reader_below() {
     assert_eq!(
         (count, above),
         (1, vec![]),
-        "a recall, and no answer while it is held"
+        "expected a recall, and no answer while the credit is held"
     );
     let mut up = Fx::new();
     leaf.release(NOW, token(1), &mut up);
@@ -60,7 +60,7 @@ fn a_writer_above_recalls_and_waits_for_the_reader_below() {
 }
 
 #[test]
-fn a_reader_below_that_is_younger_than_a_writer_above_waits() {
+fn newer_reader_at_debtor_waits_for_writer_at_root() {
     let (mut top, mut leaf) = lent(Policy::slice(2), 1);
     let mut down = Fx::new();
     top.acquire(NOW, request(2, ALL), &mut down);
@@ -78,12 +78,12 @@ fn a_reader_below_that_is_younger_than_a_writer_above_waits() {
 }
 
 #[test]
-fn a_request_whose_time_is_over_lets_the_creditor_say_why_for_as_long_as_it_may() {
+fn expired_request_waits_limited_time_for_creditor_to_report_blockers() {
     let late = |nanos| Time::from_nanos(NOW.as_nanos() + nanos);
     let settings = Settings::default().with_answer_limit(Duration::from_nanos(100));
     let mut leaf: UnitsOwner = Owner::debtor(Arc::new(settings), Units(ALL), 0, LoanId::default());
     leaf.on_creditor_up(NOW, CREDITOR, 0, &mut Fx::new());
-    // One that waited for less than the creditor may take waits as long again.
+    // The extra wait is capped at the time that the request has already waited.
     for (number, span, ends) in [(1, 30, 60), (2, 300, 400)] {
         let limited = Request {
             deadline: Some(late(span)),
@@ -109,7 +109,7 @@ fn a_request_whose_time_is_over_lets_the_creditor_say_why_for_as_long_as_it_may(
 }
 
 #[test]
-fn a_request_that_only_holders_here_are_in_the_way_of_ends_in_time() {
+fn locally_blocked_request_times_out_on_schedule() {
     let settings = Settings::default().with_answer_limit(Duration::from_nanos(100));
     let mut top: UnitsOwner = Owner::root(Arc::new(settings), Units(ALL), 1, 0, LoanId::default());
     top.acquire(NOW, request(1, ALL), &mut Fx::new());
@@ -124,7 +124,7 @@ fn a_request_that_only_holders_here_are_in_the_way_of_ends_in_time() {
 }
 
 #[test]
-fn no_debtor_keeps_a_limit_that_its_creditor_has_lost() {
+fn debtors_limit_is_reset_when_its_creditor_loses_the_loan() {
     let (mut middle, mut fx) = (debtor(Policy::Exact), Fx::new());
     let lend = |number, limit| {
         let loan = LoanId {
@@ -132,7 +132,7 @@ fn no_debtor_keeps_a_limit_that_its_creditor_has_lost() {
             counter: number,
         };
         let Message::Grant(lent) = grant(loan, u64::from(number), ALL) else {
-            unreachable!("a grant")
+            unreachable!("expected a grant")
         };
         Message::Grant(Grant { limit, ..lent })
     };
@@ -140,7 +140,7 @@ fn no_debtor_keeps_a_limit_that_its_creditor_has_lost() {
         let mut fx = Fx::new();
         middle
             .on_message(NOW, DEBTOR, want(u64::from(number), ALL), &mut fx)
-            .expect("a want");
+            .expect("valid want");
         middle
             .on_message(
                 NOW,
@@ -148,24 +148,27 @@ fn no_debtor_keeps_a_limit_that_its_creditor_has_lost() {
                 lend(number, limit),
                 &mut fx,
             )
-            .expect("a grant");
+            .expect("valid grant");
         let limit = |message: &Message<Units>| match message {
             Message::Grant(grant) => Some(grant.limit),
             _ => None,
         };
-        sent(&fx).iter().find_map(limit).expect("lent on")
+        sent(&fx)
+            .iter()
+            .find_map(limit)
+            .expect("the relay has lent the credit")
     };
     assert!(ask(&mut middle, 1, 1 << 20) > 100);
     middle
         .on_message(NOW, DEBTOR, want(9, 1), &mut fx)
-        .expect("a want that waits");
+        .expect("valid want");
     middle.on_creditor_down(NOW, LostReason::SessionEnded, &mut fx);
     middle.on_creditor_up(NOW, PeerId(101), 0, &mut fx);
     assert_eq!(ask(&mut middle, 2, 100), 100);
 }
 
 #[test]
-fn a_dead_debtor_s_loan_is_taken_back_and_later_tokens_are_above_its_limit() {
+fn failed_debtors_loan_is_reclaimed_and_later_tokens_exceed_its_limit() {
     let (mut top, leaf) = lent(Policy::Exact, ALL);
     let limit = leaf.fence().limit();
     let mut fx = Fx::new();
@@ -179,7 +182,7 @@ fn a_dead_debtor_s_loan_is_taken_back_and_later_tokens_are_above_its_limit() {
 }
 
 #[test]
-fn nothing_is_lent_to_a_debtor_that_fell_silent_until_it_is_heard_again() {
+fn nothing_is_lent_to_unresponsive_debtor_until_it_responds() {
     let (mut top, mut leaf) = lent(Policy::Exact, 1);
     let (mut down, mut up) = (Fx::new(), Fx::new());
     top.acquire(NOW, request(2, ALL - 1), &mut down);
@@ -196,7 +199,7 @@ fn nothing_is_lent_to_a_debtor_that_fell_silent_until_it_is_heard_again() {
 }
 
 #[test]
-fn a_lost_lease_loses_every_hold_and_keeps_what_waits() {
+fn lease_expiry_loses_all_holds_and_keeps_waiting_requests() {
     let (_, mut leaf) = lent(Policy::Exact, 1);
     leaf.acquire(NOW, request(2, ALL), &mut Fx::new());
     let mut fx = Fx::new();
@@ -212,7 +215,7 @@ fn a_lost_lease_loses_every_hold_and_keeps_what_waits() {
 }
 
 #[test]
-fn a_grant_of_a_loan_that_ended_goes_back() {
+fn grant_for_ended_loan_is_returned() {
     let (_, mut leaf) = lent(Policy::Exact, 1);
     leaf.on_creditor_down(NOW, LostReason::LeaseExpired, &mut Fx::new());
     leaf.on_creditor_up(NOW, CREDITOR, 0, &mut Fx::new());
@@ -241,7 +244,7 @@ fn a_grant_of_a_loan_that_ended_goes_back() {
 }
 
 #[test]
-fn a_return_under_another_loan_s_name_is_dropped() {
+fn return_with_wrong_loan_id_is_ignored() {
     let (mut top, _) = lent(Policy::Exact, 1);
     let loan = LoanId {
         epoch: 1,
@@ -280,7 +283,7 @@ fn a_return_of_more_than_was_lent_is_a_violation_and_changes_nothing() {
 }
 
 #[test]
-fn a_creditor_s_message_from_a_debtor_is_a_violation() {
+fn creditor_message_from_a_debtor_is_a_violation() {
     let (mut top, _) = lent(Policy::Exact, 1);
     let message = Message::Recall {
         loan: LoanId::default(),
@@ -291,7 +294,7 @@ fn a_creditor_s_message_from_a_debtor_is_a_violation() {
 }
 
 #[test]
-fn a_debtor_that_writes_on_and_on_gets_a_higher_limit_before_it_runs_out() {
+fn continuous_writer_gets_higher_limit_before_tokens_run_out() {
     let (mut top, mut leaf) = lent(Policy::Exact, ALL);
     leaf.release(NOW, token(1), &mut Fx::new());
     let (mut last, mut messages) = (0, 0);
@@ -308,8 +311,8 @@ fn a_debtor_that_writes_on_and_on_gets_a_higher_limit_before_it_runs_out() {
     assert!((2..=10).contains(&messages), "{messages} messages");
 }
 
-/// A debtor that wrote on and on under one loan, was given ever more room for it, and sent everything
-/// home before it used that.
+/// Creates a root and a debtor that has earned a large fencing token range by writing repeatedly.
+/// The debtor has then returned its loan without using up that range.
 fn with_room_from_a_former_loan() -> (UnitsOwner, UnitsOwner) {
     let (mut top, mut leaf) = lent(Policy::Exact, ALL);
     leaf.release(NOW, token(1), &mut Fx::new());
@@ -323,7 +326,7 @@ fn with_room_from_a_former_loan() -> (UnitsOwner, UnitsOwner) {
     (top, leaf)
 }
 
-/// One write, and its token.
+/// Acquires and releases a write lock, and returns its fencing token.
 fn write(top: (&mut UnitsOwner, PeerId), leaf: &mut UnitsOwner) -> u64 {
     let mut up = Fx::new();
     leaf.acquire(NOW, request(1, ALL), &mut up);
@@ -334,19 +337,19 @@ fn write(top: (&mut UnitsOwner, PeerId), leaf: &mut UnitsOwner) -> u64 {
 }
 
 #[test]
-fn the_limit_of_a_loan_that_ended_is_none_of_the_next_loan() {
+fn limit_of_ended_loan_does_not_carry_over_to_next_loan() {
     let (mut top, mut leaf) = with_room_from_a_former_loan();
     write((&mut top, DEBTOR), &mut leaf);
     let limit = leaf.fence().limit();
     top.on_debtor_down(NOW, DEBTOR, &mut Fx::new());
     assert!(
         top.fence().now() >= limit,
-        "the dead debtor may have given out tokens above those of the next holder"
+        "the failed debtor may have issued tokens above those of the next holder"
     );
 }
 
 #[test]
-fn a_debtor_with_room_from_a_former_loan_writes_on_and_on_in_the_next() {
+fn debtor_keeps_writing_under_new_loan_after_large_previous_limit() {
     let (mut top, mut leaf) = with_room_from_a_former_loan();
     let mut last = 0;
     for _ in 0..30_000 {
@@ -357,13 +360,13 @@ fn a_debtor_with_room_from_a_former_loan_writes_on_and_on_in_the_next() {
 }
 
 #[test]
-fn a_limit_that_was_owed_under_a_loan_that_ended_is_asked_for_no_more() {
+fn pending_limit_request_is_dropped_when_loan_ends() {
     let mut middle = debtor(Policy::Exact);
     let mut hear = |from, message| {
         let mut fx = Fx::new();
         middle
             .on_message(NOW, from, message, &mut fx)
-            .expect("of a correct peer");
+            .expect("valid peer message");
         sent(&fx)
     };
     let asks = |sent: &[Message<Units>]| {
@@ -375,17 +378,17 @@ fn a_limit_that_was_owed_under_a_loan_that_ended_is_asked_for_no_more() {
         counter: 1,
     };
     let Message::Grant(some) = grant(own, 1, 4) else {
-        unreachable!("a grant")
+        unreachable!("expected a grant")
     };
     hear(DEBTOR, want(1, 4));
-    // Too few numbers for more than one debtor.
+    // The token range is too small for more than one debtor.
     let lent = hear(CREDITOR, Message::Grant(Grant { limit: 100, ..some }));
     let [Message::Grant(lent)] = &*lent else {
-        panic!("lent on: {lent:?}")
+        panic!("expected a grant from the relay: {lent:?}")
     };
     let loan = lent.loan;
     assert!(asks(&hear(DEBTOR, Message::AskLimit { loan })));
-    // It gives back what it had, and waits for more than there is here.
+    // The debtor returns its loan and waits for more credit than the relay has.
     hear(DEBTOR, want(2, ALL));
     let back = Message::Return {
         loan,
@@ -403,7 +406,7 @@ fn a_limit_that_was_owed_under_a_loan_that_ended_is_asked_for_no_more() {
 }
 
 #[test]
-fn what_nobody_uses_can_be_sent_back() {
+fn unused_credit_can_be_returned() {
     let (mut top, mut leaf) = lent(Policy::Max, 1);
     let mut up = Fx::new();
     leaf.return_spare(NOW, &mut up);
@@ -412,7 +415,7 @@ fn what_nobody_uses_can_be_sent_back() {
 }
 
 #[test]
-fn a_debtor_that_waits_for_numbers_gets_them_from_the_next_epoch() {
+fn debtor_waiting_for_fencing_tokens_gets_them_in_next_epoch() {
     let mut top = UnitsOwner::root(
         settings(Policy::Exact),
         Units(ALL),
@@ -440,7 +443,7 @@ fn a_debtor_that_waits_for_numbers_gets_them_from_the_next_epoch() {
 }
 
 #[test]
-fn an_owner_that_was_shut_down_decides_nothing_any_more() {
+fn owner_makes_no_decisions_after_shutdown() {
     let (mut top, mut fx) = (root(Policy::Exact), Fx::new());
     top.acquire(NOW, request(1, ALL), &mut fx);
     top.acquire(NOW, request(2, 1), &mut fx);

@@ -1,4 +1,4 @@
-//! The smallest lock type: a number of units. Whoever has all of them is alone.
+//! A minimal lock type for tests, with a fixed number of units. Holding all units is exclusive.
 
 use core::cell::Cell;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ thread_local! {
     static JOINS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Returns how often units are added up in `act`: what it costs where an owner looks at all that is held.
+/// Returns the number of `join` calls made by `act`, which measures the cost of scanning an owner's
+/// holds.
 pub(super) fn joins_during(act: impl FnOnce()) -> usize {
     let before = JOINS.get();
     act();
@@ -151,7 +152,7 @@ pub(super) fn grants(fx: &Fx) -> Vec<u32> {
     fx.as_slice().iter().filter_map(granted).collect()
 }
 
-/// Returns who was told that somebody waits, and who waits.
+/// Returns each notified holder together with the request that is waiting for it.
 pub(super) fn told(fx: &Fx) -> Vec<(u32, u64)> {
     let told = |effect: &Effect<UnitsType>| match effect {
         Effect::Wanted { token, by } => Some((token.index, by.order.stamp.0)),
@@ -176,8 +177,8 @@ pub(super) fn sent(fx: &Fx) -> Vec<Message<Units>> {
     fx.as_slice().iter().filter_map(sent).collect()
 }
 
-/// Passes messages between a creditor and one debtor until none is left. Returns how many there were, and
-/// the grants at each side.
+/// Delivers messages between a creditor and one debtor until none are left. Returns the number of
+/// messages and the local grants on each side.
 pub(super) fn run(
     creditor: (&mut UnitsOwner, PeerId),
     debtor: &mut UnitsOwner,
@@ -193,12 +194,12 @@ pub(super) fn run(
         for message in ups {
             creditor
                 .on_message(NOW, name, message, &mut down)
-                .expect("a correct debtor");
+                .expect("valid debtor message");
         }
         for message in downs {
             debtor
                 .on_message(NOW, CREDITOR, message, &mut up)
-                .expect("a correct creditor");
+                .expect("valid creditor message");
         }
         above.extend(grants(&down));
         below.extend(grants(&up));
@@ -206,7 +207,7 @@ pub(super) fn run(
     (count, above, below)
 }
 
-/// A debtor's want, as old as its number.
+/// Builds a debtor's want whose timestamp is `number`.
 pub(super) fn want(number: u64, units: u64) -> Message<Units> {
     Message::Want(Want {
         order: order(number),
@@ -218,7 +219,7 @@ pub(super) fn want(number: u64, units: u64) -> Message<Units> {
     })
 }
 
-/// A grant to the first want of the request of that number.
+/// Builds a grant that answers the first want of request `number`.
 pub(super) fn grant(loan: LoanId, number: u64, units: u64) -> Message<Units> {
     Message::Grant(Grant {
         loan,

@@ -1,4 +1,4 @@
-//! Tests of the value: where it goes, who may write it, whom an owner believes, and when it is doubtful.
+//! Tests of a resource's value: propagation, write permission, validation and staleness.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ const LOAN: LoanId = LoanId {
     counter: 1,
 };
 
-/// A request of the debtor for `units`, up to its grant.
+/// Issues a request for `units` at the debtor, and delivers messages until it is granted.
 fn borrow(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner, index: u32, units: u64) {
     let mut fx = Fx::new();
     leaf.acquire(NOW, request(index, units), &mut fx);
@@ -27,7 +27,7 @@ fn borrow(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner, index: u32,
     assert_eq!(below, [index]);
 }
 
-/// All that the debtor has and nobody there uses goes back.
+/// Returns all of the debtor's unused credit to its creditor.
 fn send_home(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner) {
     let mut fx = Fx::new();
     leaf.return_spare(NOW, &mut fx);
@@ -35,11 +35,13 @@ fn send_home(top: &mut UnitsOwner, name: PeerId, leaf: &mut UnitsOwner) {
 }
 
 fn write(owner: &mut UnitsOwner, index: u32, bytes: &[u8]) {
-    owner.write_value(token(index), bytes).expect("it may");
+    owner
+        .write_value(token(index), bytes)
+        .expect("the holder may write");
     owner.check();
 }
 
-/// A root, and a debtor that wrote `a` and still holds everything.
+/// Creates a root and a debtor that has written `a` and still holds all credit.
 fn written() -> (UnitsOwner, UnitsOwner) {
     let (mut top, mut leaf) = (root(Policy::Exact), debtor(Policy::Exact));
     borrow(&mut top, DEBTOR, &mut leaf, 1, ALL);
@@ -75,7 +77,7 @@ const DOUBTFUL_A: Option<(&[u8], ValueState)> = Some((b"a", ValueState::Doubtful
 const UNKNOWN: Option<(&[u8], ValueState)> = Some((b"", ValueState::Doubtful));
 
 #[test]
-fn only_a_holder_of_everything_writes() {
+fn only_exclusive_holder_can_write() {
     let (mut top, mut fx) = (root(Policy::Exact), Fx::new());
     top.acquire(NOW, request(1, ALL - 1), &mut fx);
     assert_eq!(
@@ -104,14 +106,14 @@ fn a_value_over_the_limit_is_not_written() {
 }
 
 #[test]
-fn its_version_is_the_token_of_the_hold_that_wrote_it() {
+fn version_is_the_writers_fencing_token() {
     let (_, leaf) = written();
     let fence = leaf.hold(token(1)).expect("held").fence;
     assert_eq!(leaf.value().map(|value| value.version), Some(fence));
 }
 
 #[test]
-fn members_of_a_group_write_in_turn_and_no_version_is_below_the_one_before() {
+fn versions_never_decrease_when_group_members_write() {
     let mut top = root(Policy::Exact);
     for index in [1, 2] {
         let member = Request {
@@ -128,12 +130,12 @@ fn members_of_a_group_write_in_turn_and_no_version_is_below_the_one_before() {
 }
 
 #[test]
-fn writing_sends_nothing_and_the_next_return_takes_the_value_up_once() {
+fn write_sends_nothing_and_next_return_carries_value_once() {
     let (mut top, mut leaf) = written();
     assert_eq!(known(&top), None);
     let mut up = Fx::new();
     leaf.reduce(NOW, token(1), &Units(2), &mut up);
-    assert_eq!(sent(&up), [], "nobody asks for it");
+    assert_eq!(sent(&up), [], "no credit was recalled");
     leaf.return_spare(NOW, &mut up);
     let first = leaf.value().cloned();
     assert!(
@@ -151,7 +153,7 @@ fn writing_sends_nothing_and_the_next_return_takes_the_value_up_once() {
 }
 
 #[test]
-fn it_goes_down_with_every_grant() {
+fn every_grant_carries_the_value() {
     let (mut top, mut leaf) = written();
     leaf.release(NOW, token(1), &mut Fx::new());
     send_home(&mut top, DEBTOR, &mut leaf);
@@ -160,7 +162,7 @@ fn it_goes_down_with_every_grant() {
         leaf.acquire(NOW, request(index, 1), &mut up);
         for message in sent(&up) {
             top.on_message(NOW, DEBTOR, message, &mut down)
-                .expect("a want");
+                .expect("valid want");
         }
         let [Message::Grant(grant)] = &sent(&down)[..] else {
             panic!("granted: {down:?}");
@@ -182,7 +184,7 @@ fn a_debtor_without_credit_knows_no_value() {
 }
 
 #[test]
-fn a_root_with_a_value_does_not_vanish_and_one_whose_value_is_empty_may() {
+fn root_can_be_evicted_only_if_its_value_is_empty() {
     let mut top = root(Policy::Exact);
     for (bytes, may_vanish) in [(&b"a"[..], false), (b"", true)] {
         top.acquire(NOW, request(1, ALL), &mut Fx::new());
@@ -193,7 +195,7 @@ fn a_root_with_a_value_does_not_vanish_and_one_whose_value_is_empty_may() {
 }
 
 #[test]
-fn a_recall_that_crosses_the_return_of_a_writer_changes_nothing_about_its_value() {
+fn recall_that_crosses_writers_return_preserves_value() {
     let (mut top, mut leaf) = written();
     let (mut up, mut down) = (Fx::new(), Fx::new());
     leaf.release(NOW, token(1), &mut up);
@@ -204,7 +206,7 @@ fn a_recall_that_crosses_the_return_of_a_writer_changes_nothing_about_its_value(
 }
 
 #[test]
-fn the_next_writer_s_value_replaces_it() {
+fn next_writer_replaces_the_value() {
     let (mut top, mut leaf) = written();
     leaf.release(NOW, token(1), &mut Fx::new());
     let (mut other, mut fx) = (debtor(Policy::Exact), Fx::new());
@@ -212,17 +214,18 @@ fn the_next_writer_s_value_replaces_it() {
     let mut recall = Fx::new();
     for message in sent(&fx) {
         top.on_message(NOW, OTHER, message, &mut recall)
-            .expect("a want");
+            .expect("valid want");
     }
-    // The root is asked, the first debtor returns, and the grant goes to the other one.
+    // The root recalls the credit, the first debtor returns it, and the root grants it to the other
+    // debtor.
     let mut grant = Fx::new();
     for message in sent(&recall) {
         let mut up = Fx::new();
         leaf.on_message(NOW, CREDITOR, message, &mut up)
-            .expect("a recall");
+            .expect("valid recall");
         for message in sent(&up) {
             top.on_message(NOW, DEBTOR, message, &mut grant)
-                .expect("a return");
+                .expect("valid return");
         }
     }
     run((&mut top, OTHER), &mut other, Fx::new(), grant);
@@ -234,7 +237,7 @@ fn the_next_writer_s_value_replaces_it() {
 }
 
 #[test]
-fn a_middle_owner_passes_it_up_and_down() {
+fn relay_forwards_value_in_both_directions() {
     let (mut top, mut middle, mut leaf) = (
         root(Policy::Exact),
         debtor(Policy::Exact),
@@ -256,7 +259,7 @@ fn a_middle_owner_passes_it_up_and_down() {
 }
 
 #[test]
-fn the_loss_of_one_who_may_have_written_makes_it_doubtful_and_the_next_write_sure() {
+fn losing_a_writer_marks_value_possibly_stale_until_next_write() {
     let (mut top, mut leaf) = written();
     leaf.release(NOW, token(1), &mut Fx::new());
     send_home(&mut top, DEBTOR, &mut leaf);
@@ -271,15 +274,15 @@ fn the_loss_of_one_who_may_have_written_makes_it_doubtful_and_the_next_write_sur
 }
 
 #[test]
-fn the_loss_of_a_first_writer_leaves_a_value_that_is_empty_and_doubtful() {
+fn losing_the_first_writer_leaves_empty_possibly_stale_value() {
     let (mut top, _) = written();
     top.on_debtor_down(NOW, DEBTOR, &mut Fx::new());
     assert_eq!(known(&top), UNKNOWN);
-    assert!(top.is_idle(), "it has nothing to keep");
+    assert!(top.is_idle(), "the root has no value to preserve");
 }
 
 #[test]
-fn the_loss_of_one_who_could_only_read_changes_nothing() {
+fn losing_a_reader_does_not_affect_the_value() {
     let (mut top, mut leaf) = written();
     leaf.reduce(NOW, token(1), &Units(1), &mut Fx::new());
     send_home(&mut top, DEBTOR, &mut leaf);
@@ -295,11 +298,11 @@ fn a_debtor_that_lost_its_creditor_forgets_the_value() {
 }
 
 #[test]
-fn a_middle_owner_s_doubt_goes_up_though_the_version_is_the_same() {
+fn relay_reports_staleness_even_if_version_is_unchanged() {
     let (mut top, mut middle) = written();
     middle.release(NOW, token(1), &mut Fx::new());
     send_home(&mut top, DEBTOR, &mut middle);
-    // The middle has everything, lends it on, and loses its debtor.
+    // The relay borrows all credit, lends it to its debtor, and then loses that debtor.
     borrow(&mut top, DEBTOR, &mut middle, 2, ALL);
     middle.release(NOW, token(2), &mut Fx::new());
     let mut leaf = debtor(Policy::Exact);
@@ -311,7 +314,7 @@ fn a_middle_owner_s_doubt_goes_up_though_the_version_is_the_same() {
 }
 
 #[test]
-fn a_debtor_that_had_only_a_part_cannot_have_written() {
+fn value_from_debtor_with_partial_credit_is_ignored() {
     let (mut top, mut leaf) = (root(Policy::Exact), debtor(Policy::Exact));
     borrow(&mut top, DEBTOR, &mut leaf, 1, ALL - 1);
     let message = returned(1, 0, value(1, b"forged"));
@@ -321,7 +324,7 @@ fn a_debtor_that_had_only_a_part_cannot_have_written() {
 }
 
 #[test]
-fn a_version_above_the_limit_of_its_writer_is_not_believed() {
+fn version_above_writers_fencing_limit_is_ignored() {
     let (mut top, leaf) = written();
     let beyond = leaf.fence().limit() + 1;
     let message = returned(1, 0, value(beyond, b"forged"));
@@ -349,10 +352,11 @@ fn an_older_version_does_not_replace_a_newer_one() {
 }
 
 #[test]
-fn the_next_write_is_above_a_version_that_was_as_high_as_it_may_be() {
+fn next_write_exceeds_a_version_at_the_fencing_limit() {
     let (mut top, leaf) = written();
     let highest = leaf.fence().limit();
-    // Its fencing number is held back, so the clock must learn from the version.
+    // The return reports a fencing counter of 0, so the root must advance its counter from the
+    // version.
     top.on_message(
         NOW,
         DEBTOR,
@@ -376,7 +380,7 @@ fn a_value_over_the_limit_from_a_debtor_is_a_violation_and_changes_nothing() {
 }
 
 #[test]
-fn a_value_from_the_creditor_may_be_as_large_as_any_node_allows() {
+fn value_from_creditor_may_have_the_global_maximum_size() {
     for (len, result) in [
         (VALUE_BYTES_MAX, Ok(())),
         (VALUE_BYTES_MAX + 1, Err(PeerMisbehaved::ValueTooLarge)),
@@ -401,9 +405,10 @@ fn a_value_from_the_creditor_may_be_as_large_as_any_node_allows() {
     }
 }
 
-/// The grant is of a loan that the creditor never saw empty, so it was sent to one who knew the value.
+/// The creditor never saw the loan become empty, so it sends the grant to a debtor that it believes
+/// to know the value.
 #[test]
-fn a_grant_that_crosses_the_return_of_all_the_rest_brings_the_value_again() {
+fn grant_that_crosses_full_return_restores_the_value() {
     let (mut top, mut leaf) = (root(Policy::Exact), debtor(Policy::Exact));
     top.acquire(NOW, request(1, ALL), &mut Fx::new());
     write(&mut top, 1, b"a");
@@ -413,16 +418,16 @@ fn a_grant_that_crosses_the_return_of_all_the_rest_brings_the_value_again() {
     leaf.acquire(NOW, request(3, ALL), &mut up);
     for want in sent(&up) {
         top.on_message(NOW, DEBTOR, want, &mut down)
-            .expect("a want");
+            .expect("valid want");
     }
-    // While the grant is under way:
+    // While the grant is in flight, the debtor returns all of its credit.
     leaf.cancel(NOW, token(3), &mut fx);
     leaf.release(NOW, token(2), &mut fx);
     leaf.return_spare(NOW, &mut fx);
     assert_eq!(known(&leaf), None);
     for grant in sent(&down) {
         leaf.on_message(NOW, CREDITOR, grant, &mut fx)
-            .expect("a grant");
+            .expect("valid grant");
     }
     leaf.acquire(NOW, request(4, 1), &mut fx);
     assert_eq!(grants(&fx), [4]);

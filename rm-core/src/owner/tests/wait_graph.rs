@@ -1,4 +1,4 @@
-//! Tests of the wait-for graph: who is said to be in the way of whom.
+//! Tests of the wait-for graph that is used for diagnostics.
 
 use super::units::*;
 use crate::id::{LoanId, Order, PeerId};
@@ -15,7 +15,7 @@ fn numbers(orders: &[Order]) -> Vec<u64> {
 }
 
 #[test]
-fn a_younger_reader_waits_behind_the_writer_and_the_writer_for_the_holder() {
+fn newer_reader_waits_behind_writer_that_waits_for_holder() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     for (index, units) in [(1, 1), (2, ALL), (3, 1), (4, 1)] {
         owner.acquire(NOW, request(index, units), &mut fx);
@@ -27,12 +27,12 @@ fn a_younger_reader_waits_behind_the_writer_and_the_writer_for_the_holder() {
     assert_eq!(
         numbers(&graph.behind(order(4))),
         [2],
-        "readers do not bar readers"
+        "readers do not block readers"
     );
 }
 
 #[test]
-fn of_those_in_front_only_the_nearest_are_named() {
+fn only_nearest_older_requests_are_reported() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     for index in 1..=4 {
         owner.acquire(NOW, request(index, ALL), &mut fx);
@@ -44,7 +44,7 @@ fn of_those_in_front_only_the_nearest_are_named() {
 }
 
 #[test]
-fn a_holder_that_leaves_enough_is_in_nobodys_way() {
+fn uncontended_holder_blocks_no_request() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 1), &mut fx);
     owner.acquire(NOW, request(2, ALL - 1), &mut fx);
@@ -52,12 +52,12 @@ fn a_holder_that_leaves_enough_is_in_nobodys_way() {
 }
 
 #[test]
-fn at_a_debtor_the_request_is_named_for_which_the_creditor_recalls() {
+fn debtor_reports_request_behind_creditors_recall() {
     let (mut owner, mut fx) = (debtor(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, ALL), &mut fx);
     owner
         .on_message(NOW, CREDITOR, grant(LOAN, 1, ALL), &mut fx)
-        .expect("a grant");
+        .expect("valid grant");
     let step = Step {
         order: order(7),
         keep: Units(0),
@@ -71,7 +71,7 @@ fn at_a_debtor_the_request_is_named_for_which_the_creditor_recalls() {
     };
     owner
         .on_message(NOW, CREDITOR, recall, &mut fx)
-        .expect("a recall");
+        .expect("valid recall");
     owner.acquire(NOW, request(8, 1), &mut fx);
     let graph = owner.wait_graph();
     assert_eq!(numbers(&graph.wanting(token(1))), [7]);
@@ -79,7 +79,7 @@ fn at_a_debtor_the_request_is_named_for_which_the_creditor_recalls() {
 }
 
 #[test]
-fn a_creditor_names_for_whom_it_asked_a_debtor() {
+fn creditor_reports_requests_for_which_it_recalled_a_loan() {
     let (mut top, mut leaf, mut fx) = (root(Policy::Exact), debtor(Policy::Exact), Fx::new());
     leaf.acquire(NOW, request(1, 1), &mut fx);
     run((&mut top, PeerId(1)), &mut leaf, fx, Fx::new());
