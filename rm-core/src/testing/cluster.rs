@@ -1,13 +1,21 @@
-//! A cluster for tests: a few owners in one thread, and the messages between them in the hands of the test.
+//! A single-threaded test cluster in which the test controls message delivery.
 //!
-//! Nothing happens by itself: the test makes requests, and says when messages arrive, one by one
-//! ([`Cluster::deliver`]) or all of them ([`Cluster::settle`], which counts them). Messages from one owner to
-//! another arrive in the order in which they were sent, as over a session; those of different pairs in any order
-//! that the test likes. Nothing is random. [`script`](crate::testing::script) says the same in words.
+//! The cluster only advances when the test drives it. The test makes requests and then delivers
+//! messages, either one at a time ([`Cluster::deliver`]) or until none are left
+//! ([`Cluster::settle`], which also counts them). Messages from one owner to another arrive in FIFO
+//! order, as they do in a session. The test can interleave the messages of different pairs in any
+//! order. Execution is deterministic. [`script`](crate::testing::script) offers the same operations
+//! as a text language.
 //!
-//! **Invariants**, asserted after every input and every delivery: each owner's own ([`Owner::check`]); each unit is
-//! held, cached or under way exactly once, unless it was [used up](crate::resource::Lending::UsedUp); on each link what is lent is what is borrowed and what is under way;
-//! no two holds in the cluster conflict.
+//! # Invariants
+//!
+//! The cluster asserts these invariants after every input and every delivery:
+//!
+//! - Each owner's internal invariants hold ([`Owner::check`]).
+//! - Each unit of credit is held, cached or in flight exactly once, unless it was
+//!   [consumed](crate::resource::Lending::UsedUp).
+//! - On each link, the lent credit equals the borrowed credit plus the credit in flight.
+//! - No two holds in the cluster conflict.
 
 mod ledgers;
 mod outcome;
@@ -31,52 +39,53 @@ use crate::testing::explore::Tree;
 use crate::time::Time;
 use crate::value::{Value, WriteError};
 
-/// The root of every cluster.
+/// The node number of the root in every cluster.
 pub const ROOT: usize = 0;
 
-/// More messages than any scenario needs: beyond it the owners talk in a circle.
+/// Maximum number of messages to deliver before assuming a livelock. No scenario needs this many.
 const MESSAGES_MAX: usize = 10_000;
 
-/// Requests are that far apart in age, so that others fit between them.
+/// The timestamp gap between consecutive requests, which lets a test insert other requests between
+/// them.
 const AGE_STEP: u64 = 1 << 32;
 
-/// A request that was made.
+/// A handle to a request made in a [`Cluster`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked(u32);
 
-/// The age of a request among all.
+/// The position of a new request in the global request order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_enums,
-    reason = "one order of all requests has no other places"
+    reason = "these are all possible positions in a total order"
 )]
 pub enum Age {
-    /// As old as that one: where they were made decides, then which was made first.
+    /// The same timestamp as the given request. Ties are broken by node, then by creation order.
     AsOldAs(Asked),
-    /// Older than that one, and younger than every request that was older than it.
+    /// Older than the given request, but younger than every request that precedes it.
     OlderThan(Asked),
-    /// Younger than every request before.
+    /// Younger than every earlier request.
     #[default]
     Youngest,
 }
 
-/// The options of a request, beside where it is made and for what.
+/// Optional parameters for [`Cluster::request`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "made by the test")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by tests")]
 pub struct Options {
-    /// The patience of the request.
+    /// How long the request may wait.
     pub patience: Patience,
-    /// The age of the request.
+    /// The position of the request in the global request order.
     pub age: Age,
-    /// The label that is told to those it is in the way of.
+    /// The label reported to the requests that this request blocks.
     pub label: Option<String>,
-    /// Its group.
+    /// The group that the request belongs to.
     pub group: Option<GroupId>,
-    /// It gives up its hold within this time after somebody waits for it.
+    /// The time within which the holder promises to yield once another request waits for its hold.
     pub gives_way: Option<Duration>,
 }
 
-/// A message under way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 struct Mail<T: ResourceType> {
     from: usize,
@@ -84,21 +93,50 @@ struct Mail<T: ResourceType> {
     message: Message<T::Credit, T::Level>,
 }
 
-/// A request, and where it was made.
+/// The state of a request, and the node at which it was made.
 #[derive(Clone, Debug)]
 struct Entry {
     node: usize,
     order: Order,
     outcome: Outcome,
-    /// Its last conversion, if there was one.
+    /// The outcome of the request's most recent conversion, if any.
     conversion: Option<Outcome>,
-    /// The last token it had.
+    /// The request's most recent fencing token.
     fence: Option<u64>,
-    /// Who waits for what it holds, as it was told.
+    /// The waiting requests that the holder has been notified about.
     told: Vec<Asked>,
 }
 
-/// A cluster: owners of one resource in a tree. Each node's peer number is its number in the tree.
+/// A tree of owners that share one resource. Each node's peer ID is its number in the tree.
+///
+/// # Examples
+///
+/// ```
+/// use rm_core::credit::Units;
+/// # use rm_core::id::{ResourceKey, TypeId};
+/// # use rm_core::resource::ResourceType;
+/// use rm_core::testing::cluster::Cluster;
+///
+/// # #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// # struct Semaphore;
+/// # impl ResourceType for Semaphore {
+/// #     type Credit = Units;
+/// #     type Level = Units;
+/// #     const ID: TypeId = TypeId(2000);
+/// #     const NAME: &'static str = "semaphore";
+/// #     fn capital(&self, _: &ResourceKey) -> Units { Units(3) }
+/// # }
+/// // `Semaphore` is a resource type with a capital of three `Units`.
+/// let mut cluster = Cluster::star(&Semaphore, 2);
+/// let first = cluster.acquire(1, Units(2));
+/// let second = cluster.acquire(2, Units(2));
+/// cluster.settle();
+/// assert!(cluster.holds(first) && cluster.waits(second));
+///
+/// cluster.release(first);
+/// cluster.settle();
+/// assert!(cluster.holds(second));
+/// ```
 #[derive(Clone, Debug)]
 pub struct Cluster<T: ResourceType> {
     tree: Tree,
@@ -107,15 +145,15 @@ pub struct Cluster<T: ResourceType> {
     under_way: VecDeque<Mail<T>>,
     entries: Vec<Entry>,
     granted: Vec<Asked>,
-    /// Who has the order of each number, from 1 on.
+    /// The request for each sequence number, starting at 1.
     ordered: Vec<Asked>,
-    /// How often each node was told that cached credit leaves.
+    /// For each node, the number of notifications that cached credit is leaving.
     leaving: Vec<usize>,
     now: Time,
 }
 
 impl<T: ResourceType> Cluster<T> {
-    /// Owners in that tree, of which only the root has anything.
+    /// Creates a cluster with the given topology. The root starts with all the credit.
     #[must_use]
     pub fn new(resource_type: &T, tree: Tree, policy: Policy) -> Self {
         let capital = resource_type.capital(&any_key());
@@ -144,24 +182,26 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// A root with so many debtors, under the policy `Exact`, so that credit can be counted.
+    /// Creates a root with `debtors` direct debtors. Uses the `Exact` policy, so credit amounts are
+    /// predictable.
     #[must_use]
     pub fn star(resource_type: &T, debtors: usize) -> Self {
         Self::new(resource_type, Tree::star(debtors), Policy::Exact)
     }
 
-    /// A root, and below it so many owners in a row, under the policy `Exact`.
+    /// Creates a root with a chain of `debtors` owners below it. Uses the `Exact` policy.
     #[must_use]
     pub fn chain(resource_type: &T, debtors: usize) -> Self {
         Self::new(resource_type, Tree::chain(debtors), Policy::Exact)
     }
 
-    /// Asks for credit at a node, and waits as long as it takes. Younger than every request before.
+    /// Requests credit at `node` without a timeout. The request is younger than all earlier
+    /// requests.
     pub fn acquire(&mut self, node: usize, ask: T::Level) -> Asked {
         self.request(node, ask, Options::default())
     }
 
-    /// Asks for credit at a node, without waiting for holders and older requests.
+    /// Requests credit at `node` without waiting for holders or older requests.
     pub fn try_acquire(&mut self, node: usize, ask: T::Level) -> Asked {
         let patience = Patience::Try;
         let options = Options {
@@ -171,7 +211,7 @@ impl<T: ResourceType> Cluster<T> {
         self.request(node, ask, options)
     }
 
-    /// Asks for credit at a node, and waits for so long at most.
+    /// Requests credit at `node` with a timeout.
     pub fn acquire_within(&mut self, node: usize, ask: T::Level, patience: Duration) -> Asked {
         let patience = Patience::AtMost(patience);
         let options = Options {
@@ -181,10 +221,12 @@ impl<T: ResourceType> Cluster<T> {
         self.request(node, ask, options)
     }
 
-    /// Asks for credit at a node.
+    /// Requests credit at `node` with the given options.
     ///
     /// # Panics
-    /// If none [can be older](Self::can_be_older) than the one that it is to be older than.
+    ///
+    /// Panics if the age is [`Age::OlderThan`] and [`can_be_older`](Self::can_be_older) returns
+    /// `false` for that request.
     pub fn request(&mut self, node: usize, ask: T::Level, options: Options) -> Asked {
         let Options {
             patience,
@@ -193,7 +235,8 @@ impl<T: ResourceType> Cluster<T> {
             group,
             gives_way,
         } = options;
-        let asked = Asked(u32::try_from(self.entries.len()).expect("few requests"));
+        let asked =
+            Asked(u32::try_from(self.entries.len()).expect("the number of requests fits in a u32"));
         let order = self.next_order(asked, node, Class::New, age);
         let mode = T::mode_name(&ask, &self.capital);
         let note = label.map(|label| Note::new(mode, &label, self.tree.name(node)));
@@ -230,7 +273,10 @@ impl<T: ResourceType> Cluster<T> {
         let stamp = match age {
             Age::AsOldAs(other) => self.stamp(other),
             Age::OlderThan(other) => {
-                assert!(self.can_be_older(other), "a request finds its place");
+                assert!(
+                    self.can_be_older(other),
+                    "no free timestamp is left before that request"
+                );
                 let (upper, lower) = (self.stamp(other), self.stamp_before(other));
                 lower + (upper - lower) / 2
             }
@@ -244,7 +290,8 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// Returns whether one more request can be older than that one and younger than the next older: for 32 there is room.
+    /// Returns `true` if another request fits between `than` and the next older request. Each gap
+    /// fits 32 such requests.
     #[must_use]
     pub fn can_be_older(&self, than: Asked) -> bool {
         self.stamp(than) - self.stamp_before(than) > 1
@@ -254,21 +301,29 @@ impl<T: ResourceType> Cluster<T> {
         self.entries[asked.0 as usize].order.stamp.0
     }
 
-    /// Of the next older request.
+    /// Returns the timestamp of the next older request.
     fn stamp_before(&self, asked: Asked) -> u64 {
         let stamps = self.entries.iter().map(|entry| entry.order.stamp.0);
         let older = stamps.filter(|&stamp| stamp < self.stamp(asked));
         older.max().unwrap_or(0)
     }
 
-    /// A holder asks to hold something else, and keeps what it has until then.
+    /// Requests the conversion of a hold to another level. The holder keeps its current credit
+    /// while it waits.
     ///
     /// # Panics
-    /// If it does not hold, or converts already.
+    ///
+    /// Panics if the request is not held or is already converting.
     #[track_caller]
     pub fn convert(&mut self, asked: Asked, to: T::Level, patience: Patience) {
-        assert!(self.holds(asked), "only a holder converts");
-        assert!(!self.converts(asked), "a hold converts once at a time");
+        assert!(
+            self.holds(asked),
+            "cannot convert a request that is not held"
+        );
+        assert!(
+            !self.converts(asked),
+            "cannot convert a hold that is already converting"
+        );
         let node = self.node(asked);
         let order = self.next_order(asked, node, Class::Convert, Age::Youngest);
         let conversion = Conversion {
@@ -280,13 +335,17 @@ impl<T: ResourceType> Cluster<T> {
         self.input(node, |owner, now, fx| owner.convert(now, conversion, fx));
     }
 
-    /// A hold becomes a part of what it was.
+    /// Reduces a hold to `keep`, which must be a subset of its credit.
     ///
     /// # Panics
-    /// If it does not hold that much, or converts at the time.
+    ///
+    /// Panics if the request does not hold at least `keep`, or if a conversion is pending.
     #[track_caller]
     pub fn reduce(&mut self, asked: Asked, keep: &T::Credit) {
-        assert!(self.holds(asked), "only a holder is reduced");
+        assert!(
+            self.holds(asked),
+            "cannot reduce a request that is not held"
+        );
         let mut fence = 0;
         self.input(self.node(asked), |owner, now, fx| {
             fence = owner.reduce(now, token(asked), keep, fx);
@@ -294,13 +353,17 @@ impl<T: ResourceType> Cluster<T> {
         self.entries[asked.0 as usize].fence = Some(fence);
     }
 
-    /// A holder is done, also with its conversion.
+    /// Releases a hold and cancels its pending conversion, if any.
     ///
     /// # Panics
-    /// If it does not hold.
+    ///
+    /// Panics if the request is not held.
     #[track_caller]
     pub fn release(&mut self, asked: Asked) {
-        assert!(self.holds(asked), "only a holder releases");
+        assert!(
+            self.holds(asked),
+            "cannot release a request that is not held"
+        );
         let converts = self.converts(asked);
         let entry = &mut self.entries[asked.0 as usize];
         entry.outcome = Outcome::Over;
@@ -312,13 +375,17 @@ impl<T: ResourceType> Cluster<T> {
         });
     }
 
-    /// Withdraws a request, or the conversion of a hold: who waits does not want it any more.
+    /// Cancels a waiting request, or the pending conversion of a hold.
     ///
     /// # Panics
-    /// If it does not wait.
+    ///
+    /// Panics if neither the request nor its conversion is waiting.
     #[track_caller]
     pub fn cancel(&mut self, asked: Asked) {
-        assert!(self.waits(asked), "only a request that waits is cancelled");
+        assert!(
+            self.waits(asked),
+            "cannot cancel a request that is not waiting"
+        );
         let converts = self.converts(asked);
         let entry = &mut self.entries[asked.0 as usize];
         if converts {
@@ -327,42 +394,47 @@ impl<T: ResourceType> Cluster<T> {
             entry.outcome = Outcome::Over;
         }
         self.input(self.node(asked), |owner, now, fx| {
-            assert!(owner.cancel(now, token(asked), fx), "it waited");
+            assert!(
+                owner.cancel(now, token(asked), fx),
+                "the request was waiting"
+            );
         });
     }
 
-    /// A debtor sends back what nobody there uses or waits for.
+    /// Makes a debtor return all credit that no request at that node holds or waits for.
     pub fn return_spare(&mut self, node: usize) {
         self.input(node, |owner, now, fx| owner.return_spare(now, fx));
     }
 
-    /// A node stops: nothing is decided there any more.
+    /// Shuts down a node, after which it makes no more decisions.
     pub fn shut_down(&mut self, node: usize) {
         self.input(node, |owner, _, fx| owner.shut_down(fx));
     }
 
-    /// A node winds up. Younger than every request before, and older than the next.
+    /// Starts a graceful shutdown of a node. The shutdown is ordered after all earlier requests and
+    /// before the next request.
     pub fn wind_up(&mut self, node: usize) {
         let order = Order {
             class: Class::New,
             stamp: Stamp(self.ordered.len() as u64 * AGE_STEP + AGE_STEP / 2),
             party: party(node),
-            // No request has it.
+            // No request uses this sequence number.
             seq: u64::MAX,
         };
         self.input(node, |owner, now, fx| owner.wind_up(now, order, fx));
     }
 
-    /// Returns whether a node has wound up: nothing is left there.
+    /// Returns `true` if the node has completed its graceful shutdown and has nothing left.
     #[must_use]
     pub fn is_wound_up(&self, node: usize) -> bool {
         self.owners[node].is_wound_up()
     }
 
-    /// A holder of everything writes the value.
+    /// Writes the resource's value on behalf of an exclusive holder.
     ///
     /// # Errors
-    /// As the owner says.
+    ///
+    /// Returns the owner's error if the owner rejects the write.
     pub fn write_value(&mut self, asked: Asked, bytes: &[u8]) -> Result<(), WriteError> {
         let mut written = Ok(());
         self.input(self.node(asked), |owner, _, _| {
@@ -371,27 +443,31 @@ impl<T: ResourceType> Cluster<T> {
         written
     }
 
-    /// The value as a node knows it.
+    /// Returns the node's copy of the resource's value.
     #[must_use]
     pub fn value(&self, node: usize) -> Option<&Value> {
         self.owners[node].value().map(|value| &**value)
     }
 
-    /// The session of a node with its creditor is over, with all that was under way: what it had is taken back. So are
-    /// those of the nodes below it, whose credit came the same way. Each has a new session at once.
+    /// Terminates the session between `node` and its creditor.
+    ///
+    /// Messages in flight on that link are dropped, and the creditor reclaims the node's credit.
+    /// The sessions of all nodes below `node` end too, because their credit came through the same
+    /// link. Each affected node immediately gets a new session.
     ///
     /// # Panics
-    /// If it is the root.
+    ///
+    /// Panics if `node` is the root.
     pub fn lose(&mut self, node: usize) {
         assert!(node != ROOT, "the root has no creditor");
-        // A creditor has a smaller number than its debtors, so this is a list from the top down.
+        // A creditor has a lower number than its debtors, so this list is in top-down order.
         let mut lost = vec![node];
         for below in node + 1..self.size() {
             if lost.contains(&self.tree.creditor(below)) {
                 lost.push(below);
             }
         }
-        // All books before they are compared.
+        // Update all ledgers before checking the invariants.
         for &node in &lost {
             self.end_session(node);
         }
@@ -418,7 +494,7 @@ impl<T: ResourceType> Cluster<T> {
         self.apply(creditor, &mut fx);
     }
 
-    /// Time passes everywhere.
+    /// Advances the clock on all nodes.
     pub fn advance(&mut self, span: Duration) {
         self.now = self.now.after(span);
         for node in 0..self.owners.len() {
@@ -426,29 +502,32 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// The next message from one owner to another arrives.
+    /// Delivers the next message from node `from` to node `to`.
     ///
     /// # Panics
-    /// If there is none.
+    ///
+    /// Panics if no such message is in flight.
     #[track_caller]
     pub fn deliver(&mut self, from: usize, to: usize) {
         let is_next = |mail: &Mail<T>| mail.from == from && mail.to == to;
         let index = self.under_way.iter().position(is_next);
-        let index = index.unwrap_or_else(|| panic!("nothing is under way from {from} to {to}"));
+        let index = index.unwrap_or_else(|| panic!("no message is in flight from {from} to {to}"));
         self.arrive(index);
     }
 
-    /// All messages arrive that are under way now, those sent because of them not. Returns how many there were.
+    /// Delivers the messages that are currently in flight, but not the messages that they trigger.
+    /// Returns the number delivered.
     pub fn deliver_all(&mut self) -> usize {
         let count = self.under_way.len();
         (0..count).for_each(|_| self.arrive(0));
         count
     }
 
-    /// All messages arrive, and those sent because of them, until none is under way. Returns how many there were.
+    /// Delivers messages until none are in flight. Returns the number delivered.
     ///
     /// # Panics
-    /// If there is no end of them.
+    ///
+    /// Panics if the owners never stop sending messages.
     #[track_caller]
     pub fn settle(&mut self) -> usize {
         for count in 0..MESSAGES_MAX {
@@ -457,15 +536,18 @@ impl<T: ResourceType> Cluster<T> {
             }
             self.arrive(0);
         }
-        panic!("no rest after {MESSAGES_MAX} messages:\n{self}");
+        panic!("the cluster did not settle after {MESSAGES_MAX} messages:\n{self}");
     }
 
     fn arrive(&mut self, index: usize) {
-        let mail = self.under_way.remove(index).expect("it is under way");
+        let mail = self
+            .under_way
+            .remove(index)
+            .expect("the message is in flight");
         let from = PeerId(mail.from as u64);
         self.input(mail.to, |owner, now, fx| {
             let done = owner.on_message(now, from, mail.message, fx);
-            done.expect("owners keep the rules");
+            done.expect("owners follow the protocol");
         });
     }
 
@@ -488,7 +570,7 @@ impl<T: ResourceType> Cluster<T> {
                     self.under_way.push_back(Mail { from, to, message });
                 }
                 Effect::Wanted { token, by } => {
-                    // A wind-up is no request, and has no number among them.
+                    // A graceful shutdown is not a request, so it has no entry in `ordered`.
                     let by = self.ordered.get(by.order.seq as usize - 1);
                     self.entries[token.index as usize].told.extend(by);
                 }
@@ -515,7 +597,7 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// A hold that is lost takes its conversion along.
+    /// Marks a hold as lost, along with its pending conversion.
     fn on_lost(&mut self, token: Token, why: LostReason) {
         let entry = &mut self.entries[token.index as usize];
         entry.outcome = Outcome::Lost(why);
@@ -524,7 +606,7 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// The tree that the owners are in.
+    /// Returns the cluster's topology.
     #[must_use]
     pub const fn tree(&self) -> &Tree {
         &self.tree
@@ -534,20 +616,20 @@ impl<T: ResourceType> Cluster<T> {
         self.entries[asked.0 as usize].node
     }
 
-    /// The number of nodes.
+    /// Returns the number of nodes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.owners.len()
     }
 
-    /// The number of messages under way from one node to another.
+    /// Returns the number of messages in flight from node `from` to node `to`.
     #[must_use]
     pub fn under_way(&self, from: usize, to: usize) -> usize {
         let on_way = |mail: &&Mail<T>| (mail.from, mail.to) == (from, to);
         self.under_way.iter().filter(on_way).count()
     }
 
-    /// Returns whether a node's creditor asks for something back that is still there.
+    /// Returns `true` if the node still has credit that its creditor has recalled.
     #[must_use]
     pub fn is_recalled(&self, node: usize) -> bool {
         self.owners[node].is_recalled()

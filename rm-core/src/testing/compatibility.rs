@@ -1,9 +1,10 @@
-//! The conflicts of colours, for those who check holds: two of different colours exclude each other, however little each has.
+//! Helpers for checking compatibility classes. Two holds in different classes conflict regardless
+//! of how much credit each has.
 
 use crate::credit::{Colour, Credit, Level};
 use crate::resource::ResourceType;
 
-/// The level that asks for that much credit, in that colour.
+/// Returns the level that requests `ask` in the given compatibility class.
 pub(super) fn level<T: ResourceType>(ask: &T::Credit, colour: Option<Colour>) -> T::Level {
     let level = T::Level::of(ask);
     match colour {
@@ -12,12 +13,16 @@ pub(super) fn level<T: ResourceType>(ask: &T::Credit, colour: Option<Colour>) ->
     }
 }
 
-/// Returns whether two holds exclude each other by their colours.
+/// Returns `true` if two holds conflict because they are in different compatibility classes.
 pub(super) fn differ(one: Option<Colour>, other: Option<Colour>) -> bool {
     one.is_some() && other.is_some() && one != other
 }
 
-/// Returns what a request waits for where all coloured credit has the colour `present`: all of it, to give it another one.
+/// Returns the level that a request effectively waits for when the current compatibility class is
+/// `present`.
+///
+/// A request in another class needs all the credit that is subject to classes, so that it can
+/// change the class.
 pub(super) fn reckoned<T: ResourceType>(
     ask: &T::Level,
     present: Option<Colour>,
@@ -31,7 +36,7 @@ pub(super) fn reckoned<T: ResourceType>(
     }
 }
 
-/// The colour of a hold that was reduced to `keep`.
+/// Returns the compatibility class of a hold after it is reduced to `keep`.
 pub(super) fn kept<T: ResourceType>(
     colour: Option<Colour>,
     keep: &T::Credit,

@@ -1,11 +1,13 @@
-//! A coordinator in simulated time: a linearizable store, and the way to it.
+//! A simulated cluster coordinator: a linearizable store behind an unreliable network.
 //!
-//! [`Store`] does transactions at once. [`Coordinator`] puts a network in front of it: requests, answers and news each
-//! take their time, are lost, or arrive long after their sender gave up. News come in order, and may stop until
-//! the client connects again. During an outage nothing is done.
+//! [`Store`] applies transactions atomically. [`Coordinator`] adds a network in front of the store.
+//! Requests, responses and store updates can be delayed, be lost, or arrive long after the sender
+//! has timed out. Updates arrive in order, but they may stop until the client reconnects. During an
+//! outage, no requests are processed.
 //!
-//! Times are true times, of the simulator. What a client is told comes as [`Delivery`]; it is up to the simulator to hold it
-//! back while the client is paused.
+//! All times are in the simulator's real time, not a node's local clock. Events for a client are
+//! returned as a [`Delivery`]. The simulator is responsible for delaying a delivery while the
+//! client is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,26 +17,26 @@ use crate::time::Time;
 
 use super::random::Random;
 
-/// Keys with revisions, and transactions with comparisons.
+/// An in-memory key-value store with revisions and conditional transactions.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
     now: Snapshot,
 }
 
 impl Store {
-    /// An empty one.
+    /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// All that stands there.
+    /// Returns the current contents of the store.
     #[must_use]
     pub const fn snapshot(&self) -> &Snapshot {
         &self.now
     }
 
-    /// Does all of it, or nothing.
+    /// Applies all changes of the transaction atomically, or none of them if a comparison fails.
     pub fn commit(&mut self, transaction: &Transaction) -> Answer {
         if !transaction.compares.iter().all(|it| self.holds(it)) {
             return Answer::Refused;
@@ -47,14 +49,14 @@ impl Store {
         Answer::Done { revision }
     }
 
-    /// Deletes a record, as the coordinator's own cleaning up does.
+    /// Deletes a record, as the coordinator's own cleanup does.
     pub fn clean_up(&mut self, key: &RecordKey) {
         if self.now.records.remove(key).is_some() {
             self.now.revision += 1;
         }
     }
 
-    /// Loses all it had. Revisions begin anew.
+    /// Discards all data and resets the revision counter.
     pub fn lose_all(&mut self) {
         self.now = Snapshot::default();
     }
@@ -71,7 +73,7 @@ impl Store {
         }
     }
 
-    /// The revisions that made the key, and that wrote it last.
+    /// Returns the revisions at which the key was created and last modified.
     fn revisions(&self, key: &Key) -> Option<(u64, u64)> {
         match key {
             Key::View => self.now.view.as_ref().map(|it| (it.created, it.modified)),
@@ -108,33 +110,36 @@ impl Store {
     }
 }
 
-/// The quality of a simulated network: how slow it is, and how much it loses.
+/// The latency and loss parameters of a simulated network.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "made by the test")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by tests")]
 pub struct Network {
-    /// The longest that a message is under way, as a rule.
+    /// Maximum delay of a normal message.
     pub delay: Duration,
-    /// The longest that one in a few is.
+    /// Maximum delay of a slow message.
     pub delay_rare: Duration,
-    /// So many messages in a hundred are such.
+    /// Percentage of messages that are slow.
     pub rare_percent: u32,
-    /// So many in a hundred are lost.
+    /// Percentage of messages that are lost.
     pub lost_percent: u32,
-    /// After this, a client takes its request for lost.
+    /// The timeout after which a client considers its request lost.
     pub patience: Duration,
 }
 
-/// A delivery from the coordinator to a client.
+/// An event delivered from the coordinator to a client.
 #[derive(Clone, Debug)]
-#[expect(clippy::exhaustive_enums, reason = "a simulator must handle each")]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a simulator must handle every variant"
+)]
 pub enum Delivery<T> {
-    /// The outcome of the request with that ticket. Once for each.
+    /// The outcome of the request with this ticket. Delivered once per request.
     Answer(T, Answer),
-    /// The connection stands.
+    /// The connection was established.
     Connected,
-    /// The connection broke.
+    /// The connection was lost.
     Disconnected,
-    /// The present contents of the store.
+    /// The current contents of the store.
     Store(Snapshot),
 }
 
@@ -146,17 +151,17 @@ enum Transit<T> {
     Connect(usize),
 }
 
-/// The connection of a client to the coordinator.
+/// The state of a client's connection to the coordinator.
 #[derive(Clone, Debug, Default)]
 struct Client {
     is_connected: bool,
-    /// Which connection: news of an earlier one do not arrive.
+    /// The connection's generation. Updates sent on an earlier connection are dropped.
     connection: u32,
-    /// When the latest news arrive: later ones do not overtake them.
+    /// The arrival time of the most recent update. Later updates must not arrive before it.
     news_until: Time,
 }
 
-/// A store at the end of a network. `T` is what tells the requests of a client apart.
+/// A store behind a simulated network. `T` is the ticket type that identifies a client's requests.
 #[derive(Debug)]
 pub struct Coordinator<T> {
     store: Store,
@@ -171,7 +176,7 @@ pub struct Coordinator<T> {
 }
 
 impl<T: Clone> Coordinator<T> {
-    /// A coordinator for so many clients, none of which is connected.
+    /// Creates a coordinator for `clients` clients, all initially disconnected.
     #[must_use]
     pub fn new(clients: usize, network: Network, random: Random) -> Self {
         Self {
@@ -187,35 +192,37 @@ impl<T: Clone> Coordinator<T> {
         }
     }
 
-    /// The store at the end of the way.
+    /// Returns the underlying store.
     #[must_use]
     pub const fn store(&self) -> &Store {
         &self.store
     }
 
-    /// The store, to do something to it that no client asked for. Tell the clients by [`news`](Self::news).
+    /// Returns the store for direct modification. Call [`news`](Self::news) afterwards to notify
+    /// the clients.
     pub const fn store_mut(&mut self) -> &mut Store {
         &mut self.store
     }
 
-    /// From now on the network is like that.
+    /// Replaces the network parameters for future messages.
     pub const fn set_network(&mut self, network: Network) {
         self.network = network;
     }
 
-    /// The time at which the next thing happens.
+    /// Returns the time of the next event, if any.
     #[must_use]
     pub fn next_at(&self) -> Option<Time> {
         self.transits.first_key_value().map(|(&(at, _), _)| at)
     }
 
-    /// A client starts to connect: it is told when it stands.
+    /// Starts connecting a client. The client is notified when the connection is established.
     pub fn connect(&mut self, now: Time, client: usize) {
         let at = now.after(self.delay());
         self.send(at, Transit::Connect(client));
     }
 
-    /// The connection of a client breaks: it is told so, and nothing else until it connects again.
+    /// Breaks a client's connection. The client is notified, and receives no store updates until it
+    /// reconnects.
     pub fn disconnect(&mut self, now: Time, client: usize) {
         let Some(known) = self.clients.get_mut(client) else {
             return;
@@ -232,7 +239,8 @@ impl<T: Clone> Coordinator<T> {
         }
     }
 
-    /// The client is gone: nothing reaches it, nor comes of it, but what is under way already.
+    /// Removes a client that has terminated. Its pending responses, updates and connection attempts
+    /// are dropped, but its requests in flight may still arrive.
     pub fn forget(&mut self, client: usize) {
         if let Some(known) = self.clients.get_mut(client) {
             known.is_connected = false;
@@ -242,29 +250,31 @@ impl<T: Clone> Coordinator<T> {
         self.transits.retain(|_, transit| !of_client(transit));
     }
 
-    /// Nothing gets through between that client and the coordinator, and nobody says so.
+    /// Partitions a client from the coordinator without notifying either side.
     pub fn cut(&mut self, client: usize) {
         self.cut.insert(client);
     }
 
-    /// Makes whole again what was cut; what was lost meanwhile is lost, and connections that lost news break.
+    /// Heals a client's partition. Lost messages are not resent. The client's connection breaks,
+    /// because it may have missed updates.
     pub fn mend(&mut self, now: Time, client: usize) {
         if self.cut.remove(&client) {
             self.disconnect(now, client);
         }
     }
 
-    /// Nothing is done from now on.
+    /// Starts an outage, during which the coordinator processes no requests.
     pub const fn begin_outage(&mut self) {
         self.is_out = true;
     }
 
-    /// All is done again.
+    /// Ends the outage.
     pub const fn end_outage(&mut self) {
         self.is_out = false;
     }
 
-    /// A client sends a request. It is told what became of it, at the latest when its patience is over.
+    /// Sends a request from a client. The client receives an outcome no later than the request
+    /// timeout.
     pub fn submit(&mut self, now: Time, client: usize, ticket: T, transaction: Transaction) {
         self.counter += 1;
         let id = self.counter;
@@ -277,7 +287,7 @@ impl<T: Clone> Coordinator<T> {
         }
     }
 
-    /// The next thing happens: returns whom it concerns, and what it is told.
+    /// Processes the next event. Returns the client and the delivery, if the event produces one.
     pub fn step(&mut self) -> Option<(usize, Delivery<T>)> {
         let ((now, _), transit) = self.transits.pop_first()?;
         match transit {
@@ -309,7 +319,7 @@ impl<T: Clone> Coordinator<T> {
             }
             Transit::Connect(client) => {
                 if self.is_out || self.cut.contains(&client) {
-                    // It tries until it succeeds.
+                    // Retry until the connection succeeds.
                     self.connect(now.after(self.network.patience), client);
                     return None;
                 }
@@ -325,7 +335,7 @@ impl<T: Clone> Coordinator<T> {
         }
     }
 
-    /// All connected clients hear what stands there now.
+    /// Sends the current contents of the store to all connected clients.
     pub fn news(&mut self, now: Time) {
         for client in 0..self.clients.len() {
             if self.clients[client].is_connected {

@@ -1,8 +1,9 @@
-//! A count with a seeded fault, for the tests of this kit: each check must find what it is there for.
+//! A counting credit with injectable bugs, used to test that each check in the test kit detects the
+//! bug it targets.
 
 use crate::credit::{Credit, Malformed};
 
-/// The capital at which [`JOIN_SATURATES`].
+/// The capital at which `join` saturates with [`JOIN_SATURATES`].
 pub const CAPITAL: u64 = 8;
 
 pub const SOUND: u8 = 0;
@@ -17,7 +18,7 @@ pub const LESS_WRAPS: u8 = 8;
 pub const RAISE_EXCEEDS_THE_CAPITAL: u8 = 9;
 pub const RESTRICT_KEEPS_ALL: u8 = 10;
 pub const CONFLICT_IS_ONE_SIDED: u8 = 11;
-/// Two holds of any size are said to conflict, which no count prevents.
+/// Any two non-empty holds are reported as conflicting, even if the capital covers both.
 pub const CONFLICT_IS_LOOSE: u8 = 12;
 pub const EMPTY_CONFLICTS: u8 = 13;
 pub const SLICE_ROUNDS_UP: u8 = 14;
@@ -26,20 +27,21 @@ pub const ENCODE_TRUNCATES: u8 = 16;
 pub const RAISE_SATURATES_EARLY: u8 = 17;
 pub const DECODE_BELIEVES_A_LENGTH: u8 = 18;
 pub const JOIN_PANICS: u8 = 19;
-/// Two and one are two.
+/// Joining two units with one unit yields two.
 pub const JOIN_LOSES: u8 = 20;
-/// Subtracting more than one unit loses another.
+/// Subtracting more than one unit loses an extra unit.
 pub const LESS_LOSES: u8 = 21;
-/// Subtracting one unit loses another.
+/// Subtracting exactly one unit loses an extra unit.
 pub const LESS_LOSES_BY_ONE: u8 = 22;
-/// Subtracting loses a unit where some 150 of a thousand are gone.
+/// Subtracting loses an extra unit if about 850 units remain.
 pub const LESS_LOSES_AMONG_MANY: u8 = 23;
-/// Bytes that are too short are read all the same.
+/// Decoding does not check the length of its input.
 pub const DECODE_IGNORES_THE_LENGTH: u8 = 24;
-/// From this number on the credit is sound: for faults of a test's own type or level.
+/// Fault numbers from this value upward leave the credit correct. Tests use them for bugs in their
+/// own type or level.
 pub const ELSEWHERE: u8 = 100;
 
-/// Units of a semaphore, with at most one fault.
+/// Semaphore units with at most one injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Units<const FAULT: u8>(pub u64);
 

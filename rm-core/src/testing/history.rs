@@ -1,23 +1,28 @@
-//! A checker of histories, whoever recorded them: who held what, and when.
+//! A checker for lock histories from any source.
 //!
-//! A history is a list of [`Record`]s: what processes saw of their requests, each at a time of its own clock. It can
-//! come from the [simulator](super::simulate) or from the logs of real processes. [`check`] knows nothing of
-//! owners, nodes or messages; it checks what a user of the locks relies on:
+//! A history is a list of [`Record`]s. Each record is an event that a process observed for one of
+//! its requests, timestamped with that process's clock. A history can come from the
+//! [simulator](super::simulate) or from the logs of real processes. [`check`] is independent of
+//! owners, nodes and messages. It checks the properties that lock users rely on:
 //!
-//! * holds that conflict do not overlap, and what is held at one time is part of the capital;
-//! * of two holds that conflict, the one that began after the other had ended has the larger token;
-//! * a request is granted, denied or cancelled once, and what was granted is released or lost once.
+//! * Conflicting holds do not overlap, and the credit held at any time fits in the capital.
+//! * If a hold begins after a conflicting hold has ended, the later hold has the larger fencing
+//!   token.
+//! * Each request is granted, denied or canceled once, and each hold is released or lost once.
 //!
-//! **Clocks.** A record says by how much its time may be off. Two holds overlap, or follow each other, only where they
-//! do so for certain. So record a grant *after* it was seen, and a release *before* it is made: then the
-//! recorded time lies within the true one. A hold whose end nobody recorded counts at no time: its holder may
-//! have died right after. Conflicting holds that may have been at the same time prove nothing.
+//! **Clocks.** Each record includes the uncertainty of its timestamp. Two holds count as
+//! overlapping or as sequential only if that is certain despite the uncertainty. Record a grant
+//! *after* observing it and a release *before* performing it, so that the recorded interval lies
+//! within the true one. A hold with no recorded end is excluded from the overlap check, because its
+//! holder may have died immediately. Conflicting holds that only possibly overlapped are not a
+//! violation.
 //!
-//! **Colours.** Of a type whose modes have [colours](crate::resource::ResourceType::coloured) record what was held as
-//! [`InColour`]: holds of two colours exclude each other, however little each has.
+//! **Compatibility classes.** If the type's modes have [compatibility
+//! classes](crate::resource::ResourceType::coloured), record each held amount as an [`InColour`].
+//! Holds in different classes conflict regardless of their amounts.
 //!
-//! **Cost.** One sweep over time: `n log n` in the number of records, times the number of *different* amounts that
-//! are held. A million records of a read-write lock take about a second.
+//! **Complexity.** The check sweeps over time in `n log n` steps for `n` records, multiplied by the
+//! number of *distinct* amounts held. A million records of a read-write lock take about a second.
 //!
 //! # Examples
 //!
@@ -61,33 +66,33 @@ use self::sweep::Hold;
 use super::compatibility::differ;
 use crate::credit::{Colour, Credit, InColour};
 
-/// A record of what a process saw of one of its requests.
+/// An event that a process observed for one of its requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "made by whoever records")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the recorder")]
 pub struct Record<C> {
-    /// The process that saw it.
+    /// The process that observed the event.
     pub process: Arc<str>,
-    /// The number of the request among those of the process. One number, one request.
+    /// The ID of the request, which must be unique within the process.
     pub request: u64,
     /// The resource that the request is for.
     pub resource: Arc<str>,
-    /// The time, in nanoseconds since a time common to all.
+    /// The time of the event, in nanoseconds since an origin shared by all processes.
     pub at: u64,
-    /// By how many nanoseconds that may be off, either way.
+    /// The maximum error of `at` in either direction, in nanoseconds.
     pub uncertainty: u64,
     /// The event.
     pub what: What<C>,
 }
 
-/// The amount that a record says is held: credit, or credit in a colour.
+/// The held amount in a record: credit, optionally with a compatibility class.
 pub trait Amount: Clone + Debug + PartialEq {
-    /// The credit of the resource.
+    /// The resource's credit type.
     type Credit: Credit;
 
-    /// Returns how much it is.
+    /// Returns the held credit.
     fn credit(&self) -> &Self::Credit;
 
-    /// The colour in which it is held.
+    /// Returns the compatibility class of the hold, if any.
     fn colour(&self) -> Option<Colour>;
 }
 
@@ -115,38 +120,38 @@ impl<C: Credit> Amount for InColour<C> {
     }
 }
 
-/// Returns whether two amounts cannot be held at once.
+/// Returns `true` if two amounts cannot be held concurrently.
 fn conflict<A: Amount>(one: &A, other: &A, capital: &A::Credit) -> bool {
     one.credit().conflicts(other.credit(), capital) || differ(one.colour(), other.colour())
 }
 
-/// An event in the life of a request.
+/// An event in the lifecycle of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "made by whoever records")]
+#[expect(clippy::exhaustive_enums, reason = "constructed by the recorder")]
 pub enum What<C> {
-    /// It was made.
+    /// The request was made.
     Invoked,
-    /// It holds.
+    /// The request was granted.
     Granted {
-        /// The credit that it holds.
+        /// The credit that the request holds.
         credit: C,
-        /// Its fencing token.
+        /// The fencing token of the hold.
         fence: u64,
     },
-    /// It holds something else from now on: it was converted or reduced.
+    /// The hold was converted or reduced.
     Changed {
-        /// The credit that it holds.
+        /// The credit held after the change.
         to: C,
-        /// Its fencing token from now on.
+        /// The fencing token after the change.
         fence: u64,
     },
-    /// It failed.
+    /// The request was denied.
     Denied,
-    /// Its maker gave it up while it waited.
+    /// The caller canceled the request while it was waiting.
     Cancelled,
-    /// The holder gave it back.
+    /// The holder released the hold.
     Released,
-    /// The holder was told that it holds no more.
+    /// The holder was notified that the hold was lost.
     Lost,
 }
 
@@ -164,32 +169,32 @@ impl<C> What<C> {
     }
 }
 
-/// The contents of a history in which nothing is wrong.
+/// Statistics of a history that has no violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
-    /// Requests.
+    /// The number of requests.
     pub requests: u64,
     /// The number of requests that were granted.
     pub granted: u64,
     /// The number of requests that were denied.
     pub denied: u64,
-    /// The number of requests that were cancelled.
+    /// The number of requests that were canceled.
     pub cancelled: u64,
-    /// The number of requests without an outcome. Of a run that came to its end there are none.
+    /// The number of requests without an outcome. This is zero for a run that finished.
     pub unanswered: u64,
-    /// Holds whose end nobody recorded. They were checked at no time.
+    /// The number of holds with no recorded end. These holds are excluded from the overlap check.
     pub unended: u64,
 }
 
-/// A violation that a history shows, in words.
+/// A violation found in a history.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("at {at} ns: {what}")]
 #[non_exhaustive]
 pub struct Violation {
-    /// The time at which it shows.
+    /// The time at which the violation occurs.
     pub at: u64,
-    /// The operations, and what must not be about them.
+    /// A description of the violation and the operations involved.
     pub what: String,
 }
 
@@ -202,12 +207,15 @@ enum Phase {
     Waiting,
 }
 
-/// Checks a history. `capital` is all the credit there is of a resource. The records of one request must stand in the
-/// order in which they were made; those of different ones in any.
+/// Checks a history. `capital` returns the total credit of the resource with the given name.
+///
+/// The records of each request must be in chronological order. Records of different requests can be
+/// in any order.
 ///
 /// # Errors
-/// The first violation in time. A request that is answered twice goes before all else, since of such a history
-/// nothing can be said.
+///
+/// Returns the earliest violation. A malformed request, such as one with two outcomes, takes
+/// precedence, because the other checks are meaningless for such a history.
 pub fn check<A: Amount>(
     capital: impl Fn(&str) -> A,
     records: &[Record<A>],
@@ -237,7 +245,7 @@ pub fn check<A: Amount>(
     first.map_or(Ok(summary), Err)
 }
 
-/// All records of one request: counts its outcome, and keeps what it held.
+/// Validates the records of one request, counts its outcome, and collects its holds.
 fn read_request<'a, A: Amount>(
     records: &[&'a Record<A>],
     summary: &mut Summary,

@@ -1,21 +1,24 @@
-//! The published test kit: what the project's own types are tested with, for any type.
+//! The public test kit. These tools test the built-in resource types, and they work for your own
+//! types too.
 //!
-//! * [`laws`] checks the algebra of a credit, and what its resource type says of it.
-//! * [`script`] plays scenarios that are written down as text, on a [`cluster`] of owners.
-//! * [`explore`] visits every interleaving of a small world of owners and clients.
-//! * [`deadlocks`] does so for transactions that lock two resources.
-//! * [`simulate`] runs a large one in simulated time, with faults of delay and order, from a seed.
-//! * [`coordinator`] is a coordinator in simulated time, for nodes that are members of views.
-//! * [`history`] checks who held what and when, whoever recorded it.
-//! * [`verify`] does all of it for a type of yours, in one call.
-//! * [`trial`] runs code of yours that uses locks, which it loses at every point.
+//! * [`laws`] checks the algebraic laws of a credit type and of its resource type.
+//! * [`script`] runs scenarios written as text on a [`cluster`] of owners.
+//! * [`explore`] visits every interleaving of a small system of owners and clients.
+//! * [`deadlocks`] does the same for lock transactions over two resources.
+//! * [`simulate`] runs a large system in simulated time, with message delays and reordering derived
+//!   from a seed.
+//! * [`coordinator`] simulates the cluster coordinator for nodes that are cluster members.
+//! * [`history`] checks a recorded history of lock operations from any source.
+//! * [`verify`] runs all of these checks on your resource type in one call.
+//! * [`trial`] tests your lock-using code by making it lose its locks at every possible point.
 //!
-//! Feature `testing`. It is for tests only: it asserts, panics and takes its time.
+//! This module requires the `testing` feature. Use it only in tests, because it panics on failure
+//! and can be slow.
 
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "the kit runs beside the pure part, not in it"
+    reason = "the test kit is not part of the sans-IO core"
 )]
 
 pub mod cluster;
@@ -41,46 +44,52 @@ use std::hash::{BuildHasher, RandomState};
 
 use crate::id::ResourceKey;
 
-/// The seed from which random tests start: the environment variable `RM_SEED`, else a number drawn afresh.
+/// Returns the seed for randomized tests: the value of the `RM_SEED` environment variable if it is
+/// set, or a fresh random number.
 ///
 /// # Panics
-/// If `RM_SEED` is set and is no number.
+///
+/// Panics if `RM_SEED` is set but is not a number.
 #[must_use]
 pub fn fresh_seed() -> u64 {
     match std::env::var("RM_SEED") {
         Ok(seed) => seed
             .parse()
-            .expect("RM_SEED is a whole number, as a failed test printed it"),
+            .expect("RM_SEED must be an integer, as printed by a failed test"),
         Err(_) => RandomState::new().hash_one(0),
     }
 }
 
-/// The command that repeats a run of this test, or what the caller says instead of it.
+/// Returns the command line that replays the current test with `seed`. If given, `command` replaces
+/// the default `cargo test` invocation.
 pub(crate) fn how_to_replay(seed: u64, command: Option<&str>) -> String {
     let thread = std::thread::current();
     let command = match (command, thread.name()) {
         (Some(command), _) => command.into(),
-        // The thread of a test has its name.
+        // The test harness names each thread after its test.
         (None, Some(test)) if test != "main" => format!("cargo test {test}"),
         (None, _) => "and the same command".into(),
     };
     format!("RM_SEED={seed} {command}")
 }
 
-/// Returns what a panic said.
+/// Returns the message of a panic.
 pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("no text")
 }
 
-/// At how many resources `f` looks in this thread, so that a test can say what an input to a domain may cost: one that
-/// concerns a session or a resource must not look at all of them.
+/// Returns the number of resources that `f` visits on this thread.
+///
+/// Tests use this to bound the cost of an input to a domain. An input that concerns one session or
+/// one resource must not visit all resources.
 pub fn visits(f: impl FnOnce()) -> usize {
     crate::runtime::visits_during(f)
 }
 
-/// The resource whose capital is explored or simulated: a type under test answers the same for all.
+/// Returns the key of the resource used in explorations and simulations. A type under test must
+/// have the same capital for every key.
 pub(crate) fn any_key() -> ResourceKey {
-    ResourceKey::new(b"any").expect("a name of three bytes")
+    ResourceKey::new(b"any").expect("the name is a valid resource key")
 }

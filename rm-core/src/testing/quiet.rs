@@ -1,7 +1,7 @@
-//! Panics that a failure tells in words: where they happen, nothing is printed.
+//! Suppression of panic output for panics that are caught and reported as failures.
 //!
-//! A search meets the same panic again and again while it looks for the smallest case of it. With backtraces that is
-//! hundreds of lines above the one that counts.
+//! A search triggers the same panic many times while it looks for the smallest counterexample. With
+//! backtraces enabled, that would print hundreds of lines before the relevant one.
 
 use std::cell::Cell;
 use std::panic::{set_hook, take_hook};
@@ -11,7 +11,8 @@ thread_local! {
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `act`, which catches the panics of this thread itself.
+/// Runs `act` with panic output suppressed on this thread. `act` is responsible for catching the
+/// panics.
 pub(super) fn quietly<R>(act: impl FnOnce() -> R) -> R {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -26,7 +27,7 @@ pub(super) fn quietly<R>(act: impl FnOnce() -> R) -> R {
     act()
 }
 
-/// The end of the quiet, also where `act` lets a panic out.
+/// A guard that restores panic output, even if `act` unwinds.
 struct Loud(bool);
 
 impl Drop for Loud {

@@ -1,23 +1,23 @@
-//! A generator of random numbers that replay: the same seed gives the same numbers, on every machine.
+//! A deterministic random number generator. The same seed yields the same numbers on every machine.
 
-/// The generator `splitmix64`: small, fast, and good enough to draw tests with.
+/// A `splitmix64` generator, which is small, fast and good enough for tests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Random(u64);
 
 impl Random {
-    /// All that follows depends on `seed` alone.
+    /// Creates a generator whose output depends only on `seed`.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Another one, whose numbers have nothing to do with the rest of this one's.
+    /// Returns a new generator that is independent of this generator's later output.
     #[must_use]
     pub const fn fork(&mut self) -> Self {
         Self(self.next_u64())
     }
 
-    /// Any number, all equally likely.
+    /// Returns a uniformly distributed `u64`.
     pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -25,7 +25,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`; 0 if that is 0.
+    /// Returns a number less than `bound`, or 0 if `bound` is 0.
     pub const fn below(&mut self, bound: u64) -> u64 {
         match self.next_u64().checked_rem(bound) {
             Some(number) => number,
@@ -47,12 +47,12 @@ impl Random {
         choices[self.index(choices.len())]
     }
 
-    /// True so many times in a hundred.
+    /// Returns `true` with a probability of `percent` percent.
     pub const fn percent(&mut self, percent: u32) -> bool {
         self.below(100) < percent as u64
     }
 
-    /// True one time in so many; never if that is 0.
+    /// Returns `true` with probability `1 / count`, or `false` if `count` is 0.
     pub const fn one_in(&mut self, count: u64) -> bool {
         count > 0 && self.below(count) == 0
     }
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_drawn_from_nothing() {
+    fn zero_bounds_and_extreme_probabilities_are_handled() {
         let mut random = Random::new(1);
         assert_eq!(random.below(0), 0);
         assert!(!random.one_in(0) && !random.percent(0) && random.percent(100));

@@ -1,4 +1,4 @@
-//! Messages in words, for the traces of the explorer and the simulator.
+//! Message formatting for the traces of the explorer and the simulator.
 
 use core::fmt::{Debug, Write as _};
 
@@ -7,7 +7,7 @@ use crate::id::Order;
 use crate::message::{Message, Steps};
 use crate::value::Value;
 
-/// A message; `name` says whose request one is.
+/// Formats a message. `name` returns the name of the request with a given order.
 pub(crate) fn of_message<C: Debug, L: Debug>(
     message: &Message<C, L>,
     name: &dyn Fn(&Order) -> String,
@@ -72,7 +72,7 @@ fn of_colour(colour: Option<Colour>) -> String {
     colour.map_or_else(String::new, |Colour(number)| format!(" of colour {number}"))
 }
 
-/// The value that a message carries, if it does.
+/// Formats the value that a message carries, if any.
 fn of_value(value: Option<&Value>) -> String {
     value.map_or_else(String::new, |value| {
         let doubtful = if value.is_doubtful() {

@@ -1,4 +1,4 @@
-//! The books of a cluster: where all its credit is, and what must be true of it.
+//! Credit accounting for a test cluster, and the invariants on it.
 
 use core::fmt;
 use std::iter;
@@ -9,22 +9,22 @@ use crate::id::PeerId;
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
 
-/// The credit of one owner, by where it is.
+/// A breakdown of one owner's credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "there are no other places")]
+#[expect(clippy::exhaustive_structs, reason = "credit cannot be anywhere else")]
 pub struct Books<C> {
-    /// The credit that it has of its creditor; at the root, the capital.
+    /// The credit borrowed from the owner's creditor. At the root, this is the capital.
     pub borrowed: C,
-    /// The credit that is unused.
+    /// The unused credit.
     pub cached: C,
-    /// The credit that its local requests hold.
+    /// The credit held by local requests.
     pub held: C,
-    /// The credit that its debtors have.
+    /// The credit lent to debtors.
     pub lent: C,
 }
 
 impl<T: ResourceType> Cluster<T> {
-    /// The credit of one owner, by where it is.
+    /// Returns a breakdown of the credit at `node`.
     #[must_use]
     pub fn books(&self, node: usize) -> Books<T::Credit> {
         let owner = &self.owners[node];
@@ -44,7 +44,7 @@ impl<T: ResourceType> Cluster<T> {
             .iter()
             .filter_map(|mail| mail.message.credit());
         let all = total(here.chain(self.holds_of_all()).chain(under_way));
-        // A sum of credits that overlap is none, so no unit is in two places.
+        // Joining overlapping credits fails, so this also shows that no unit is in two places.
         let is_whole = match T::LENDING {
             Lending::Loaned => all == self.capital,
             Lending::UsedUp => self.capital.covers(&all),
@@ -89,7 +89,7 @@ impl<T: ResourceType> Cluster<T> {
     }
 }
 
-/// The books of all nodes, and what is under way, a line each.
+/// Formats each node's ledger and each message in flight on its own line.
 impl<T: ResourceType> fmt::Display for Cluster<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for node in 0..self.owners.len() {
@@ -116,6 +116,7 @@ impl<T: ResourceType> fmt::Display for Cluster<T> {
 
 fn total<'a, C: Credit>(parts: impl Iterator<Item = &'a C>) -> C {
     parts.fold(C::empty(), |sum, part| {
-        sum.join(part).expect("parts of one capital are one credit")
+        sum.join(part)
+            .expect("parts of the same capital can be joined")
     })
 }

@@ -1,40 +1,40 @@
-//! The outcomes of a cluster's requests, and what their holders were told.
+//! Request outcomes and holder notifications in a test cluster.
 
 use super::{Asked, Cluster, token};
 use crate::credit::Credit as _;
 use crate::error::{Denied, LostReason};
 use crate::resource::ResourceType;
 
-/// The outcome of a request so far.
+/// The current outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a test asks about every one")]
+#[expect(clippy::exhaustive_enums, reason = "tests match on every variant")]
 pub enum Outcome {
-    /// It waits.
+    /// The request is waiting.
     Waits,
-    /// It was granted.
+    /// The request was granted and is still held.
     Holds,
-    /// It failed.
+    /// The request was denied.
     Denied(Denied),
-    /// It was granted, and lost.
+    /// The request was granted, and the hold was later lost.
     Lost(LostReason),
-    /// It was released or cancelled.
+    /// The request was released or canceled.
     Over,
 }
 
 impl<T: ResourceType> Cluster<T> {
-    /// The outcome of a request.
+    /// Returns the current outcome of a request.
     #[must_use]
     pub fn outcome(&self, asked: Asked) -> &Outcome {
         &self.entries[asked.0 as usize].outcome
     }
 
-    /// The outcome of a hold's last conversion, if it had one.
+    /// Returns the outcome of a hold's most recent conversion, if any.
     #[must_use]
     pub fn conversion(&self, asked: Asked) -> Option<&Outcome> {
         self.entries[asked.0 as usize].conversion.as_ref()
     }
 
-    /// The reason why a request or its last conversion was denied, if it was.
+    /// Returns the reason why a request or its most recent conversion was denied, if it was.
     #[must_use]
     pub fn denial(&self, asked: Asked) -> Option<&Denied> {
         let conversion = self.conversion(asked);
@@ -44,13 +44,13 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    /// Returns whether a request was granted and is neither released nor lost.
+    /// Returns `true` if the request was granted and has been neither released nor lost.
     #[must_use]
     pub fn holds(&self, asked: Asked) -> bool {
         *self.outcome(asked) == Outcome::Holds
     }
 
-    /// Returns whether a request, or its conversion, waits.
+    /// Returns `true` if the request or its conversion is waiting.
     #[must_use]
     pub fn waits(&self, asked: Asked) -> bool {
         *self.outcome(asked) == Outcome::Waits || self.converts(asked)
@@ -60,31 +60,33 @@ impl<T: ResourceType> Cluster<T> {
         self.conversion(asked) == Some(&Outcome::Waits)
     }
 
-    /// The credit that it may use: nothing if it does not hold.
+    /// Returns the credit that the request may use. The credit is empty if the request is not held.
     #[must_use]
     pub fn held(&self, asked: Asked) -> T::Credit {
         let hold = self.owners[self.node(asked)].hold(token(asked));
         hold.map_or_else(T::Credit::empty, |hold| hold.asked().clone())
     }
 
-    /// The last fencing token it had, if it was ever granted.
+    /// Returns the request's most recent fencing token, or `None` if it was never granted.
     #[must_use]
     pub fn fence(&self, asked: Asked) -> Option<u64> {
         self.entries[asked.0 as usize].fence
     }
 
-    /// All that was granted, in the order in which it was.
+    /// Returns all granted requests in grant order.
     #[must_use]
     pub fn granted(&self) -> &[Asked] {
         &self.granted
     }
 
-    /// Of whom a holder was told that they wait for what it holds, since this was last asked.
+    /// Returns the waiting requests that this holder has been notified about since the previous
+    /// call.
     pub fn take_notices(&mut self, asked: Asked) -> Vec<Asked> {
         core::mem::take(&mut self.entries[asked.0 as usize].told)
     }
 
-    /// Returns how often a node was told that credit it has cached leaves, since this was last asked.
+    /// Returns how many times the node was notified that cached credit is leaving since the
+    /// previous call.
     pub fn take_leaving(&mut self, node: usize) -> usize {
         core::mem::take(&mut self.leaving[node])
     }

@@ -1,11 +1,18 @@
-//! An explorer of deadlocks: every interleaving of a few transactions over two resources, whose types may differ.
+//! A model checker for deadlock detection. It explores every interleaving of a few lock
+//! transactions over two resources, which may have different types.
 //!
-//! A world has a root, which lends both resources, and a node for each task. A task locks what its script says, in turn, and gives
-//! all of it back in the end. It may also give up while it waits; messages wait on their way, and looks may never come.
+//! The model has a root that lends both resources, and one node per task. A task acquires the locks
+//! in its script in order, and releases all of them at the end. A task may also cancel a request
+//! while it waits. Messages can be delayed, and probes may never arrive.
 //!
-//! **What must be true.** Of each task that is denied: since its look began there was a moment at which it could not have gone on,
-//! even if every younger transaction had been over, and whoever names none had given everything back. So there was a deadlock, and
-//! it was the youngest in it. And where nothing is under way, whoever is stuck in that sense is found by one more look.
+//! # Checked properties
+//!
+//! - **No false positives.** If a task is denied, then it was stuck at some point after its probe
+//!   started. *Stuck* means that the task could not have proceeded even if every younger
+//!   transaction had ended and every task without a transaction had released its locks. A deadlock
+//!   therefore existed, and the task was its youngest member.
+//! - **No missed deadlocks.** When no messages are in flight, one more probe detects a task that is
+//!   stuck.
 
 mod node_view;
 mod part;
@@ -17,62 +24,65 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use self::world::World;
 use crate::resource::ResourceType;
 
-/// A few tasks that lock two resources.
+/// A scenario in which a few tasks lock two resources.
 #[derive(Clone, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "made by tests")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by tests")]
 pub struct Scenario<A: ResourceType, B: ResourceType> {
     /// The types of the two resources.
     pub types: (A, B),
-    /// What each task locks, in turn. The first task is the oldest.
+    /// The tasks and their scripts, oldest first.
     pub tasks: Vec<Task<A::Level, B::Level>>,
-    /// How many tasks may give up while they wait.
+    /// Maximum total number of times that tasks may cancel a waiting request.
     pub withdrawals: u8,
-    /// How often each task looks.
+    /// Maximum number of probes that each task sends.
     pub looks: u8,
-    /// The most states that are visited: of more, some are chosen at random, and the same ones each time.
+    /// Maximum number of states to visit. If there are more states, a deterministic pseudorandom
+    /// subset is visited.
     pub states_max: u64,
 }
 
-/// A task: what it locks, in turn.
+/// A task that acquires a sequence of locks.
 #[derive(Clone, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "made by tests")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by tests")]
 pub struct Task<L, M> {
-    /// Whether its requests name a transaction.
+    /// Whether the task's requests belong to a lock transaction.
     pub is_transaction: bool,
-    /// What it asks for.
+    /// The locks that the task requests, in order.
     pub locks: Vec<Lock<L, M>>,
 }
 
 /// A request for one of the two resources.
 #[derive(Clone, Debug)]
-#[expect(clippy::exhaustive_enums, reason = "there are two")]
+#[expect(clippy::exhaustive_enums, reason = "there are exactly two resources")]
 pub enum Lock<L, M> {
-    /// So much of the first.
+    /// A request for this level of the first resource.
     First(L),
-    /// So much of the second.
+    /// A request for this level of the second resource.
     Second(M),
 }
 
-/// The figures of an exploration.
+/// Statistics of an exploration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Explored {
-    /// All states.
+    /// Number of states visited.
     pub states: u64,
-    /// States in which some transaction was the youngest in a deadlock.
+    /// Number of states in which some transaction was the youngest in a deadlock.
     pub deadlocks: u64,
-    /// Requests that were denied for it.
+    /// Number of requests that were denied because of a deadlock.
     pub denials: u64,
-    /// Deadlocks that one more look did not find.
+    /// Number of deadlocks that one more probe failed to detect.
     pub missed: u64,
-    /// States that were known and not visited.
+    /// Number of states that were discovered but not visited.
     pub left: u64,
 }
 
-/// Visits every state of a scenario.
+/// Explores the states of a scenario, up to its state limit.
 ///
 /// # Errors
-/// What is wrong, and the state before: a request was denied that was in no deadlock, or was not the youngest in it.
+///
+/// Fails if a request was denied although it was not in a deadlock or was not the youngest in it.
+/// The error describes the violation and the preceding state.
 pub fn explore<A: ResourceType, B: ResourceType>(
     scenario: &Scenario<A, B>,
 ) -> Result<Explored, String> {
@@ -83,7 +93,8 @@ pub fn explore<A: ResourceType, B: ResourceType>(
     let mut open = vec![first];
     let mut random = 1_u64;
     while !open.is_empty() && explored.states < scenario.states_max {
-        // Near the end of the list, so that it stays short, and now and then anywhere.
+        // Usually pick a state near the end of the list, which keeps the list short. Occasionally
+        // pick from the whole list.
         random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
@@ -112,7 +123,7 @@ pub fn explore<A: ResourceType, B: ResourceType>(
     Ok(explored)
 }
 
-/// A hash that no two states of an exploration share.
+/// Returns a 128-bit hash of a state, which is wide enough to be unique within an exploration.
 fn name_of(world: &impl Hash) -> u128 {
     let mut hasher = DefaultHasher::new();
     world.hash(&mut hasher);

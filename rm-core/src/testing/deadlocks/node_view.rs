@@ -1,4 +1,4 @@
-//! The knowledge of one node of an explored world, as looks ask for it.
+//! One node's view of the explored model, as needed to route probes.
 
 use std::cell::RefCell;
 
@@ -10,7 +10,7 @@ use crate::deadlock::schedule::Patrol;
 use crate::id::{Order, Party, PeerId};
 use crate::resource::ResourceType;
 
-/// One node. Its transaction is that of its task, which has the same number.
+/// The view of one node. The node's transaction is that of the task with the same number.
 pub(super) struct Site<'a, A: ResourceType, B: ResourceType> {
     world: &'a World<A, B>,
     node: usize,
@@ -47,7 +47,7 @@ impl<'a, A: ResourceType, B: ResourceType> Site<'a, A, B> {
         }
     }
 
-    /// The task of this node, if it is a transaction. The root has none.
+    /// Returns this node's task if the task is a transaction. The root has no task.
     fn transaction(&self) -> Option<usize> {
         let doer = self.world.doers.get(self.node);
         doer.filter(|doer| doer.is_transaction).map(|_| self.node)

@@ -1,4 +1,4 @@
-//! One resource of a world: the books of all nodes, and the messages between them.
+//! One resource in the model: the ledgers of all nodes and the messages between them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use crate::testing::any_key;
 
 type Mail<T> = VecDeque<Message<<T as ResourceType>::Credit, <T as ResourceType>::Level>>;
 
-/// One resource, and who has what of it. The last owner is the root.
+/// The state of one resource on all nodes. The last owner is the root.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Part<T: ResourceType> {
     owners: Vec<Owner<T>>,
-    /// From each node to the root, and back.
+    /// The message queues from each node to the root. `down` has the opposite direction.
     up: Vec<Mail<T>>,
     down: Vec<Mail<T>>,
 }
 
-/// The word of an owner to its task.
+/// An owner's decision on its task's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Said {
     Denied,
@@ -59,7 +59,7 @@ impl<T: ResourceType> Part<T> {
         self.up.iter().chain(&self.down).all(VecDeque::is_empty)
     }
 
-    /// Returns whether a message is on its way from that node, or to it.
+    /// Returns `true` if a message is in flight from `node` (if `is_up`) or to `node` (otherwise).
     pub(super) fn has_mail(&self, node: usize, is_up: bool) -> bool {
         let mail = if is_up { &self.up } else { &self.down };
         !mail[node].is_empty()
@@ -91,7 +91,8 @@ impl<T: ResourceType> Part<T> {
         }
     }
 
-    /// The oldest message of one way arrives. Returns what its node's task hears.
+    /// Delivers the oldest message on one channel. Returns the resulting decision for the node's
+    /// task, if any.
     pub(super) fn deliver(&mut self, node: usize, is_up: bool) -> Option<Said> {
         let root = self.owners.len() - 1;
         let (mail, to, from) = if is_up {
@@ -102,7 +103,7 @@ impl<T: ResourceType> Part<T> {
         let message = mail.pop_front()?;
         let mut fx = Effects::new();
         let taken = self.owners[to].on_message(NOW, from, message, &mut fx);
-        taken.expect("no peer misbehaves");
+        taken.expect("peers follow the protocol");
         self.apply(to, fx)
     }
 
@@ -123,7 +124,7 @@ impl<T: ResourceType> Part<T> {
         said
     }
 
-    /// The sure obstacles of the request at which a look is.
+    /// Returns the definite blockers of the request that the probe has reached.
     pub(super) fn in_the_way(
         &self,
         node: usize,
@@ -131,7 +132,7 @@ impl<T: ResourceType> Part<T> {
         look: &Look,
     ) -> OwnerObstacles {
         let level = look.level.read_level::<T::Credit, T::Level>();
-        let level = level.expect("nobody sends nonsense");
+        let level = level.expect("the probe carries a valid level");
         self.owners[node].in_the_way(Blocked {
             level: &level,
             want: look.want,
@@ -148,7 +149,7 @@ impl<T: ResourceType> Part<T> {
         self.owners[node].asker_of(request)
     }
 
-    /// Returns whether that request and the one at which a look is exclude each other.
+    /// Returns `true` if the given request conflicts with the request that the probe has reached.
     pub(super) fn are_rivals(&self, node: usize, token: Token, look: &Look) -> bool {
         let owner = &self.owners[node];
         let level = look.level.read_level::<T::Credit, T::Level>();
@@ -172,7 +173,7 @@ impl<T: ResourceType> Part<T> {
     }
 }
 
-/// The name by which the root knows a node.
+/// Returns the peer ID by which the root identifies a node.
 pub(super) const fn debtor(node: usize) -> PeerId {
     PeerId(node as u64 + 1)
 }

@@ -1,4 +1,4 @@
-//! The state of an exploration, and all that may happen next.
+//! The state of the deadlock model and its transitions.
 
 use super::node_view::Site;
 use super::part::{Part, Said};
@@ -12,10 +12,11 @@ use crate::time::Time;
 
 pub(super) const NOW: Time = Time::from_nanos(1_000);
 
-/// The name by which all nodes know the root.
+/// The peer ID by which all nodes identify the root.
 pub(super) const ROOT: PeerId = PeerId(1_000);
 
-/// The most messages until a world is quiet: more is a livelock.
+/// Maximum number of delivery rounds before the model must be quiescent. Exceeding it indicates a
+/// livelock.
 const MESSAGES_MAX: usize = 10_000;
 
 pub(super) const fn party(node: usize) -> Party {
@@ -25,7 +26,7 @@ pub(super) const fn party(node: usize) -> Party {
     }
 }
 
-/// The place in the order of what that node does at that moment.
+/// Returns the request order for an action of `node` at `moment`.
 const fn order(node: usize, moment: u64) -> Order {
     Order {
         class: Class::New,
@@ -37,16 +38,16 @@ const fn order(node: usize, moment: u64) -> Order {
 
 pub(super) fn key(is_first: bool) -> ResourceKey {
     let name: &[u8] = if is_first { b"first" } else { b"second" };
-    ResourceKey::new(name).expect("a name")
+    ResourceKey::new(name).expect("the name is a valid resource key")
 }
 
-/// Everything there is.
+/// The complete state of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct World<A: ResourceType, B: ResourceType> {
     pub(super) first: Part<A>,
     pub(super) second: Part<B>,
     pub(super) doers: Vec<Doer>,
-    /// Looks on their way: to which node, and from whom, as that one calls it.
+    /// Probes in flight, each with its destination node and the sender's peer ID at that node.
     looks: Vec<(usize, PeerId, Look)>,
     pub(super) patrols: Vec<Patrol>,
     moment: u64,
@@ -58,11 +59,11 @@ pub(super) struct World<A: ResourceType, B: ResourceType> {
 pub(super) struct Doer {
     pub(super) is_transaction: bool,
     stage: Stage,
-    /// How many of its locks it has asked for.
+    /// Number of locks that the task has requested so far.
     asked: u32,
     pub(super) given_back: u64,
     looks: u8,
-    /// A look of it is under way, and it was stuck since that began.
+    /// Whether the task has a probe in flight and was stuck at some point since that probe started.
     was_stuck: bool,
     is_denied: bool,
 }
@@ -71,12 +72,12 @@ pub(super) struct Doer {
 enum Stage {
     Done,
     Runs,
-    /// For the first resource, or the second.
+    /// Waiting for the first resource (`true`) or the second (`false`).
     Waits(bool),
 }
 
 impl Doer {
-    /// Returns where it waits: for which resource, and by which token.
+    /// Returns the pending request, if any: whether it is for the first resource, and its token.
     pub(super) const fn waits_for(&self) -> Option<(bool, Token)> {
         match self.stage {
             Stage::Waits(is_first) => Some((is_first, token(self.asked - 1))),
@@ -87,7 +88,7 @@ impl Doer {
     const fn hear(&mut self, said: Option<Said>) {
         match said {
             Some(Said::Granted) => self.stage = Stage::Runs,
-            // One that is refused at once goes on without.
+            // A task whose request is denied immediately continues without the lock.
             Some(Said::Denied) => self.stage = Stage::Runs,
             None => {}
         }
@@ -101,7 +102,7 @@ const fn token(index: u32) -> Token {
     }
 }
 
-/// The birth of a transaction: the first task is the oldest.
+/// Returns the start order of a node's transaction. The first task is the oldest.
 pub(super) const fn born(node: usize) -> Order {
     order(node, node as u64)
 }
@@ -133,12 +134,12 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         self.doers.iter().filter(|doer| doer.is_denied).count()
     }
 
-    /// Returns whether nothing is under way but looks.
+    /// Returns `true` if no messages other than probes are in flight.
     pub(super) fn is_quiet(&self) -> bool {
         self.first.is_quiet() && self.second.is_quiet()
     }
 
-    /// All that may happen next; an error where that may not be.
+    /// Returns all successor states, with an error for each transition that violates a property.
     pub(super) fn next(&self, scenario: &Scenario<A, B>) -> Vec<Result<Self, String>> {
         let mut all = Vec::new();
         let mut add = |change: &mut dyn FnMut(&mut Self) -> Result<(), String>| {
@@ -195,18 +196,19 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             }
         }
         for index in 0..self.looks.len() {
-            // One that is lost is one that never comes.
+            // Probe loss needs no transition, because it is equivalent to a probe that is never
+            // delivered.
             add(&mut |next| next.take_look(scenario, index));
         }
         all
     }
 
-    /// Works out what follows from the rest of the state.
+    /// Normalizes the state and recomputes its derived fields.
     fn tidy(&mut self, scenario: &Scenario<A, B>) {
         self.looks
             .sort_by_key(|(to, from, look)| (*to, *from, look.number, look.path.len()));
         if self.looks.is_empty() {
-            // Nobody can tell what was remembered of looks that are over.
+            // Records of finished probes have no observable effect.
             self.patrols.fill(Patrol::default());
         }
         for node in 0..self.doers.len() {
@@ -217,7 +219,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         }
     }
 
-    /// A task that runs asks for its next lock, or gives everything back.
+    /// Makes a running task request its next lock, or release all locks if its script is finished.
     fn step(&mut self, scenario: &Scenario<A, B>, node: usize) {
         let asked = self.doers[node].asked;
         let Some(lock) = scenario.tasks[node].locks.get(asked as usize) else {
@@ -242,7 +244,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         self.doers[node].hear(said);
     }
 
-    /// A task that waits goes on without.
+    /// Cancels a task's pending request. The task continues without the lock.
     fn withdraw(&mut self, node: usize) {
         match self.doers[node].waits_for() {
             Some((true, token)) => self.first.cancel(node, token),
@@ -259,7 +261,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         }
     }
 
-    /// A task gives back all that it has, and is done.
+    /// Releases all locks of a task and marks the task as done.
     fn give_back(&mut self, node: usize) {
         self.release_all(node);
         let doer = &mut self.doers[node];
@@ -267,7 +269,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         doer.stage = Stage::Done;
     }
 
-    /// A task that waits looks.
+    /// Starts a deadlock probe for a waiting task.
     fn look(&mut self, scenario: &Scenario<A, B>, node: usize) -> Result<(), String> {
         self.doers[node].was_stuck = self.is_stuck(scenario, node);
         let number = self.patrols[node].next_number();
@@ -315,8 +317,9 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         Ok(())
     }
 
-    /// Returns whether a task could not go on even if all transactions that are younger were over, all that name none gave back what they
-    /// have, and all that run were done. Who names none still waits for what it asked for.
+    /// Returns `true` if a task could not proceed even if all younger transactions ended, all tasks
+    /// without a transaction released their locks, and all running tasks finished. Tasks without a
+    /// transaction keep their pending requests.
     fn is_stuck(&self, scenario: &Scenario<A, B>, node: usize) -> bool {
         if self.doers[node].waits_for().is_none() || !self.doers[node].is_transaction {
             return false;
@@ -348,10 +351,10 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
                 return true;
             }
         }
-        panic!("messages without end in {scenario:?}");
+        panic!("messages never stop in {scenario:?}");
     }
 
-    /// Delivers what is under way from and to a node. Returns whether there was anything.
+    /// Delivers all messages in flight from and to a node. Returns `true` if there were any.
     fn deliver_all(&mut self, node: usize) -> bool {
         let mut is_busy = false;
         for is_up in [true, false] {
@@ -369,7 +372,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         is_busy
     }
 
-    /// The nodes that are each the youngest in a deadlock.
+    /// Returns the nodes whose transaction is the youngest in a deadlock.
     pub(super) fn stuck(&self, scenario: &Scenario<A, B>) -> Vec<usize> {
         let nodes = 0..self.doers.len();
         nodes
@@ -377,7 +380,8 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             .collect()
     }
 
-    /// Returns whether one more look of each, of which none is lost, ends a deadlock.
+    /// Returns `true` if a deadlock is broken when each waiting transaction sends one more probe
+    /// and no probe is lost.
     pub(super) fn finds_one(&self, scenario: &Scenario<A, B>) -> bool {
         let mut world = self.clone();
         world.looks.clear();

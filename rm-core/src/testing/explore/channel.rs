@@ -1,8 +1,9 @@
-//! The channels between neighbours.
+//! Channels between adjacent nodes.
 
 use super::script::Tree;
 
-/// A way between two neighbours, in one direction: `2 * (debtor - 1)`, and one more if it goes down.
+/// A one-way channel between a debtor and its creditor. Its index is `2 * (debtor - 1)`, plus one
+/// for the direction toward the debtor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Channel {
     pub(super) debtor: usize,
@@ -25,7 +26,7 @@ impl Channel {
         2 * (debtor - 1) + 1
     }
 
-    /// The node that sends on it, and the one that receives.
+    /// Returns the sending node and the receiving node.
     pub(super) fn ends(self, tree: &Tree) -> (usize, usize) {
         let creditor = tree.creditor(self.debtor);
         if self.is_down {

@@ -1,19 +1,20 @@
-//! Hash tables whose keys are hashes already, or small numbers.
+//! Hash tables for keys that are already hashes or are small integers.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// A set of states, each told by 128 bits.
+/// A set of states, each identified by a 128-bit fingerprint.
 pub(super) type Identities = HashSet<u128, BuildHasherDefault<Fold>>;
 
-/// A table by numbers of up to 128 bits.
+/// A map with integer keys of up to 128 bits.
 pub(super) type HashedMap<K, V> = HashMap<K, V, BuildHasherDefault<Fold>>;
 
-/// A hasher that mixes the halves of a number by one multiplication. Nobody chooses these keys to make them collide.
+/// A hasher that mixes the two halves of an integer by multiplication. The keys are not
+/// adversarial, so it needs no collision resistance.
 #[derive(Default)]
 pub(super) struct Fold(u64);
 
-/// An odd number without a pattern: 2^64 divided by the golden ratio.
+/// An odd constant with no regular bit pattern: 2^64 divided by the golden ratio.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Hasher for Fold {

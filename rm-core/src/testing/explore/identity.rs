@@ -1,6 +1,7 @@
-//! Fingerprints of states, which tell one from another: 128 bits over owners, channels and clients.
+//! State fingerprints: 128-bit hashes over the owners, channels and clients.
 //!
-//! Two states with the same future count as one. What that leaves out is said in `owner::view`.
+//! Two states with the same future behavior get the same fingerprint. `owner::view` documents which
+//! fields are omitted.
 
 use core::hash::{Hash, Hasher};
 
@@ -18,16 +19,17 @@ use crate::owner::view::{
 };
 use crate::resource::ResourceType;
 
-/// Buffers that are used again for each state.
+/// Buffers that are reused for each state.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
-    /// For each link, the names of its loans and the versions of its wants, wherever they are.
+    /// For each link, all occurrences of its loan IDs and want versions, in owners and in messages.
     links: Vec<[SmallVec<[u64; 8]>; 2]>,
     bytes: Vec<u8>,
 }
 
 impl Scratch {
-    /// Notes the numbers that an owner of that node has, or a message between that node and its creditor.
+    /// Records the link numbers from the owner at `node`, or from a message between `node` and its
+    /// creditor.
     fn note(&mut self, node: usize, numbers: &LinkNumbers) {
         for number in numbers.iter() {
             let link = match number.link {
@@ -39,7 +41,8 @@ impl Scratch {
         }
     }
 
-    /// Adds of each noted number how many are smaller: all that matters of it.
+    /// Appends the rank of each recorded number. Only the relative order of the numbers affects
+    /// behavior.
     fn add_ranks(&mut self) {
         for numbers in self.links.iter_mut().flatten() {
             for number in numbers.iter() {
@@ -60,7 +63,7 @@ impl Scratch {
 }
 
 impl World {
-    /// The fingerprint that tells this state from others, in 128 bits.
+    /// Returns the 128-bit fingerprint of this state.
     pub(super) fn identity<T: ResourceType>(
         &self,
         plan: &Plan<T>,
@@ -110,7 +113,8 @@ fn number_of(colour: Option<Colour>) -> u32 {
     colour.map_or(0, |Colour(number)| 1 + u32::from(number))
 }
 
-/// Hashes a message, all but the numbers of its link: they are noted. Like an owner, it is taken apart field by field.
+/// Hashes a message except for its link numbers, which are recorded in `numbers` instead. As with
+/// owners, the message is destructured field by field.
 #[expect(clippy::too_many_lines, reason = "one arm for each message")]
 pub(super) fn hash_message<C: Credit, L: Hash>(
     message: &Message<C, L>,

@@ -1,6 +1,8 @@
-//! The invariants of an exploration: in every state, in every quiet state, and at the end.
+//! The invariants that the explorer checks in every state, in every quiescent state, and in final
+//! states.
 //!
-//! A state is *quiet* when no message is under way. Then whatever could be decided must have been.
+//! A state is *quiescent* when no message is in flight. In such a state, every request that can be
+//! decided must have been decided.
 
 use super::channel::Channel;
 use super::mode::mode;
@@ -15,16 +17,16 @@ use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::{differ, level, reckoned};
 
-/// A request that has no outcome.
+/// A request that has not been decided yet.
 struct Pending<L> {
     client: usize,
     order: Order,
-    /// What it needs beyond what its client holds.
+    /// The credit that the request needs in addition to what its client holds.
     need: L,
     try_only: bool,
 }
 
-/// A state, with what it is checked against.
+/// A state together with the context needed to check it.
 pub(super) struct Checked<'a, T: ResourceType> {
     pub(super) world: &'a World,
     pub(super) plan: &'a Plan<T>,
@@ -32,7 +34,7 @@ pub(super) struct Checked<'a, T: ResourceType> {
 }
 
 impl<'a, T: ResourceType> Checked<'a, T> {
-    /// Checks a state that is new.
+    /// Checks a newly discovered state.
     pub(super) fn check(&self) -> Result<(), Fault> {
         match T::LENDING {
             Lending::Loaned => self.check_books()?,
@@ -63,7 +65,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         self.store.messages(self.world.queues[channel])
     }
 
-    /// Checks a state in which nothing more can happen.
+    /// Checks a state that has no successors.
     pub(super) fn check_end(&self) -> Result<(), Fault> {
         let Self { world, plan, .. } = self;
         let is_unfinished = |&c: &usize| world.clients[c].step() < plan.clients[c].steps.len();
@@ -76,7 +78,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         }
     }
 
-    /// Checks that what a creditor thinks it lent is at the debtor or under way.
+    /// Checks that all credit that a creditor records as lent is at the debtor or in flight.
     fn check_books(&self) -> Result<(), Fault> {
         for debtor in 1..self.world.owners.len() {
             let creditor = self.plan.tree.creditor(debtor);
@@ -105,7 +107,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Of credit that is given for good, no unit is in two places.
+    /// Checks that no unit of consumable credit is in two places.
     fn check_total(&self) -> Result<(), Fault> {
         let here = self.owners().map(|owner| owner.borrowed());
         let under_way = (0..self.world.queues.len()).flat_map(|channel| self.under_way(channel));
@@ -118,7 +120,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         }
     }
 
-    /// The credit that is under way on a channel.
+    /// Returns the credit in flight on a channel.
     fn under_way(&self, channel: usize) -> impl Iterator<Item = &'a T::Credit> {
         self.messages(channel).filter_map(Message::credit)
     }
@@ -146,7 +148,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Checks that each holder reads what was written last in the world: nobody else can have written since it began.
+    /// Checks that each holder reads the most recently written value. No other client can have
+    /// written since the hold began.
     fn check_values(&self) -> Result<(), Fault> {
         let Self {
             world, plan, store, ..
@@ -170,7 +173,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// All coloured credit of the world has one colour, or none yet, and whoever can know it knows it.
+    /// Checks that all credit subject to compatibility classes is in the same class (or none yet),
+    /// and that all owners, messages and holders that record the class agree.
     fn check_colours(&self) -> Result<(), Fault> {
         let all = T::coloured(&self.plan.capital);
         if all.is_empty() {
@@ -201,12 +205,13 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         }
     }
 
-    /// Quiet: the colour of all coloured credit.
+    /// Returns the current compatibility class. Only valid in a quiescent state.
     fn colour(&self) -> Option<Colour> {
         self.owners().find_map(Owner::colour)
     }
 
-    /// Quiet: what a request waits for. In another colour than there is, for all coloured credit.
+    /// Returns the level that a request waits for in a quiescent state. A request outside the
+    /// current compatibility class waits for all credit that is subject to classes.
     fn reckoned(&self, ask: &T::Credit, colour: Option<Colour>) -> T::Level {
         reckoned::<T>(&level::<T>(ask, colour), self.colour(), &self.plan.capital)
     }
@@ -247,12 +252,13 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         pending
     }
 
-    /// Quiet: no request waits that the free credit of the world, taken in order, would cover; no `try` waits.
+    /// Checks that a quiescent state has no waiting `try`, and no waiting request that the free
+    /// credit would cover if it were allocated in request order.
     fn check_progress(&self, pending: &[Pending<T::Level>]) -> Result<(), Fault> {
         let plan = self.plan;
         let mut free = match T::LENDING {
             Lending::Loaned => plan.capital.less(&self.held()),
-            // What is elsewhere stays there.
+            // Consumable credit at other nodes is never returned.
             Lending::UsedUp => self.owner(0).cached().clone(),
         };
         for request in pending {
@@ -275,12 +281,12 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Quiet: no want, reservation or recall of a request that is over.
+    /// Checks that a quiescent state has no want, reservation or recall for a finished request.
     fn check_nothing_left_over(&self, pending: &[Pending<T::Level>]) -> Result<(), Fault> {
         let plan = self.plan;
         let is_over = |order: &Order| {
             let is_pending = pending.iter().any(|request| request.order.seq == order.seq);
-            // A wind-up is never over.
+            // A graceful shutdown never counts as finished.
             !is_pending && !plan.is_wind_up(*order)
         };
         let fault = |node: usize, what: &str, order: Order| {
@@ -306,8 +312,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Quiet: an owner that winds up has nothing but what is held there or below, and all of it only because a
-    /// holder is in the way.
+    /// Checks graceful shutdowns in a quiescent state. A shutdown may only be incomplete if a
+    /// holder at or below that owner blocks it, and the owner must not keep free credit.
     fn check_wind_ups(&self) -> Result<(), Fault> {
         let plan = self.plan;
         for (node, owner) in self.owners().enumerate() {
@@ -341,7 +347,8 @@ impl<'a, T: ResourceType> Checked<'a, T> {
         Ok(())
     }
 
-    /// Quiet: every want that waits at a creditor stands at its debtor, in the same version.
+    /// Checks that, in a quiescent state, every want queued at a creditor is also outstanding at
+    /// its debtor with the same version.
     fn check_both_books_of_wants(&self) -> Result<(), Fault> {
         let plan = self.plan;
         for (node, owner) in self.owners().enumerate() {

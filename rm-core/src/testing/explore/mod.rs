@@ -1,32 +1,44 @@
-//! A model checker: it visits every interleaving of a small world.
+//! A model checker that explores every interleaving of a small system.
 //!
-//! A world is a tree of owners of one resource, in-order channels between them, and scripted clients. The
-//! explorer visits every state that any interleaving of client steps and deliveries leads to, for many or all
-//! orders of the requests: also for those that contradict their arrival. It is generic in the resource type,
-//! and for a user's type it is one call.
+//! The model consists of a tree of owners of one resource, FIFO channels between them, and scripted
+//! clients. The explorer visits every state reachable by any interleaving of client steps and
+//! message deliveries. It repeats this for many or all request orders, including orders that differ
+//! from the order of arrival. The explorer is generic over the resource type, so you can check your
+//! own type with a single call.
 //!
-//! **In every state**: what a creditor has lent is at its debtor or under way; each owner's books add up; no two
-//! conflicting holds exist; tokens rise over conflicting holds; nobody is denied but a `try` that was not alone,
-//! a conversion that would deadlock, and whoever asks where the way to the root is winding up.
+//! **In every state:**
 //!
-//! Credit that is [used up](crate::resource::Lending::UsedUp) is in one place at a time and is granted once; a root that
-//! runs low enters its next epoch.
+//! - All credit that a creditor has lent is at its debtor or in flight.
+//! - Each owner's ledger balances.
+//! - No two holds conflict.
+//! - Fencing tokens increase across conflicting holds.
+//! - A request is denied only if it is a contended `try`, a conversion that would deadlock, or a
+//!   request whose path to the root includes a node that is shutting down.
 //!
-//! **In every quiet state** (no message under way): no request waits that the free credit of the world, taken in
-//! order, would cover; no `try` is undecided; no want, reservation or recall of a request that is over is left;
-//! an owner that winds up has nothing but what is held there or below.
+//! [Consumable](crate::resource::Lending::UsedUp) credit is in one place at a time and is granted
+//! only once. A root that runs low on such credit starts its next epoch.
 //!
-//! **Over all**: every run ends with all scripts done (no deadlock), and no state leads back to itself (no
-//! livelock).
+//! **In every quiescent state** (no message in flight):
 //!
-//! What breaks a rule comes back as a [`Violation`] with the shortest run that does.
+//! - No waiting request could be covered by the free credit, allocated in request order.
+//! - No `try` is undecided.
+//! - No want, reservation or recall remains for a finished request.
+//! - An owner that is shutting down has only the credit that is held at or below it.
 //!
-//! Steps at different nodes commute, so by default not every sequence of them is tried ([`Reduction`]). What is said
-//! above is then tried in fewer states, and holds in those that were left out.
+//! **Across all states:** every execution ends with all scripts finished (no deadlock), and no
+//! state is reachable from itself (no livelock).
+//!
+//! If a property fails, the explorer returns a [`Violation`] with the shortest trace that leads to
+//! the failure.
+//!
+//! Steps at different nodes commute, so by default the explorer skips some equivalent interleavings
+//! (see [`Reduction`]). It then checks fewer states, but the properties above also hold in the
+//! skipped states.
 //!
 //! # Examples
 //!
-//! Two writers and a `try`, of the credit that the crate's RW lock has:
+//! Explore three clients of a semaphore: one blocking request, one `try`, and one request that is
+//! canceled.
 //!
 //! ```
 //! use rm_core::credit::Units;
@@ -87,16 +99,17 @@ use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::testing::any_key;
 
-/// The most states of one run, unless set: 20 million. They take 32 bytes each.
+/// Default maximum number of states per run: 20 million. Each state takes 32 bytes.
 pub const STATES_MAX: usize = 20_000_000;
 
-/// The longest run, unless set, in steps. Scripts end, so a longer one is a livelock that never repeats.
+/// Default maximum number of steps in an execution. Scripts are finite, so a longer execution is a
+/// livelock that never repeats a state.
 pub const STEPS_MAX: usize = 2_000;
 
-/// The most clients of one exploration.
+/// Maximum number of clients in an exploration.
 pub const CLIENTS_MAX: usize = 16;
 
-/// A scenario to be explored. See the module's words.
+/// A builder for a model-checking scenario. See the module documentation for an example.
 #[derive(Clone, Debug)]
 pub struct Explorer<T: ResourceType> {
     plan: Plan<T>,
@@ -105,8 +118,8 @@ pub struct Explorer<T: ResourceType> {
 }
 
 impl<T: ResourceType> Explorer<T> {
-    /// A scenario without clients, for a resource of that type. Choose a type whose capital is small: the
-    /// number of states grows with it.
+    /// Creates a scenario with no clients for a resource of the given type. Choose a type with a
+    /// small capital, because the number of states grows with the capital.
     #[must_use]
     pub fn new(resource_type: &T, tree: Tree) -> Self {
         Self {
@@ -129,25 +142,27 @@ impl<T: ResourceType> Explorer<T> {
         }
     }
 
-    /// Sets how much owners grant beyond what was asked. [`Policy::Exact`] unless set.
+    /// Sets how much credit owners grant beyond the requested amount. Defaults to
+    /// [`Policy::Exact`].
     #[must_use]
     pub fn policy(mut self, policy: Policy) -> Self {
         self.plan.settings = Arc::new(Settings::default().with_policy(policy));
         self
     }
 
-    /// Sets which orders of the requests are explored. [`Orders::All`] unless set.
+    /// Sets which request orders are explored. Defaults to [`Orders::All`].
     #[must_use]
     pub fn orders(mut self, orders: Orders) -> Self {
         self.orders = orders;
         self
     }
 
-    /// One more client.
+    /// Adds a client.
     ///
     /// # Panics
-    /// If it lives at a node that the tree does not have, if its script does not release what it acquires
-    /// or releases what it does not have, or if there are [`CLIENTS_MAX`] already.
+    ///
+    /// Panics if the client's node is not in the tree, if its script has unbalanced acquires and
+    /// releases, or if the scenario already has [`CLIENTS_MAX`] clients.
     #[must_use]
     pub fn client(mut self, client: Client<T::Credit>) -> Self {
         let number = self.plan.clients.len();
@@ -157,7 +172,7 @@ impl<T: ResourceType> Explorer<T> {
         );
         assert!(
             client.place < self.plan.tree.len(),
-            "client {number} lives at no node of the tree"
+            "client {number} is at a node that is not in the tree"
         );
         if let Some(fault) = client.fault() {
             panic!("the script of client {number} {fault}");
@@ -166,52 +181,59 @@ impl<T: ResourceType> Explorer<T> {
         self
     }
 
-    /// More clients. Like [`client`](Self::client) for each.
+    /// Adds several clients by calling [`client`](Self::client) for each.
     #[must_use]
     pub fn clients(self, clients: impl IntoIterator<Item = Client<T::Credit>>) -> Self {
         clients.into_iter().fold(self, Self::client)
     }
 
-    /// Makes fencing numbers part of a state: more states, and every way to a hold is checked for tokens
-    /// that rise, instead of one way to each state.
+    /// Includes fencing numbers in the state. This increases the number of states, but checks that
+    /// tokens increase on every path to a hold instead of on one path to each state.
     #[must_use]
     pub fn with_fences(mut self) -> Self {
         self.plan.clocks = FenceHashing::Kept;
         self
     }
 
-    /// Merges registers while they wait to be sent: a new `Recall`, or a `Grant`, drops the `Recall`s that were not
-    /// delivered yet, a new `Want` or `Unwant` the `Want`s of its order. Then no interleaving is left out.
+    /// Merges register messages (messages that supersede earlier ones) while they are queued. A new
+    /// `Recall` or a `Grant` drops undelivered `Recall`s. A new `Want` or `Unwant` drops
+    /// undelivered `Want`s with the same order. This option disables the reduction, so no
+    /// interleaving is skipped.
     ///
-    /// What was delivered before the new one was sent is not merged, so every mixture is explored.
+    /// A message that is delivered before its successor is sent is not merged, so every combination
+    /// of merged and unmerged messages is explored.
     #[must_use]
     pub fn with_merged_registers(mut self) -> Self {
         self.plan.registers = Registers::Merged;
         self
     }
 
-    /// Sets which interleavings are visited. [`Reduction::PersistentSets`] unless set, which finds the same violations in fewer
-    /// states.
+    /// Sets which interleavings are visited. Defaults to [`Reduction::PersistentSets`], which finds
+    /// the same violations in fewer states.
     #[must_use]
     pub fn reduction(mut self, reduction: Reduction) -> Self {
         self.plan.reduction = reduction;
         self
     }
 
-    /// The most states of one run; more are a violation, so that no part of a scenario is left out silently.
+    /// Sets the maximum number of states per run. Exceeding the limit is reported as a violation,
+    /// so no part of a scenario is silently skipped.
     #[must_use]
     pub fn states_max(mut self, states: usize) -> Self {
         self.limits.states_max = states;
         self
     }
 
-    /// Visits the states of every run.
+    /// Explores the scenario, with one run per request order.
     ///
     /// # Errors
-    /// The first violation found, with a shortest run that leads to it.
+    ///
+    /// Returns the first violation found, with a shortest trace that leads to it.
     ///
     /// # Panics
-    /// If there are more than [`ORDERS_MAX`] orders, or a listed one does not name each request once.
+    ///
+    /// Panics if there are more than [`ORDERS_MAX`] orders, or if a listed order does not contain
+    /// each request exactly once.
     pub fn run(mut self) -> Result<Report, Violation> {
         let started = Instant::now();
         self.plan.requests = script::requests(&self.plan.clients);

@@ -1,4 +1,4 @@
-//! Modes: what clients ask for and hold, as an amount and a colour.
+//! Lock modes, each consisting of an amount of credit and a compatibility class.
 
 use super::plan::Plan;
 use super::store::CreditId;
@@ -6,10 +6,10 @@ use crate::credit::Colour;
 use crate::resource::ResourceType;
 use crate::testing::compatibility::level;
 
-/// An amount that is held, and its colour.
+/// A held amount of credit and its compatibility class.
 pub(super) type Mode = (CreditId, Option<Colour>);
 
-/// Returns what people call the mode that asks for this.
+/// Returns the human-readable name of the mode that requests this credit.
 pub(super) fn mode<T: ResourceType>(
     ask: &T::Credit,
     colour: Option<Colour>,

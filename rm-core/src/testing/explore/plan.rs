@@ -1,4 +1,4 @@
-//! The plan of one exploration run, and how the scripted steps become inputs to an owner.
+//! The plan of one exploration run, and the translation of script steps into owner inputs.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::level;
 use crate::time::Time;
 
-/// The constants of one run, the same in all its states.
+/// The parameters of one run, shared by all its states.
 #[derive(Clone, Debug)]
 pub(super) struct Plan<T: ResourceType> {
     pub(super) tree: Tree,
     pub(super) clients: Vec<Client<T::Credit>>,
     pub(super) requests: Vec<Place>,
-    /// Of each request.
+    /// The order of each request.
     pub(super) orders: Vec<Order>,
     pub(super) capital: T::Credit,
     pub(super) settings: Arc<Settings>,
@@ -29,18 +29,18 @@ pub(super) struct Plan<T: ResourceType> {
 }
 
 impl<T: ResourceType> Plan<T> {
-    /// The order of the request that a client makes at `step`.
+    /// Returns the order of the request that a client makes at `step`.
     pub(super) fn order(&self, client: usize, step: usize) -> Order {
         let made = |place: &Place| place.client == client && place.step == step;
         let number = self
             .requests
             .iter()
             .position(made)
-            .expect("a step that asks is a request");
+            .expect("every requesting step is in the request list");
         self.orders[number]
     }
 
-    /// Returns whether an order is that of a wind-up.
+    /// Returns `true` if `order` belongs to a graceful shutdown.
     pub(super) fn is_wind_up(&self, order: Order) -> bool {
         let place = self.requests.get(order.seq as usize);
         place.is_some_and(|place| {
@@ -55,7 +55,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// Returns what a client asks for at `step`, and in which colour.
+    /// Returns the credit and compatibility class that a client requests at `step`.
     pub(super) fn asked(&self, client: usize, step: usize) -> (&T::Credit, Option<Colour>) {
         match &self.clients[client].steps[step] {
             Step::Acquire { ask, colour, .. } => (ask, *colour),
@@ -65,12 +65,14 @@ impl<T: ResourceType> Plan<T> {
             | Step::Release
             | Step::ReturnSpare
             | Step::WindUp
-            | Step::WriteValue => unreachable!("a client waits only for what it asked"),
+            | Step::WriteValue => {
+                unreachable!("a client only waits after an acquire or convert step")
+            }
         }
     }
 
-    /// Hands an input to an owner. A root whose credit is used up enters its next epoch with it. Returns the token of a
-    /// hold that was reduced.
+    /// Applies an input to an owner. A root that has exhausted its consumable credit also starts
+    /// its next epoch. If the input reduces a hold, returns the hold's fencing token.
     pub(super) fn apply(
         &self,
         store: &Store<T>,
@@ -125,7 +127,7 @@ impl<T: ResourceType> Plan<T> {
             }
             Step::Cancel => {
                 let is_there = owner.cancel(now, token, fx);
-                assert!(is_there, "a request or conversion that waits is there");
+                assert!(is_there, "the waiting request or conversion exists");
             }
             Step::Convert { to, colour } => {
                 let order = self.order(client, step);
@@ -133,7 +135,9 @@ impl<T: ResourceType> Plan<T> {
                 owner.convert(now, Conversion::new(token, order, to), fx);
             }
             Step::Reduce { keep } => {
-                let hold = owner.hold(token).expect("only a holder is reduced");
+                let hold = owner
+                    .hold(token)
+                    .expect("cannot reduce a request that is not held");
                 let keep = T::Level::of(keep).draw(hold.asked());
                 return Ok(owner.reduce(now, token, &keep, fx));
             }
@@ -142,40 +146,43 @@ impl<T: ResourceType> Plan<T> {
             Step::WindUp => owner.wind_up(now, self.order(client, step), fx),
             Step::WriteValue => {
                 let wrote = owner.write_value(token, &[client as u8, step as u8]);
-                wrote.expect("a script writes while it holds everything");
+                wrote.expect("a script only writes while it holds the whole capital");
             }
         }
         Ok(0)
     }
 }
 
-/// The choice of the interleavings that are visited.
+/// The state-space reduction, which selects the interleavings to visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reduction {
-    /// All of them. For an algebra that is not trusted to obey its laws, and to compare.
+    /// Visits all interleavings. Use this for a credit algebra that may violate its laws, or as a
+    /// baseline for comparison.
     None,
-    /// Persistent sets: of steps at different nodes that do not concern each other, one sequence. It meets every quiet
-    /// state and every step of every owner, and so finds the same violations, in a fraction of the states.
+    /// Uses persistent sets to visit only one ordering of independent steps at different nodes. The
+    /// search still reaches every quiescent state and every step of every owner, so it finds the
+    /// same violations in a fraction of the states.
     ///
-    /// Nothing is left out where that could hide something: with merged registers, and where two clients ask for what
-    /// conflicts though the capital has both.
+    /// The reduction is disabled where it could hide a violation: with merged registers, and when
+    /// two requests conflict although the capital covers both.
     PersistentSets,
 }
 
 /// An input to an owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
-    /// A message of a neighbour, which is node `from`.
+    /// A message from the adjacent node `from`.
     Deliver { from: u8, message: MessageId },
-    /// A client releases what it has, though its step there says to cancel.
+    /// A release in place of the scripted cancel step, because the request has already been
+    /// granted.
     End { client: u8, step: u8 },
-    /// What a client does in that step.
+    /// The client's scripted action at this step.
     Step { client: u8, step: u8 },
 }
 
 impl Input {
-    /// No other input has this number.
+    /// Returns a number that uniquely identifies this input.
     pub(super) fn number(self) -> u64 {
         let made_of =
             |kind: u64, place: u8, rest: u32| kind << 40 | u64::from(place) << 32 | u64::from(rest);
@@ -187,11 +194,11 @@ impl Input {
     }
 }
 
-/// A violation, in words: what must not happen and did.
+/// A human-readable description of a violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault(pub(super) String);
 
-/// The plans of all runs of a scenario.
+/// Returns the plan for each run of a scenario.
 pub(super) fn plans<T: ResourceType>(
     base: &Plan<T>,
     orders: &script::Orders,
@@ -206,7 +213,7 @@ pub(super) fn plans<T: ResourceType>(
                     let age = list
                         .iter()
                         .position(|&n| n == number)
-                        .expect("each is listed");
+                        .expect("every request is listed");
                     let place = base.requests[number];
                     script::order_of(number, age, place, base.clients[place.client].place)
                 })

@@ -1,39 +1,46 @@
-//! Partial-order reduction: which of the next steps are tried, where not all need be.
+//! Partial-order reduction, which selects a sufficient subset of the enabled steps.
 //!
-//! Steps at different nodes do not concern each other. A step takes a message or does a client's bidding, changes
-//! one owner and its clients, and appends to queues; whether another node's step comes before or after it leads to
-//! the same state. A search that tries both visits the states in between for nothing.
+//! Steps at different nodes are independent. A step consumes a message or performs a client action,
+//! changes one owner and its clients, and appends to queues. It leads to the same state whether
+//! another node's step runs before or after it. A search that tries both orders visits the
+//! intermediate states needlessly.
 //!
-//! **What is tried.** A *cluster* is a set of nodes that nothing new can reach from outside before it acts itself:
-//! each channel into it has a message already, or whoever is behind it can do nothing until the cluster sends
-//! something. Where some cluster has a message to take, only the steps at its nodes are tried: a persistent set.
-//! Otherwise all are.
+//! **Which steps are tried.** A *cluster* is a set of nodes that cannot receive new input from
+//! outside until one of them acts. That is, each channel into the cluster either already has a
+//! message, or its sender cannot act until the cluster sends something. If some cluster has a
+//! message to consume, only the steps at its nodes are tried. These steps form a persistent set.
+//! Otherwise all steps are tried.
 //!
-//! **Why that is enough.** Let `w` be any run from a state `s` in which only the steps of a cluster were tried.
+//! **Why this is sound.** Let `s` be a state in which only the steps of a cluster were tried, and
+//! let `w` be any execution from `s`.
 //!
-//! 1. If a step of the cluster is in `w`, the first of them can be moved to the front: what is before it happened
-//!    at other nodes, and could not bring anything new to the cluster. If none is, any step of the cluster can be put
-//!    before `w`. Either way a run that was tried leads on from `s` to the same end.
-//! 2. *No livelock is missed.* By 1, an endless run makes an endless run among those tried. They have finitely many
-//!    states, so one leads back to itself, and is found.
-//! 3. *No quiet state and no end is missed.* If `w` ends in a state without messages under way, it takes the message
-//!    that the cluster had to take. So the first case of 1 holds, at each state of the way, and the same state is
-//!    reached.
-//! 4. *No step is missed.* Without livelocks every run can be completed to one that ends, so each step of each owner
-//!    in each of its states, with all that led to it, is part of a run that is tried. So a panic, a broken book of one
-//!    owner, a misplaced or wrong outcome, and a step after which a creditor and its debtor disagree, are found.
-//! 5. *No conflict is missed*, if the credit obeys the law that two amounts that conflict are together more than the
-//!    capital. By 4, no step makes or loses credit, so all holds are part of the capital in every state, visited or
-//!    not. [`Plan::is_lawful`] tests that law on what the scenario asks for; if it fails, nothing is left out.
-//! 6. *No token is missed.* By 5, conflicting holds follow one another, and one has caused the other: the same order in
-//!    every sequence.
-//! 7. *No value is missed*, for the same reason: every write and every hold that reads it follow one another.
-//! 8. Whether a request was alone is no matter of one node. It begins in a quiet state, and ends with the next request:
-//!    by 3 that state is visited, and by 1, where the cluster's message is taken first, so are the runs without
-//!    another request.
+//! 1. If `w` contains a step of the cluster, the first such step can be moved to the front. The
+//!    steps before it happened at other nodes and could not give the cluster new input. If `w`
+//!    contains no such step, any step of the cluster can be prepended to `w`. In both cases an
+//!    explored execution leads from `s` to the same end.
+//! 2. *No livelock is missed.* By 1, an infinite execution implies an infinite explored execution.
+//!    The number of states is finite, so some state repeats, and the search finds the cycle.
+//! 3. *No quiescent or final state is missed.* If `w` ends in a state with no messages in flight,
+//!    it consumes the cluster's pending message. The first case of 1 therefore applies at each
+//!    state along the path, and the same state is reached.
+//! 4. *No step is missed.* Without livelocks, every execution can be extended to one that
+//!    terminates. Each step of each owner in each of its states, together with its causal history,
+//!    is therefore part of an explored execution. So the search finds every panic, inconsistent
+//!    ledger, misdirected or wrong outcome, and disagreement between a creditor and its debtor.
+//! 5. *No conflict is missed*, provided that the credit obeys the law that two conflicting amounts
+//!    together exceed the capital. By 4, no step creates or loses credit, so the holds fit in the
+//!    capital in every state, visited or not. [`Plan::is_lawful`] tests that law on the scenario's
+//!    requests. If the test fails, the reduction is disabled.
+//! 6. *No fencing token violation is missed.* By 5, conflicting holds are sequential and causally
+//!    ordered, so they have the same order in every interleaving.
+//! 7. *No stale value is missed*, for the same reason. Every write is causally ordered with every
+//!    hold that reads it.
+//! 8. Whether a request was uncontended is a global property. It starts in a quiescent state and
+//!    ends with the next request. By 3, that state is visited. By 1, taking the cluster's message
+//!    first, the executions without another request are visited too.
 //!
-//! Registers that are merged while they queue are changed by the sender when the receiver may take them, so 1 does not
-//! hold; then nothing is left out.
+//! With merged registers, a sender modifies queued messages that the receiver could consume, so 1
+//! does not hold. The reduction is disabled in that case.
 
 use smallvec::SmallVec;
 
@@ -45,16 +52,18 @@ use crate::credit::Credit;
 use crate::resource::ResourceType;
 use crate::testing::compatibility::differ;
 
-/// The parts of a tree in which something may happen.
+/// A summary of where in the tree steps are enabled.
 struct Unrest {
-    /// For each node, what can happen at it and below it, but on the link above it.
+    /// For each node, the number of enabled steps in its subtree, excluding the link to its
+    /// creditor.
     below: SmallVec<[u32; 8]>,
     /// For each channel, whether it has a message.
     has_message: SmallVec<[bool; 16]>,
 }
 
 impl<T: ResourceType> Plan<T> {
-    /// Returns which interleavings are visited: all, where leaving some out could hide something.
+    /// Returns the configured reduction, or no reduction if skipping interleavings could hide a
+    /// violation.
     pub(super) fn sound_reduction(&self) -> Reduction {
         if self.registers == Registers::AsTheyCome && self.is_lawful() {
             self.reduction
@@ -63,7 +72,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// Returns whether what the clients ask for conflicts only where it is more than the capital.
+    /// Returns `true` if the clients' requests conflict only when they together exceed the capital.
     fn is_lawful(&self) -> bool {
         let asks = || self.clients.iter().flat_map(|client| client.asks());
         let fits = |a: &T::Credit, b: &T::Credit| {
@@ -78,7 +87,7 @@ impl<T: ResourceType> Plan<T> {
         })
     }
 
-    /// The steps of all that can happen that are to be tried.
+    /// Returns the subset of the enabled `actions` that the search must try.
     pub(super) fn reduced(&self, world: &World, actions: Actions) -> Actions {
         if actions.len() < 2 {
             return actions;
@@ -111,7 +120,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// Returns whose step it is.
+    /// Returns the node at which an action runs.
     fn node_of(&self, action: Action) -> usize {
         match action {
             Action::Client(client) => self.clients[usize::from(client)].place,
@@ -128,7 +137,7 @@ impl<T: ResourceType> Plan<T> {
         }
         let has_message = world.queues.iter().map(|&q| q != QueueId::EMPTY).collect();
         let mut unrest = Unrest { below, has_message };
-        // Debtors come after their creditors.
+        // Debtors have higher numbers than their creditors.
         for debtor in (1..self.tree.len()).rev() {
             let part = unrest.below[debtor] + unrest.on_link(debtor);
             unrest.below[self.tree.creditor(debtor)] += part;
@@ -136,7 +145,7 @@ impl<T: ResourceType> Plan<T> {
         unrest
     }
 
-    /// The smallest cluster with that node.
+    /// Returns the smallest cluster that contains `node`.
     fn cluster(&self, node: usize, unrest: &Unrest) -> Members {
         let mut members: Members = SmallVec::from_elem(false, self.tree.len());
         members[node] = true;
@@ -171,13 +180,15 @@ impl Unrest {
         on(Channel::up(debtor)) + on(Channel::down(debtor))
     }
 
-    /// Returns whether a first message may come up from a debtor whose creditor does nothing.
+    /// Returns `true` if the debtor's empty upward channel can get a message while its creditor is
+    /// idle.
     fn may_come_from_below(&self, debtor: usize) -> bool {
         let is_moved = self.below[debtor] > 0 || self.has_message[Channel::down(debtor)];
         !self.has_message[Channel::up(debtor)] && is_moved
     }
 
-    /// Returns whether a first message may come down to a debtor that does nothing.
+    /// Returns `true` if the debtor's empty downward channel can get a message while the debtor is
+    /// idle.
     fn may_come_from_above(&self, debtor: usize) -> bool {
         let beyond = self.below[0] - self.below[debtor] - self.on_link(debtor);
         let is_moved = beyond > 0 || self.has_message[Channel::up(debtor)];

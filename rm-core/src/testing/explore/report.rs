@@ -1,4 +1,4 @@
-//! The report of an exploration: how much it visited, or the run that must not be, step by step.
+//! Exploration results: statistics on success, or a step-by-step counterexample on failure.
 
 use core::fmt::{self, Write as _};
 use core::time::Duration;
@@ -15,26 +15,27 @@ use crate::message::Message;
 use crate::resource::ResourceType;
 use crate::testing::render;
 
-/// The size of an exploration in which nothing was wrong.
+/// Statistics of an exploration that found no violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
-    /// Orders of the requests; each is explored by itself.
+    /// Number of runs. Each request order is explored in a separate run.
     pub runs: u64,
-    /// Distinct states, in all runs together.
+    /// Number of distinct states, summed over all runs.
     pub states: u64,
-    /// Those of them in which no message was under way. As many with a [`Reduction`](super::Reduction) as without.
+    /// Number of states with no message in flight. A [`Reduction`](super::Reduction) does not
+    /// change this number.
     pub quiet: u64,
-    /// Actions that were tried.
+    /// Number of actions tried.
     pub transitions: u64,
-    /// The longest run from the start, in steps.
+    /// Length of the longest execution from the initial state, in steps.
     pub deepest: usize,
-    /// The time that it took.
+    /// Total duration of the exploration.
     pub elapsed: Duration,
 }
 
 impl Report {
-    /// Both together.
+    /// Combines two reports.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -67,23 +68,24 @@ impl fmt::Display for Report {
     }
 }
 
-/// A run that must not be.
+/// A counterexample: an execution that violates a checked property.
 ///
-/// It prints the same with `{}` and `{:?}`, so that a test may simply return it.
+/// `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[error("{what}\norders, oldest first: {order:?}\n{trace}")]
 pub struct Violation {
-    /// The violation at its end.
+    /// A description of the violated property.
     pub what: String,
-    /// The order of the requests in that run: their numbers, the oldest first.
+    /// The request order of the failing run, as request numbers from oldest to youngest.
     pub order: Vec<usize>,
-    /// The number of its steps: actions of clients, and messages that arrive.
+    /// Number of steps in the trace, counting client actions and message deliveries.
     pub steps: usize,
-    /// The number of distinct states that had been visited when it was found, in all orders together. The shortest run is looked
-    /// for afterwards.
+    /// Number of distinct states visited before the violation was found, summed over all orders.
+    /// This excludes the subsequent search for the shortest trace.
     pub states: u64,
-    /// Every step: who did what, the messages it caused, the books after it.
+    /// A human-readable trace that lists each action, the messages it caused, and the resulting
+    /// ledger.
     pub trace: String,
 }
 
@@ -94,7 +96,7 @@ impl fmt::Debug for Violation {
 }
 
 impl<T: ResourceType> Plan<T> {
-    /// Clients are called A, B, C and so on.
+    /// Returns a client's name: A, B, C and so on.
     pub(super) fn client_name(&self, client: usize) -> String {
         match u8::try_from(client) {
             Ok(small @ 0..26) => char::from(b'A' + small).to_string(),
@@ -102,7 +104,7 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    /// A request in words, such as `B's write`, with its number.
+    /// Returns a description of a request, such as `B's write`, followed by its number.
     pub(super) fn request_name(&self, order: Order) -> String {
         let Some(place) = self.requests.get(order.seq as usize) else {
             return format!("an unknown request {order}");
@@ -130,7 +132,8 @@ impl<T: ResourceType> Plan<T> {
         )
     }
 
-    /// Replays what was found, in words. `before` is how many states earlier orders had.
+    /// Replays a counterexample to build a readable trace. `before` is the number of states visited
+    /// for earlier orders.
     pub(super) fn violation(&self, order: Vec<usize>, before: u64, found: Found) -> Violation {
         let mut trace = String::new();
         let mut store = Store::new();
@@ -146,7 +149,8 @@ impl<T: ResourceType> Plan<T> {
                 index + 1,
                 self.action_in_words(&world, &store, action)
             );
-            // A panic, or what must not be, is the fault that was found, and is told at the end.
+            // A panic or violation here is the fault that the search found. It is printed at the
+            // end of the trace.
             let Ok((node, outcome)) = world.perform(self, &mut store, action) else {
                 break;
             };

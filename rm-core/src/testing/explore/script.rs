@@ -1,41 +1,42 @@
-//! Scripted clients, the tree they live in, and the orders of their requests.
+//! Scripted clients, the tree of nodes that they run on, and request orders.
 //!
-//! A client does its steps one after the other. A step is enabled once the one before it has its outcome; only
-//! a cancellation may come while a request still waits, so it is tried before the grant, after it and while
-//! it is on its way.
+//! A client executes its steps sequentially. A step is enabled once the previous step has an
+//! outcome. The exception is a cancellation, which is enabled while a request is still waiting. It
+//! is therefore tried before the grant, while the grant is in flight, and after the grant.
 //!
-//! What becomes of a script when a request is denied: a denied acquire goes on behind the end of that hold, a
-//! denied conversion goes on at the release.
+//! If an acquire is denied, the script continues after the step that would have ended that hold. If
+//! a conversion is denied, the script continues at the release.
 
 use std::collections::BTreeSet;
 
 use crate::credit::{Colour, Credit};
 use crate::id::{Class, NodeId, Order, Party, Stamp};
 
-/// The most orders of requests that one exploration tries.
+/// Maximum number of request orders in one exploration.
 pub const ORDERS_MAX: usize = 10_000;
 
-/// The most nodes of a tree.
+/// Maximum number of nodes in a tree.
 pub const NODES_MAX: usize = 255;
 
-/// The most steps of one client.
+/// Maximum number of steps in a client's script.
 pub(super) const STEPS_OF_CLIENT_MAX: usize = 200;
 
-/// The tree of owners: the root has the capital, every other owner borrows from the one above it.
+/// A tree of owners. The root has the capital, and every other owner borrows from its parent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
-    /// Name and parent of each node; the root is its own parent. Parents come before their children.
+    /// Name and parent of each node; the root is its own parent. Parents come before their
+    /// children.
     nodes: Vec<(String, usize)>,
 }
 
 impl Tree {
-    /// Node 0, called `root`, alone.
+    /// Creates a tree with only node 0, named `root`.
     #[must_use]
     pub fn root() -> Self {
         Self::rooted("root")
     }
 
-    /// Node 0, called `name`, alone.
+    /// Creates a tree with only node 0, named `name`.
     #[must_use]
     pub fn rooted(name: &str) -> Self {
         Self {
@@ -43,13 +44,15 @@ impl Tree {
         }
     }
 
-    /// The root and so many leaves, nodes 1 and up, called `L1`, `L2` and so on.
+    /// Creates a root with `leaves` direct debtors. They are numbered from 1 and named `L1`, `L2`
+    /// and so on.
     #[must_use]
     pub fn star(leaves: usize) -> Self {
         (1..=leaves).fold(Self::root(), |tree, leaf| tree.with(&format!("L{leaf}"), 0))
     }
 
-    /// The root, and below it so many nodes in a row: `L1` borrows from the root, `L2` from `L1`, and so on.
+    /// Creates a root with a chain of `nodes` nodes below it. `L1` borrows from the root, `L2` from
+    /// `L1`, and so on.
     #[must_use]
     pub fn chain(nodes: usize) -> Self {
         (0..nodes).fold(Self::root(), |tree, above| {
@@ -57,15 +60,16 @@ impl Tree {
         })
     }
 
-    /// Adds one more node, of the next number, that borrows from node `creditor`.
+    /// Adds a node that borrows from node `creditor`. The new node gets the next number.
     ///
     /// # Panics
-    /// If there is no node of that number, or there are [`NODES_MAX`] already.
+    ///
+    /// Panics if node `creditor` does not exist, or if the tree already has [`NODES_MAX`] nodes.
     #[must_use]
     pub fn with(mut self, name: &str, creditor: usize) -> Self {
         assert!(
             creditor < self.nodes.len(),
-            "the creditor of a node comes before it"
+            "a node's creditor must be added first"
         );
         assert!(
             self.nodes.len() < NODES_MAX,
@@ -87,13 +91,13 @@ impl Tree {
         self.nodes.iter().position(|(known, _)| known == name)
     }
 
-    /// The root is its own.
+    /// Returns the creditor of `node`. The root is its own creditor.
     pub(in crate::testing) fn creditor(&self, node: usize) -> usize {
         self.nodes[node].1
     }
 }
 
-/// One step of a client.
+/// One step in a client's script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step<C> {
     Acquire {
@@ -115,7 +119,7 @@ pub(super) enum Step<C> {
     WriteValue,
 }
 
-/// A client: where it lives and what it does there.
+/// A scripted client, consisting of a node and a sequence of steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client<C> {
     pub(super) place: usize,
@@ -123,7 +127,7 @@ pub struct Client<C> {
 }
 
 impl<C> Client<C> {
-    /// A client at that node of the tree, with nothing to do yet.
+    /// Creates a client with an empty script at node `place`.
     #[must_use]
     pub const fn at(place: usize) -> Self {
         Self {
@@ -132,7 +136,7 @@ impl<C> Client<C> {
         }
     }
 
-    /// Then it asks for credit and waits until it has it.
+    /// Appends a step that requests credit and waits until it is granted.
     #[must_use]
     pub fn acquire(self, ask: C) -> Self {
         self.then(Step::Acquire {
@@ -142,8 +146,8 @@ impl<C> Client<C> {
         })
     }
 
-    /// Then it asks for credit, but waits for no holder and no older request. If it is denied it goes on
-    /// behind the end of that hold.
+    /// Appends a step that requests credit without waiting for holders or older requests. If the
+    /// request is denied, the script continues after the step that would have ended the hold.
     #[must_use]
     pub fn try_acquire(self, ask: C) -> Self {
         self.then(Step::Acquire {
@@ -153,59 +157,65 @@ impl<C> Client<C> {
         })
     }
 
-    /// Then its hold becomes `to`, when that can be had. If it is denied it goes on at the release.
+    /// Appends a step that converts the hold to `to`. If the conversion is denied, the script
+    /// continues at the release.
     #[must_use]
     pub fn convert(self, to: C) -> Self {
         self.then(Step::Convert { to, colour: None })
     }
 
-    /// Then its hold becomes a part of what it was: `keep`, or as much where any units will do.
+    /// Appends a step that reduces the hold to `keep`, or to an equal amount if units are
+    /// interchangeable.
     #[must_use]
     pub fn reduce(self, keep: C) -> Self {
         self.then(Step::Reduce { keep })
     }
 
-    /// Then it gives up its hold.
+    /// Appends a step that releases the hold.
     #[must_use]
     pub fn release(self) -> Self {
         self.then(Step::Release)
     }
 
-    /// Then it drops what it asked for: withdraws a request or conversion that still waits, otherwise
-    /// gives up the hold and goes on behind its end.
+    /// Appends a step that cancels the preceding request or conversion. If it has already been
+    /// granted, the step releases the hold, and the script continues after the end of that hold.
     #[must_use]
     pub fn cancel(self) -> Self {
         self.then(Step::Cancel)
     }
 
-    /// Then its node sends back what is cached and nobody there waits for.
+    /// Appends a step in which the client's node returns the cached credit that no request there is
+    /// waiting for.
     #[must_use]
     pub fn return_spare(self) -> Self {
         self.then(Step::ReturnSpare)
     }
 
-    /// Then its node winds up: it grants nothing any more, to anybody, and all it has goes home. Like a
-    /// request, the wind-up has an age.
+    /// Appends a step that starts a graceful shutdown of the client's node. The node stops granting
+    /// requests and returns all its credit. Like a request, the shutdown has a position in the
+    /// request order.
     #[must_use]
     pub fn wind_up(self) -> Self {
         self.then(Step::WindUp)
     }
 
-    /// Then it writes the value, which takes a hold of everything. Every holder must then read it.
+    /// Appends a step that writes the value, which requires holding the whole capital. Every later
+    /// holder must read this value.
     #[must_use]
     pub fn write_value(self) -> Self {
         self.then(Step::WriteValue)
     }
 
-    /// And what it asked for last must be of that colour.
+    /// Sets the compatibility class of the preceding acquire or convert step.
     ///
     /// # Panics
-    /// If its last step asks for nothing.
+    ///
+    /// Panics if the last step is not an acquire or a conversion.
     #[must_use]
     pub fn in_colour(mut self, of: Colour) -> Self {
         match self.steps.last_mut() {
             Some(Step::Acquire { colour, .. } | Step::Convert { colour, .. }) => *colour = Some(of),
-            _ => panic!("only what is asked for has a colour"),
+            _ => panic!("only an acquire or convert step can have a compatibility class"),
         }
         self
     }
@@ -215,7 +225,7 @@ impl<C> Client<C> {
         self
     }
 
-    /// The step at which a script goes on behind the hold that it is in at `step`.
+    /// Returns the index of the first step after the hold that contains `step`.
     pub(super) fn end_of_hold(&self, step: usize) -> usize {
         let rest = self.steps.iter().enumerate().skip(step);
         for (index, next) in rest {
@@ -235,15 +245,16 @@ impl<C> Client<C> {
         self.steps.len()
     }
 
-    /// The step at which a script goes on whose conversion at `step` was denied.
+    /// Returns the index of the step at which the script continues if the conversion at `step` is
+    /// denied.
     pub(super) fn next_release(&self, step: usize) -> usize {
         let release = self.steps[step..]
             .iter()
             .position(|next| matches!(next, Step::Release));
-        step + release.expect("a script that converts releases")
+        step + release.expect("a script has a release after each conversion")
     }
 
-    /// The number of the client's hold that `step` is about, counted from 1.
+    /// Returns the 1-based number of the client's hold that `step` belongs to.
     pub(super) fn hold_of(&self, step: usize) -> u32 {
         let acquires = self.steps[..=step]
             .iter()
@@ -251,13 +262,13 @@ impl<C> Client<C> {
         acquires.count() as u32
     }
 
-    /// The number of requests that it makes, conversions included.
+    /// Returns the number of requests in the script, including conversions.
     pub(in crate::testing) fn requests(&self) -> usize {
         let asks = |step: &&Step<C>| matches!(step, Step::Acquire { .. } | Step::Convert { .. });
         self.steps.iter().filter(asks).count()
     }
 
-    /// Everything it asks for, and in which colour.
+    /// Returns every amount of credit that the script requests, with its compatibility class.
     pub(super) fn asks(&self) -> impl Iterator<Item = (&C, Option<Colour>)> {
         self.steps.iter().filter_map(|step| match step {
             Step::Acquire { ask, colour, .. } => Some((ask, *colour)),
@@ -269,7 +280,7 @@ impl<C> Client<C> {
         })
     }
 
-    /// Says what is wrong with a script, if anything.
+    /// Validates the script and returns a description of the first error, if any.
     pub(super) fn fault(&self) -> Option<&'static str> {
         if self.steps.len() > STEPS_OF_CLIENT_MAX {
             return Some("has more than 200 steps");
@@ -296,7 +307,7 @@ impl<C> Client<C> {
     }
 }
 
-/// A request of a scenario: an acquire, a conversion or a wind-up.
+/// The location of a request (an acquire, a conversion or a graceful shutdown) in a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) client: usize,
@@ -304,7 +315,7 @@ pub(super) struct Place {
     pub(super) class: Class,
 }
 
-/// All requests, by client and step. Their numbers are their places in this list.
+/// Returns all requests, sorted by client and step. A request's number is its index in this list.
 pub(super) fn requests<C: Credit>(clients: &[Client<C>]) -> Vec<Place> {
     let mut places = Vec::new();
     for (client, script) in clients.iter().enumerate() {
@@ -328,32 +339,33 @@ pub(super) fn requests<C: Credit>(clients: &[Client<C>]) -> Vec<Place> {
     places
 }
 
-/// The orders of the requests that are explored: each is a run of its own.
+/// The request orders to explore. Each order is explored in a separate run.
 ///
-/// A request's age is fixed beforehand and has nothing to do with when it arrives: old orders turn up late.
+/// A request's age is fixed in advance and is independent of its arrival time, so an old request
+/// can arrive late.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Orders {
-    /// Every order of the new requests with every order of the conversions. Conversions are younger, and go
-    /// before new requests by their class.
+    /// Every permutation of the new requests, combined with every permutation of the conversions.
+    /// Conversions get later timestamps, but their class orders them before new requests.
     All,
-    /// Every order of the clients; a client's requests are one after the other.
+    /// Every permutation of the clients. The requests of each client are consecutive.
     ByClient,
-    /// These: each a list of all request numbers, the oldest first. Requests are numbered from 0 by client and
-    /// step.
+    /// The given orders. Each is a list of all request numbers, oldest first. Requests are numbered
+    /// from 0, by client and then by step.
     Listed(Vec<Vec<usize>>),
-    /// So many different orders of [`All`](Self::All), drawn by lot, the same for the same seed; all, if there are no
-    /// more.
+    /// A random sample of distinct orders from [`All`](Self::All), determined by the seed. If there
+    /// are at most `count` orders, all of them are explored.
     Sampled {
         /// The number of orders.
         count: usize,
-        /// The seed of the lots.
+        /// The seed for the random sample.
         seed: u64,
     },
 }
 
 impl Orders {
-    /// Lists of request numbers, the oldest first.
+    /// Returns each order as a list of request numbers, oldest first.
     pub(super) fn expand(&self, requests: &[Place], clients: usize) -> Vec<Vec<usize>> {
         let numbers = |class| {
             (0..requests.len())
@@ -412,14 +424,14 @@ impl Orders {
     }
 }
 
-/// In how many orders so many can be.
+/// Returns the number of permutations of `requests` requests.
 fn orders_of(requests: usize) -> usize {
     (1..=requests).fold(1, usize::saturating_mul)
 }
 
 const TOO_MANY: &str = "too many orders to try them all: use Orders::ByClient or Orders::Sampled";
 
-/// The order of request `number` that is `age`th in a run.
+/// Returns the order of request `number`, which is at position `age` in a run.
 pub(super) fn order_of(number: usize, age: usize, place: Place, node: usize) -> Order {
     Order {
         class: place.class,
@@ -461,7 +473,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_must_end_what_it_begins() {
+    fn script_must_release_what_it_acquires() {
         let fault = |client: Client<u8>| client.fault();
         assert_eq!(
             fault(Client::at(0).acquire(1).convert(2).reduce(1).release()),
@@ -495,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_denied_acquire_goes_on_behind_its_hold() {
+    fn denied_acquire_continues_after_its_hold() {
         let client = Client::at(0)
             .try_acquire(1)
             .convert(2)
@@ -509,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn all_orders_are_those_of_new_requests_with_those_of_conversions() {
+    fn all_orders_combine_permutations_of_new_requests_and_conversions() {
         let place = |class| Place {
             client: 0,
             step: 0,
@@ -533,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_orders_are_sampled_than_there_are() {
+    fn oversized_sample_yields_all_orders() {
         let requests = [Place {
             client: 0,
             step: 0,

@@ -1,11 +1,12 @@
-//! The search of an exploration, which visits every state.
+//! The exhaustive state-space search.
 //!
-//! A depth-first walk visits each state once, told by 128 bits, and sees every cycle: a state that leads back
-//! to itself is still on the path. A cycle is a livelock, since nothing but the protocol keeps it going. Only the
-//! states on the path are kept; of the others 16 bytes.
+//! A depth-first search visits each state once and identifies it by a 128-bit fingerprint. It
+//! detects every cycle, because a state that leads back to itself is still on the current path. A
+//! cycle is a livelock, since only the protocol keeps it going. The search stores complete states
+//! only for the current path, and 16 bytes for every other state.
 //!
-//! A depth-first walk finds long counterexamples. So when it finds one, a breadth-first walk looks for the
-//! shortest.
+//! Depth-first search finds long counterexamples. When it finds one, a breadth-first search
+//! therefore looks for the shortest.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,9 +23,9 @@ use crate::testing::quiet::quietly;
 /// The limits of a search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// More states are an error: the scenario is too large.
+    /// Maximum number of states. Exceeding it means that the scenario is too large.
     pub(super) states_max: usize,
-    /// A longer run is an error: the scenario does not end.
+    /// Maximum length of an execution. Exceeding it means that the scenario does not terminate.
     pub(super) steps_max: usize,
 }
 
@@ -48,7 +49,7 @@ impl Limits {
     }
 }
 
-/// The extent of a search.
+/// Statistics of a search.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Visited {
     pub(super) states: u64,
@@ -57,26 +58,26 @@ pub(super) struct Visited {
     pub(super) deepest: usize,
 }
 
-/// A run that must not be.
+/// A counterexample found by the search.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) path: Vec<Action>,
-    /// At the end of the path, steps that lead back there.
+    /// For a livelock, the steps that lead from the end of `path` back to the same state.
     pub(super) cycle: Vec<Action>,
     pub(super) fault: Fault,
-    /// How many distinct states of its order were visited until then.
+    /// Number of distinct states visited for this request order before the fault was found.
     pub(super) states: usize,
 }
 
-/// The most states that the walk for the shortest counterexample looks at.
+/// Maximum number of states to visit when searching for the shortest counterexample.
 const SHORTEST_STATES_MAX: usize = 1_000_000;
 
-/// One state of the path of the depth-first walk.
+/// One state on the current path of the depth-first search.
 struct Frame {
     world: World,
     identity: u128,
     actions: Actions,
-    /// How many of them were done.
+    /// Number of `actions` that have been tried.
     done: usize,
 }
 
@@ -90,7 +91,7 @@ impl Frame {
         }
     }
 
-    /// The next action and the world in which to do it.
+    /// Returns the next untried action and a copy of the state to apply it to.
     fn next(&mut self) -> Option<(Action, World)> {
         let action = *self.actions.get(self.done)?;
         self.done += 1;
@@ -112,7 +113,7 @@ fn depth_first<T: ResourceType>(plan: &Plan<T>, limits: Limits) -> Result<Visite
     let mut seen = Identities::default();
     let mut on_path = Identities::default();
     let mut stack: Vec<Frame> = Vec::new();
-    // No word is under way at the start.
+    // The initial state has no messages in flight.
     let mut visited = Visited {
         quiet: 1,
         ..Visited::default()
@@ -169,7 +170,7 @@ fn depth_first<T: ResourceType>(plan: &Plan<T>, limits: Limits) -> Result<Visite
     Ok(visited)
 }
 
-/// The actions that led to the last one tried.
+/// Returns the path of actions up to and including the most recently tried one.
 fn path_of(stack: &[Frame]) -> Vec<Action> {
     stack
         .iter()
@@ -190,7 +191,7 @@ fn cycle_of(stack: &[Frame], states: usize, identity: u128) -> Found {
     }
 }
 
-/// The shortest run to any fault; the one that was found if there are too many states before it.
+/// Returns the shortest path to any fault, or `found` if the search for it exceeds the state limit.
 fn shorter<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     let mut mover = Mover::new(plan);
     let start = mover.start();
@@ -205,7 +206,7 @@ fn shorter<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     }
 }
 
-/// The shortest run to any state of the cycle, and the shortest way back to it from there.
+/// Returns the shortest path to any state on the cycle, and the shortest cycle through that state.
 fn shorter_cycle<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     let mut mover = Mover::new(plan);
     let mut world = mover.start();
@@ -245,8 +246,8 @@ fn shorter_cycle<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
     }
 }
 
-/// The shortest way from `start` to a fault or, in at least one step, to one of the `goals`. It leaves nothing out: a
-/// reduced search would find longer ones.
+/// Returns the shortest path from `start` to a fault, or the shortest non-empty path to one of the
+/// `goals`. Uses no reduction, because a reduced search would find longer paths.
 fn breadth_first<T: ResourceType>(
     mover: &mut Mover<'_, T>,
     start: &World,
@@ -254,7 +255,7 @@ fn breadth_first<T: ResourceType>(
 ) -> Option<(Vec<Action>, Option<Fault>)> {
     let plan = mover.plan;
     let mut seen = Identities::default();
-    // How each state was reached: from which other one, and how.
+    // For each state, its predecessor and the action that led to it.
     let mut reached: Vec<(usize, Action)> = Vec::new();
     let path_to = |reached: &[(usize, Action)], mut from: usize, last| {
         let mut path = vec![last];
@@ -293,7 +294,8 @@ fn breadth_first<T: ResourceType>(
     None
 }
 
-/// A mover, which does actions, and remembers what came of them. A panic of the owner is a fault like others.
+/// An executor that applies actions and memoizes their results. It treats a panic in an owner as a
+/// fault.
 struct Mover<'a, T: ResourceType> {
     plan: &'a Plan<T>,
     store: Store<T>,
@@ -335,7 +337,7 @@ impl<'a, T: ResourceType> Mover<'a, T> {
     }
 }
 
-/// Makes a panic a fault.
+/// Runs `act` and converts a panic into a fault.
 pub(super) fn without_panic<R>(act: impl FnOnce() -> Result<R, Fault>) -> Result<R, Fault> {
     quietly(|| catch_unwind(AssertUnwindSafe(act))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);

@@ -1,11 +1,13 @@
-//! The store of an exploration, by hash consing: each owner, message, queue and credit is kept once and called by its number.
+//! Hash consing for the explorer. Each owner, message, queue and credit is stored once and
+//! referenced by ID.
 //!
-//! An exploration meets the same owner in the same state again and again, with the same message before it. What it
-//! does then is worked out once and remembered. So a state is a short list of numbers, and a step that was
-//! taken before, in another world, is a look into a table.
+//! An exploration repeatedly encounters the same owner state with the same input. The result is
+//! computed once and memoized. A state is therefore a short list of IDs, and repeating a step in a
+//! different global state is a table lookup.
 //!
-//! Two owners have the same number if they are equal, and the same *shape* if the owners, or those who know them,
-//! will do the same from now on but for the numbers on their links (`owner::view`). Both are told by 128 bits.
+//! Two owners have the same ID if they are equal. They have the same *shape* if they and their
+//! peers will behave identically from now on, except for the numbers on their links (see
+//! `owner::view`). Both relations are decided by 128-bit hashes.
 
 use core::hash::Hash;
 use std::collections::HashMap;
@@ -27,19 +29,19 @@ use crate::owner::Owner;
 use crate::owner::view::LinkNumbers;
 use crate::resource::ResourceType;
 
-/// The number of an owner's state.
+/// The ID of an owner state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OwnerId(u32);
 
-/// The number of a message.
+/// The ID of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct MessageId(u32);
 
-/// The number of what is under way on one channel.
+/// The ID of the message queue of one channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QueueId(u32);
 
-/// The number of an amount of credit. 0 is `empty`.
+/// The ID of an amount of credit. ID 0 is the empty credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CreditId(u32);
 
@@ -70,7 +72,7 @@ impl OwnerId {
 /// A message between owners of `T`.
 pub(super) type MessageOf<T> = Message<<T as ResourceType>::Credit, <T as ResourceType>::Level>;
 
-/// A value that is kept once.
+/// An interned value.
 #[derive(Debug)]
 pub(super) struct Known<V> {
     pub(super) value: V,
@@ -78,27 +80,27 @@ pub(super) struct Known<V> {
     pub(super) numbers: LinkNumbers,
 }
 
-/// The messages under way on one channel, the next to arrive first.
+/// The messages in flight on one channel, in delivery order.
 #[derive(Debug)]
 pub(super) struct Queue {
     pub(super) messages: SmallVec<[MessageId; 4]>,
     pub(super) shape: u32,
     pub(super) numbers: LinkNumbers,
-    /// The same without its first message, once that was asked for.
+    /// The same queue without its first message, computed on first use.
     rest: Option<QueueId>,
 }
 
-/// The result of an owner's input.
+/// The result of applying an input to an owner.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) owner: OwnerId,
-    /// What it wants done.
+    /// The effects that the owner emitted.
     pub(super) told: Vec<Told>,
-    /// The token of a hold that was reduced.
+    /// The new fencing token, if the input reduced a hold.
     pub(super) fence: u64,
 }
 
-/// One thing that an owner wants done.
+/// An effect emitted by an owner, with its messages and credit interned.
 #[derive(Debug)]
 pub(super) enum Told {
     Deny {
@@ -108,7 +110,7 @@ pub(super) enum Told {
     Grant {
         token: Token,
         fence: u64,
-        /// What it holds now.
+        /// The credit that the request now holds.
         credit: CreditId,
     },
     Leaving,
@@ -122,22 +124,22 @@ pub(super) enum Told {
     },
     Wanted {
         token: Token,
-        /// Who waits.
+        /// The waiting request.
         order: Order,
     },
 }
 
-/// The treatment of messages that wait to be sent: whether they are merged.
+/// Whether queued register messages are merged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Registers {
-    /// Every change of a register goes out as it came.
+    /// Every register update is sent.
     #[default]
     AsTheyCome,
-    /// A register replaces what was not yet sent of it.
+    /// A register update replaces queued updates of the same register.
     Merged,
 }
 
-/// The store of everything that was met in one run.
+/// The intern tables and memoized results of one run.
 #[derive(Debug)]
 pub(super) struct Store<T: ResourceType> {
     owners: Vec<Known<Owner<T>>>,
@@ -188,7 +190,7 @@ impl<T: ResourceType> Store<T> {
         &self.queues[id.0 as usize]
     }
 
-    /// The messages under way, the next to arrive first.
+    /// Returns the messages in a queue, in delivery order.
     pub(super) fn messages(&self, id: QueueId) -> impl Iterator<Item = &MessageOf<T>> {
         self.known_queue(id)
             .messages
@@ -200,7 +202,7 @@ impl<T: ResourceType> Store<T> {
         &self.credits[id.0 as usize]
     }
 
-    /// The number of an owner, which is given one if it is new.
+    /// Interns an owner and returns its ID.
     pub(super) fn keep_owner(&mut self, plan: &Plan<T>, owner: Owner<T>) -> OwnerId {
         let next = OwnerId(number(self.owners.len()));
         match self.owner_ids.entry(hash_of(&owner)) {
@@ -240,7 +242,7 @@ impl<T: ResourceType> Store<T> {
     }
 
     pub(super) fn keep_credit(&mut self, credit: &T::Credit) -> CreditId {
-        // There are as many as modes, so few.
+        // There is one credit per mode, so a linear search is fast enough.
         let index = self.credits.iter().position(|known| known == credit);
         CreditId(number(index.unwrap_or_else(|| {
             self.credits.push(credit.clone());
@@ -270,7 +272,7 @@ impl<T: ResourceType> Store<T> {
         id
     }
 
-    /// The first message of a queue, and the rest.
+    /// Returns the first message of a queue and the remaining queue.
     pub(super) fn pop(&mut self, id: QueueId) -> (MessageId, QueueId) {
         let queue = self.known_queue(id);
         let first = queue.messages[0];
@@ -283,7 +285,7 @@ impl<T: ResourceType> Store<T> {
         (first, rest)
     }
 
-    /// A queue with one more message at its end.
+    /// Returns the queue that results from appending a message.
     pub(super) fn push(&mut self, plan: &Plan<T>, id: QueueId, message: MessageId) -> QueueId {
         let key = u128::from(id.0) << 64 | u128::from(message.0);
         if let Some(&pushed) = self.pushed.get(&key) {
@@ -299,7 +301,7 @@ impl<T: ResourceType> Store<T> {
         pushed
     }
 
-    /// Works out what an owner does with an input.
+    /// Returns the result of applying an input to an owner, computing it on first use.
     pub(super) fn outcome(
         &mut self,
         plan: &Plan<T>,
@@ -314,7 +316,7 @@ impl<T: ResourceType> Store<T> {
         let mut fx = core::mem::take(&mut self.fx);
         let fence = without_panic(|| {
             let fence = plan.apply(self, &mut next, input, &mut fx)?;
-            // With debug assertions every input ends in this anyway.
+            // With debug assertions, the owner already runs this check after every input.
             if !cfg!(debug_assertions) {
                 next.check();
             }
@@ -362,10 +364,11 @@ impl<T: ResourceType> Store<T> {
     }
 }
 
-/// Returns whether `new` says all that `unsent` would, so that `unsent` need not be sent.
+/// Returns `true` if `new` supersedes `unsent`, so that `unsent` can be dropped.
 fn replaces<C, L>(new: &Message<C, L>, unsent: &Message<C, L>) -> bool {
     match (new, unsent) {
-        // A grant carries the register. Its credit is not in it: a grant is never dropped.
+        // A grant includes the recall register. A grant itself is never dropped, because its credit
+        // is not part of the register.
         (Message::Recall { .. } | Message::Grant(_), Message::Recall { .. }) => true,
         (Message::Unwant { order }, Message::Want(want)) => *order == want.order,
         (Message::Want(new), Message::Want(unsent)) => new.order == unsent.order,
@@ -394,12 +397,12 @@ fn hash_of(value: &impl Hash) -> u128 {
     hash.digest128()
 }
 
-/// The number of a shape.
+/// Interns a shape and returns its ID.
 fn shape(shapes: &mut HashedMap<u128, u32>, hash: u128) -> u32 {
     let next = number(shapes.len());
     *shapes.entry(hash).or_insert(next)
 }
 
 fn number(index: usize) -> u32 {
-    u32::try_from(index).expect("a run meets fewer than 2^32 different things")
+    u32::try_from(index).expect("a run interns fewer than 2^32 values")
 }

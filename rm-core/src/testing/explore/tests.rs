@@ -1,4 +1,4 @@
-//! Tests of the explorer: it sees what is wrong, and shows it by a shortest run.
+//! Tests that the explorer detects violations and reports a shortest trace.
 
 use super::*;
 use crate::id::{ResourceKey, TypeId};
@@ -27,7 +27,7 @@ fn two_takers<const FAULT: u8>() -> Explorer<Semaphore<FAULT>> {
 }
 
 #[test]
-fn a_sound_world_has_no_violation_and_the_same_states_every_time() -> Result<(), Violation> {
+fn correct_type_passes_with_deterministic_state_count() -> Result<(), Violation> {
     let (first, second) = (two_takers::<SOUND>().run()?, two_takers::<SOUND>().run()?);
     assert_eq!((first.runs, first.deepest), (2, 8));
     assert_eq!(
@@ -38,8 +38,8 @@ fn a_sound_world_has_no_violation_and_the_same_states_every_time() -> Result<(),
 }
 
 #[test]
-fn fences_tell_more_states_apart() -> Result<(), Violation> {
-    // Whether the cancelled hold was granted is told by the clock alone, once it is over.
+fn fences_distinguish_more_states() -> Result<(), Violation> {
+    // After the canceled request ends, only the fencing counter shows whether it was granted.
     let takes_all = |node| Client::at(node).acquire(Units(2));
     let clients = || two_takers::<SOUND>().client(takes_all(0).cancel());
     assert!(clients().with_fences().run()?.states > clients().run()?.states);
@@ -47,15 +47,16 @@ fn fences_tell_more_states_apart() -> Result<(), Violation> {
 }
 
 #[test]
-fn conflicting_holds_are_found_by_a_shortest_run() {
+fn conflicting_holds_are_reported_with_shortest_trace() {
     let violation = two_takers::<CONFLICT_IS_LOOSE>()
         .run()
-        .expect_err("both units are held at once");
+        .expect_err("both units are held concurrently");
     assert!(
         violation.what.starts_with("two conflicting holds at once"),
         "{violation}"
     );
-    // Each asks, the root takes the want and the leaf takes the grant.
+    // Three steps per client: it requests, the root receives the want, and the leaf receives the
+    // grant.
     assert_eq!(violation.steps, 6, "{violation}");
     assert!(
         violation
@@ -66,18 +67,18 @@ fn conflicting_holds_are_found_by_a_shortest_run() {
 }
 
 #[test]
-fn too_many_states_are_a_violation_and_not_a_silent_end() {
+fn exceeding_state_limit_is_a_violation() {
     let violation = two_takers::<SOUND>()
         .states_max(5)
         .run()
-        .expect_err("there are more");
+        .expect_err("the scenario exceeds the state limit");
     assert!(violation.what.contains("more than 5 states"), "{violation}");
     assert_eq!(violation.states, 6);
 }
 
 #[test]
 #[should_panic(expected = "the script of client 2 does not release in the end")]
-fn a_script_that_keeps_its_hold_is_refused() {
+fn script_without_release_is_rejected() {
     let _ = two_takers::<SOUND>().client(Client::at(0).acquire(Units(1)));
 }
 
@@ -89,7 +90,7 @@ fn a_listed_order_must_name_every_request() {
         .run();
 }
 
-/// Worlds in which owners are busy at the same time.
+/// Returns scenarios in which several owners are active concurrently.
 fn busy_worlds() -> [Explorer<Semaphore<SOUND>>; 4] {
     let takes = |node, units| Client::at(node).acquire(Units(units)).release();
     let tries = |node, units| Client::at(node).try_acquire(Units(units)).release();
@@ -113,7 +114,7 @@ fn busy_worlds() -> [Explorer<Semaphore<SOUND>>; 4] {
 }
 
 #[test]
-fn a_reduced_exploration_visits_every_quiet_state_in_fewer_states() -> Result<(), Violation> {
+fn reduction_reaches_every_quiescent_state_with_fewer_states() -> Result<(), Violation> {
     for world in busy_worlds() {
         for policy in [Policy::Exact, Policy::Max] {
             let world = world.clone().policy(policy);
@@ -127,7 +128,7 @@ fn a_reduced_exploration_visits_every_quiet_state_in_fewer_states() -> Result<()
 }
 
 #[test]
-fn a_reduced_exploration_visits_every_quiet_state_with_its_fences() -> Result<(), Violation> {
+fn reduction_reaches_every_quiescent_state_with_fences() -> Result<(), Violation> {
     for world in busy_worlds() {
         let world = world.with_fences();
         let full = world.clone().reduction(Reduction::None).run()?;
@@ -138,16 +139,18 @@ fn a_reduced_exploration_visits_every_quiet_state_with_its_fences() -> Result<()
 }
 
 #[test]
-fn what_an_unlawful_type_lets_happen_is_found_by_the_same_run() {
+fn unlawful_type_yields_same_trace_with_and_without_reduction() {
     let found = |reduction| {
         let explorer = two_takers::<CONFLICT_IS_LOOSE>().reduction(reduction);
-        explorer.run().expect_err("both units are held at once")
+        explorer
+            .run()
+            .expect_err("both units are held concurrently")
     };
     assert_eq!(found(Reduction::None), found(Reduction::PersistentSets));
 }
 
 #[test]
-fn merged_registers_leave_fewer_messages_and_break_nothing() -> Result<(), Violation> {
+fn merged_registers_change_state_count_without_violations() -> Result<(), Violation> {
     for world in busy_worlds() {
         let full = world.clone().reduction(Reduction::None).run()?;
         let merged = world.with_merged_registers().run()?;
@@ -156,7 +159,7 @@ fn merged_registers_leave_fewer_messages_and_break_nothing() -> Result<(), Viola
     Ok(())
 }
 
-/// Units that are used up, of which every epoch has the same.
+/// A consumable resource type that issues the same units in every epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Quota;
 
@@ -176,7 +179,7 @@ impl ResourceType for Quota {
 }
 
 #[test]
-fn an_epoch_that_has_what_another_one_gave_away_is_found() {
+fn epoch_that_reissues_consumed_credit_is_detected() {
     let takes = Client::at(1).acquire(Units(1)).release();
     let explorer = Explorer::new(&Quota, Tree::star(1));
     explorer
@@ -185,6 +188,6 @@ fn an_epoch_that_has_what_another_one_gave_away_is_found() {
         .run()
         .expect("one epoch is enough");
     let violation = explorer.clients([takes.clone(), takes]).run();
-    let violation = violation.expect_err("the second epoch gives the same again");
+    let violation = violation.expect_err("the second epoch issues the same units again");
     assert!(violation.what.contains("in two places"), "{violation}");
 }

@@ -1,9 +1,10 @@
-//! The world under exploration: owners, the channels between them, and the clients.
+//! The explored system: owners, the channels between them, and clients.
 //!
-//! Channels deliver in order and exactly once, as sessions do. Everything else is open: any client that can
-//! take its next step may be next, and so may any channel that has a message.
+//! Like sessions, channels deliver messages in order and exactly once. All other scheduling is
+//! nondeterministic. The next action can come from any client with an enabled step or from any
+//! channel that has a message.
 //!
-//! A state is a short list of numbers; what they stand for is in the [`Store`].
+//! A state is a short list of IDs that refer to values in the [`Store`].
 
 use std::sync::Arc;
 
@@ -32,19 +33,20 @@ pub(super) enum Phase {
     Waiting,
 }
 
-/// One client.
+/// The state of one client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClientState {
-    /// Its next step.
+    /// The index of the client's next step.
     pub(super) next: u16,
     pub(super) phase: Phase,
-    /// Since it asked for what it waits for, nobody else held or asked for anything.
+    /// Whether the pending request is uncontended: no other client has held or requested credit
+    /// since it was made.
     pub(super) is_alone: bool,
-    /// What it holds.
+    /// The credit that the client holds.
     pub(super) holds: CreditId,
-    /// In which colour.
+    /// The compatibility class of the client's hold.
     pub(super) colour: Option<Colour>,
-    /// The fencing token of its hold.
+    /// The fencing token of the client's hold.
     pub(super) fence: u64,
 }
 
@@ -54,33 +56,33 @@ impl ClientState {
     }
 }
 
-/// An action that may happen next.
+/// A transition of the explored system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// A client takes its next step.
     Client(u8),
-    /// The first message of a channel arrives.
+    /// The first message on a channel is delivered.
     Deliver(u16),
 }
 
 /// The actions that are possible in a state.
 pub(super) type Actions = SmallVec<[Action; 16]>;
 
-/// One state.
+/// One global state.
 #[derive(Clone, Debug)]
 pub(super) struct World {
     pub(super) owners: SmallVec<[OwnerId; 5]>,
-    /// By the index of their channel.
+    /// The message queues, indexed by channel.
     pub(super) queues: SmallVec<[QueueId; 8]>,
     pub(super) clients: SmallVec<[ClientState; 4]>,
-    /// The highest token of ended holds, by what they held.
+    /// For each mode, the highest fencing token of any hold that has ended.
     pub(super) ended: SmallVec<[(Mode, u64); 2]>,
-    /// The last value that anybody wrote: the client and the step.
+    /// The most recently written value, which consists of the writer's client number and step.
     pub(super) written: Option<[u8; 2]>,
 }
 
 impl World {
-    /// The world before anything happened: the root has everything, nothing is lent.
+    /// Creates the initial state, in which the root has all the credit.
     pub(super) fn new<T: ResourceType>(plan: &Plan<T>, store: &mut Store<T>) -> Self {
         let (settings, capital) = (&plan.settings, &plan.capital);
         let root = Owner::root(
@@ -116,12 +118,12 @@ impl World {
         }
     }
 
-    /// Returns whether no message is under way.
+    /// Returns `true` if no message is in flight.
     pub(super) fn is_quiet(&self) -> bool {
         self.queues.iter().all(|&queue| queue == QueueId::EMPTY)
     }
 
-    /// Everything that can happen now.
+    /// Returns all enabled actions.
     pub(super) fn actions<T: ResourceType>(&self, plan: &Plan<T>) -> Actions {
         let mut actions = Actions::new();
         for (index, client) in self.clients.iter().enumerate() {
@@ -142,7 +144,7 @@ impl World {
         actions
     }
 
-    /// Does one action, and what the owner wants done then. Returns the node of the owner.
+    /// Performs one action and applies the owner's effects. Returns the owner's node.
     pub(super) fn go<T: ResourceType>(
         &mut self,
         plan: &Plan<T>,
@@ -154,7 +156,8 @@ impl World {
         Ok(node)
     }
 
-    /// Does one action. What its owner wants done is left to [`settle`](Self::settle). Returns its node.
+    /// Performs one action and returns its node and outcome. The caller applies the effects with
+    /// [`settle`](Self::settle).
     pub(super) fn perform<T: ResourceType>(
         &mut self,
         plan: &Plan<T>,
@@ -177,7 +180,7 @@ impl World {
         Ok((to, outcome))
     }
 
-    /// A client's next step.
+    /// Performs a client's next step.
     fn step<T: ResourceType>(
         &mut self,
         plan: &Plan<T>,
@@ -214,7 +217,7 @@ impl World {
                 self.end_hold(index, Phase::Idle);
             }
             (Step::Cancel, Phase::Idle) => {
-                unreachable!("a script cancels only after it asked")
+                unreachable!("a cancel step always follows a request")
             }
             (Step::Reduce { .. }, _) => self.end_hold(index, Phase::Holding),
             (Step::Release, _) => self.end_hold(index, Phase::Idle),
@@ -232,8 +235,8 @@ impl World {
         Ok((script.place, outcome))
     }
 
-    /// A client asks for something. It is alone if nobody else is there and no word of anybody is under way; who
-    /// waited alone is so no more.
+    /// Updates the `is_alone` flags for a new request. The request is uncontended if all clients
+    /// are idle and no message is in flight. All other pending requests become contended.
     fn note_company(&mut self, index: usize) {
         let is_there = |client: &ClientState| client.phase != Phase::Idle;
         let is_alone = self.is_quiet() && !self.clients.iter().any(is_there);
@@ -243,7 +246,7 @@ impl World {
         self.clients[index].is_alone = is_alone;
     }
 
-    /// Applies what the owner of `node` wants done.
+    /// Applies the effects emitted by the owner at `node`.
     pub(super) fn settle<T: ResourceType>(
         &mut self,
         plan: &Plan<T>,
@@ -340,7 +343,7 @@ impl World {
         let is_try = matches!(script.steps[step], Step::Acquire { try_only: true, .. });
         let is_closing = *why == Denied::ShuttingDown && self.winds_up_above(plan, store, node);
         let client = &mut self.clients[index];
-        // No deadline is set and nobody asks for more than the capital, so little is a reason.
+        // No request has a deadline or exceeds the capital, so few denial reasons are valid.
         match (client.phase, why) {
             (Phase::Converting, why)
                 if is_closing || matches!(why, Denied::WouldDeadlock { .. }) =>
@@ -368,7 +371,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether a node, or one between it and the root, winds up.
+    /// Returns `true` if `node` or any of its ancestors is shutting down gracefully.
     fn winds_up_above<T: ResourceType>(
         &self,
         plan: &Plan<T>,
@@ -379,7 +382,8 @@ impl World {
             || node != 0 && self.winds_up_above(plan, store, plan.tree.creditor(node))
     }
 
-    /// The client that waits for the outcome of `token`, and the step in which it asked.
+    /// Returns the client that is waiting for the outcome of `token`, and the step that made the
+    /// request.
     fn pending<T: ResourceType>(
         &self,
         plan: &Plan<T>,

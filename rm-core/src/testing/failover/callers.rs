@@ -1,6 +1,7 @@
-//! Simulated callers: they ask, hold, look whether they still hold, write and read values, and let go.
+//! Simulated callers, which acquire locks, check that their holds are still valid, read and write
+//! values, and release.
 //!
-//! They use a domain by its public face, and poll its futures by hand.
+//! The callers use only a domain's public API, and poll its futures manually.
 
 use core::future::Future as _;
 use core::pin::Pin;
@@ -24,7 +25,7 @@ use crate::testing::random::Random;
 use crate::time::Time;
 use crate::value::READ_ONLY_LABEL;
 
-/// A flag that says whether any future of a process is to be polled.
+/// A wake flag that is set when a process has a future to poll.
 #[derive(Debug, Default)]
 pub(super) struct Bell(AtomicBool);
 
@@ -34,7 +35,7 @@ impl Bell {
     }
 
     pub(super) fn has_rung(&self) -> bool {
-        // Relaxed: one thread.
+        // `Relaxed` is sufficient because the simulation is single-threaded.
         self.0.swap(false, Ordering::Relaxed)
     }
 }
@@ -45,7 +46,7 @@ impl Wake for Bell {
     }
 }
 
-/// The surroundings that all callers share.
+/// The context shared by all callers.
 pub(super) struct Stage<'a, T: ResourceType> {
     pub(super) now: Time,
     pub(super) plan: &'a Plan<T>,
@@ -53,11 +54,11 @@ pub(super) struct Stage<'a, T: ResourceType> {
     pub(super) random: &'a mut Random,
     pub(super) oracle: &'a mut Oracle<T>,
     pub(super) out: &'a mut Outbox,
-    /// Nobody begins to ask any more.
+    /// Whether the run is ending, so that callers start no new requests.
     pub(super) is_closing: bool,
 }
 
-/// A caller, by what it does at the moment.
+/// The state of a simulated caller.
 pub(super) enum Caller<T: ResourceType> {
     Idle(Time),
     Asking(Asking<T>),
@@ -69,9 +70,9 @@ pub(super) struct Asking<T: ResourceType> {
     pub(super) resource: usize,
     credit: T::Credit,
     pub(super) since: Time,
-    /// When it loses its patience.
+    /// When the caller drops the request if it is still waiting.
     drop_at: Time,
-    /// It asked for an answer in good time.
+    /// Whether the request is a `try` or has a timeout.
     is_bounded: bool,
     /// For a read-only request, the last number that was written when it was made, or 0.
     read_since: Option<u64>,
@@ -88,7 +89,7 @@ pub(super) struct Holding<T: ResourceType> {
 }
 
 impl<T: ResourceType> Caller<T> {
-    /// The time at which it does something by itself, in true time.
+    /// Returns the time of the caller's next scheduled action, in the simulator's real time.
     pub(super) fn next_at(&self, is_closing: bool) -> Time {
         match self {
             Self::Idle(_) if is_closing => Time::MAX,
@@ -116,14 +117,14 @@ impl<T: ResourceType> Caller<T> {
         Ok(listener.deadline())
     }
 
-    /// Makes the caller hold no longer than a moment from now.
+    /// Makes the caller release its hold within 10 ms.
     pub(super) fn hurry(&mut self, now: Time) {
         if let Self::Holding(holding) = self {
             holding.until = holding.until.min(now.after(Duration::from_millis(10)));
         }
     }
 
-    /// Does what is due, and looks for an outcome.
+    /// Performs any action that is due, and polls the pending request.
     pub(super) fn step(
         &mut self,
         name: (usize, usize),
@@ -310,7 +311,7 @@ fn begin<T: ResourceType>(
 }
 
 impl<T: ResourceType> Holding<T> {
-    /// Returns whether it is over.
+    /// Performs any action that is due. Returns `true` if the hold has ended.
     fn step(&mut self, name: (usize, usize), stage: &mut Stage<'_, T>) -> Result<bool, Fault> {
         let is_due = stage.now >= self.until || stage.now >= self.look_at;
         if !is_due {
@@ -332,7 +333,7 @@ impl<T: ResourceType> Holding<T> {
         }
         stage
             .out
-            .note(|| format!("  caller {name:?} lets go of {}", self.resource));
+            .note(|| format!("  caller {name:?} releases {}", self.resource));
         if let Some(number) = self.wrote {
             stage.oracle.on_written(stage.now, self.resource, number);
         }

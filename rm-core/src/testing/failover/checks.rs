@@ -1,4 +1,5 @@
-//! The test oracle of a failing cluster: what must be true of holds, tokens and values, whatever became of processes and roots.
+//! The oracle of the failover simulation. It checks the invariants on holds, fencing tokens and
+//! values that must survive any process or root failure.
 
 use super::driver::Fault;
 use super::report::Counts;
@@ -7,7 +8,7 @@ use crate::resource::ResourceType;
 use crate::time::Time;
 use crate::value::Value;
 
-/// The knowledge of an oracle: all holds there ever were.
+/// An oracle that summarizes all past holds.
 pub(super) struct Oracle<T: ResourceType> {
     resources: Vec<Known<T>>,
     values: u64,
@@ -15,13 +16,13 @@ pub(super) struct Oracle<T: ResourceType> {
 
 struct Known<T: ResourceType> {
     capital: T::Credit,
-    /// The highest token of the holds of that much.
+    /// For each amount of credit, the highest fencing token of any hold of that amount.
     tokens: Vec<(T::Credit, u64)>,
-    /// What the last hold wrote that was not lost.
+    /// The most recent value written by a hold that was not lost.
     written: Option<u64>,
-    /// Until then holders may not know that it was taken away from them.
+    /// The time until which holders may be unaware of a forced release.
     excused: Time,
-    /// One of them may have written last.
+    /// Whether a forcibly released holder may have written the latest value.
     is_vague: bool,
 }
 
@@ -44,19 +45,20 @@ impl<T: ResourceType> Oracle<T> {
         &self.resources[resource].capital
     }
 
-    /// Notes that a resource was taken away from its holders: until then they may not know.
+    /// Records a forced release. The former holders may be unaware of it until `until`.
     pub(super) fn excuse(&mut self, resource: usize, until: Time) {
         let known = &mut self.resources[resource];
         known.excused = until;
         known.is_vague = true;
     }
 
-    /// Returns whether some who hold it may not know that it was taken away from them.
+    /// Returns `true` if some holders may still be unaware of a forced release.
     pub(super) fn is_excused(&self, resource: usize, now: Time) -> bool {
         now < self.resources[resource].excused
     }
 
-    /// A hold begins: its token is above those of all holds before that it conflicts with.
+    /// Records a new hold, and checks that its fencing token exceeds those of all earlier
+    /// conflicting holds.
     pub(super) fn on_grant(
         &mut self,
         now: Time,
@@ -89,7 +91,8 @@ impl<T: ResourceType> Oracle<T> {
         self.values
     }
 
-    /// A holder reads: what is sure is what was written last.
+    /// Checks that a holder reads the most recently written value, unless the value is flagged as
+    /// possibly stale.
     pub(super) fn on_read(
         &self,
         resource: usize,
@@ -145,14 +148,14 @@ impl<T: ResourceType> Oracle<T> {
         )))
     }
 
-    /// A hold that wrote ended well.
+    /// Records the value written by a hold that was released normally.
     pub(super) fn on_written(&mut self, now: Time, resource: usize, number: u64) {
         let known = &mut self.resources[resource];
         known.written = Some(number);
         known.is_vague &= now < known.excused;
     }
 
-    /// Checks that what all may use of it at this moment is no more than there is.
+    /// Checks that the total credit under valid leases does not exceed the capital.
     pub(super) fn check_trusted<'a>(
         &self,
         resource: usize,

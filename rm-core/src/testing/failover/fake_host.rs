@@ -1,4 +1,4 @@
-//! The simulated host of a domain: a clock that runs at its own rate, and queues.
+//! The simulated host of a domain, with a drifting clock and an outgoing message queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,24 +11,24 @@ use crate::runtime::Host;
 use crate::session::packet::Item;
 use crate::time::Time;
 
-/// A clock that is never set, runs at a rate of its own, and counts suspend.
+/// A monotonic clock that runs at its own rate and keeps running during suspend.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     pub(super) offset: u64,
-    /// Of true time.
+    /// The clock's rate relative to real time, in thousandths.
     pub(super) per_mille: u64,
-    /// How far the wall clock is ahead.
+    /// The offset of the wall clock, in nanoseconds.
     pub(super) wall: u64,
 }
 
 impl Clock {
-    /// The time that it shows at a true time.
+    /// Returns the clock's reading at real time `at`.
     pub(super) fn read(self, at: Time) -> Time {
         let nanos = u128::from(at.as_nanos()) * u128::from(self.per_mille) / 1_000;
         Time::from_nanos(self.offset + nanos as u64)
     }
 
-    /// The true time at which it shows `local`.
+    /// Returns the real time at which the clock reads `local`.
     pub(super) fn when(self, local: Time) -> Time {
         if local == Time::MAX {
             return Time::MAX;
@@ -38,7 +38,7 @@ impl Clock {
     }
 }
 
-/// The host of one domain: what it wants said lies here until the driver takes it.
+/// The host of one domain. It queues the domain's outgoing messages until the driver takes them.
 #[derive(Debug, Default)]
 pub(super) struct DriftingHost {
     now: AtomicU64,
@@ -50,7 +50,7 @@ pub(super) struct DriftingHost {
 struct Inner {
     queue: VecDeque<(PeerId, Item)>,
     parties: BTreeMap<PeerId, Party>,
-    /// Creditors from whom all was claimed, and by which view.
+    /// The creditors to which all claims have been sent, each with the epoch of the view.
     claimed: Vec<(PeerId, u32)>,
 }
 
@@ -59,25 +59,26 @@ impl DriftingHost {
         self.inner.lock().unpoisoned()
     }
 
-    /// Sets the host's clock to what it shows at the true time `at`.
+    /// Sets the host's clock to its reading at real time `at`.
     pub(super) fn set(&self, clock: Clock, at: Time) {
-        // Relaxed: one thread.
+        // `Relaxed` is sufficient because the simulation is single-threaded.
         self.now.store(clock.read(at).as_nanos(), Ordering::Relaxed);
         let wall = at.as_nanos() + clock.wall;
         self.wall.store(wall, Ordering::Relaxed);
     }
 
-    /// Takes out what is to be said next.
+    /// Removes and returns the next outgoing message.
     pub(super) fn take(&self) -> Option<(PeerId, Item)> {
         self.inner().queue.pop_front()
     }
 
-    /// From whom all was claimed by messages that were taken, and by which view.
+    /// Removes and returns the creditors for which all claims were among the messages taken so far,
+    /// each with the epoch of the view.
     pub(super) fn take_claimed(&self) -> Vec<(PeerId, u32)> {
         core::mem::take(&mut self.inner().claimed)
     }
 
-    /// Notes who a debtor is.
+    /// Records the process incarnation of a debtor.
     pub(super) fn introduce(&self, peer: PeerId, party: Party) {
         self.inner().parties.insert(peer, party);
     }

@@ -1,4 +1,4 @@
-//! The faults of a schedule, and their times.
+//! Fault injection: which faults occur in a schedule, and when.
 
 use core::time::Duration;
 
@@ -72,12 +72,12 @@ const STANDALONE: [Ill; 7] = [
     Ill::Pause,
 ];
 
-/// The end of a fault, or a later part of one.
+/// A scheduled event that ends a fault or starts its next phase.
 #[derive(Clone, Copy, Debug)]
 enum Cure {
-    /// All connections of a process break.
+    /// Breaks all connections of a process.
     Break(usize),
-    /// From the first to the second nothing comes until then.
+    /// Blocks traffic from the first process to the second until the given time.
     Cut(usize, usize, Time),
     Drain(usize),
     EndOutage,
@@ -88,7 +88,7 @@ enum Cure {
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The faults of one schedule.
+/// The fault injector of one schedule.
 #[derive(Debug)]
 pub(super) struct Faults {
     random: Random,
@@ -122,7 +122,7 @@ impl Faults {
         cures.min().unwrap_or(Time::MAX).min(self.next)
     }
 
-    /// The next fault, or the end of one.
+    /// Runs a scheduled follow-up event if one is due, and otherwise injects the next fault.
     pub(super) fn strike<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
         let due = self.cures.iter().position(|(at, _)| *at <= world.now);
         if let Some(due) = due {
@@ -148,7 +148,8 @@ impl Faults {
                 self.befall(world, ill)
             }
             Kind::Deaths | Kind::Heirs => {
-                // A list of borrowers is told once nothing of a former root is waited for.
+                // A borrower list is only distributed once the lender no longer waits for credit
+                // lent by a former root.
                 let pause = if world.plan.kind == Kind::Heirs { 4 } else { 2 };
                 self.next = world.now.after(pause * LEASE);
                 let index = self.random.below(world.plan.members as u64) as usize;
@@ -251,7 +252,7 @@ impl Faults {
         Ok(())
     }
 
-    /// Drains all members one after another, and starts them again in any order.
+    /// Drains all members one after another, and restarts them in random order.
     fn stop_all<T: ResourceType>(&mut self, world: &mut World<T>) {
         let members = world.plan.members;
         let first = self.random.below(members as u64) as usize;
@@ -269,7 +270,8 @@ impl Faults {
         self.next = at.after(spread + part(&mut self.random, LEASE));
     }
 
-    /// Some processes are cut off from the others; in half of the cases from the coordinator too.
+    /// Partitions a random group of processes from the others. In half of the cases, the group also
+    /// loses access to the coordinator.
     fn cut_group<T: ResourceType>(&mut self, world: &mut World<T>, until: Time) {
         let count = world.processes.len();
         let inside: Vec<bool> = (0..count).map(|_| self.random.percent(35)).collect();
@@ -287,7 +289,7 @@ impl Faults {
         }
     }
 
-    /// A client comes just after a member died, while another member stands still for a moment.
+    /// Starts a client just after a member has died, while another member is briefly paused.
     fn come_late<T: ResourceType>(&mut self, world: &mut World<T>) {
         let index = self.random.below(world.plan.members as u64) as usize;
         world.processes[index].paused_until = world.now.after(part(&mut self.random, 3 * SECOND));
@@ -296,8 +298,8 @@ impl Faults {
         self.cures.push((comes, Cure::Restart(newcomer)));
     }
 
-    /// A member comes, and goes again after a while: what it is the root of moves to it and back. Meanwhile there is a client
-    /// that is out of luck.
+    /// Adds a member and removes it later, so that its resources move to it and back. One client is
+    /// partitioned during that time.
     fn visit<T: ResourceType>(&mut self, world: &mut World<T>) {
         let guest = 0;
         world.kill(guest, true);
@@ -307,7 +309,7 @@ impl Faults {
         let long = LEASE + part(random, LEASE);
         let luck = random.below(3);
         let (goes, from, until, others) = match luck {
-            // It hears of neither in time, and still trusts what it had.
+            // The client learns of neither view change in time, and its lease is still valid.
             0 => {
                 let goes = comes.after(3 * SECOND + part(random, 2 * SECOND));
                 (
@@ -317,13 +319,14 @@ impl Faults {
                     0..world.plan.members,
                 )
             }
-            // It cannot talk with that member.
+            // The client cannot communicate with the temporary member.
             1 => {
                 let from = comes.after(part(random, 4 * SECOND));
                 let until = from.after(LEASE / 2 + part(random, LEASE));
                 (comes.after(long), from, until, 0..1)
             }
-            // It hears only that member, and none of those that come after it.
+            // The client receives packets only from the temporary member, and none from its
+            // successors.
             _ => {
                 let goes = comes.after(long);
                 let from = comes.after(long - part(random, 4 * SECOND));
@@ -338,7 +341,7 @@ impl Faults {
             }
         }
         if luck == 0 {
-            // What it was told meanwhile is lost.
+            // The packets sent to the client in the meantime are lost.
             let at = goes.after(SECOND);
             self.cures.push((at, Cure::Break(client)));
         }
@@ -346,13 +349,15 @@ impl Faults {
         self.cures.push((goes, Cure::Drain(guest)));
         *world.out.counts.faults.entry("visit").or_default() += 1;
         world.out.note(|| {
-            format!("{guest} is here from {comes} to {goes}; {client} is cut off until {until}")
+            format!(
+                "{guest} is a member from {comes} to {goes}; {client} is partitioned until {until}"
+            )
         });
         self.next = until.max(goes).after(part(&mut self.random, LEASE));
     }
 
-    /// A member and one other process are cut off together: from all others, and the member from the coordinator, for
-    /// long enough that it is evicted. The member is back first.
+    /// Partitions a member and one other process from all others. The member also loses access to
+    /// the coordinator for long enough to be evicted. The member's partition heals first.
     fn cut_together<T: ResourceType>(&mut self, world: &mut World<T>) {
         let now = world.now;
         let count = world.processes.len();
@@ -411,7 +416,7 @@ impl Faults {
         Ok(())
     }
 
-    /// Draws how long a fault lasts: mostly not long.
+    /// Returns a random fault duration, biased toward short faults.
     fn span(&mut self) -> Duration {
         let most = match self.random.below(4) {
             0 => 2 * LEASE,
@@ -421,7 +426,7 @@ impl Faults {
         part(&mut self.random, most)
     }
 
-    /// All is whole again.
+    /// Ends all faults and restarts all stopped processes.
     pub(super) fn heal<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
         for (_, cure) in core::mem::take(&mut self.cures) {
             cure_it(world, cure)?;
@@ -430,7 +435,7 @@ impl Faults {
         for index in 0..world.processes.len() {
             let process = &mut world.processes[index];
             process.paused_until = process.paused_until.min(world.now);
-            // Who is on its way out is taken to be gone, and starts anew.
+            // Treat a draining process as stopped, and restart it.
             let goes = process.live.as_ref().is_some_and(|live| live.is_draining);
             if goes {
                 world.kill(index, true);
@@ -493,8 +498,8 @@ fn cure_it<T: ResourceType>(world: &mut World<T>, cure: Cure) -> Result<(), Faul
     Ok(())
 }
 
-/// In half of the cases a process that starts has proof that its predecessor is dead: it holds the lock of its data
-/// directory.
+/// In half of the cases, gives a restarted process proof that its previous incarnation is dead. In
+/// production, the lock on the data directory provides this proof.
 fn prove<T: ResourceType>(world: &mut World<T>, index: usize) {
     let has_proof = world.random.percent(50);
     let process = &mut world.processes[index];

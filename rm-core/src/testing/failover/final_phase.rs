@@ -1,4 +1,5 @@
-//! The end of a schedule, after the faults: everybody is granted what they wait for, and all credit goes home.
+//! The fault-free final phase of a schedule, in which all waiting requests must be granted and all
+//! credit must return to the roots.
 
 use core::time::Duration;
 
@@ -11,18 +12,19 @@ use super::process::Input;
 use super::world::World;
 use crate::resource::ResourceType;
 
-/// Within this after the last fault every request is granted.
+/// The time after the last fault within which every request must be granted.
 pub(super) const HEALED: Duration = Duration::from_secs(60);
-/// A member that was evicted late may come back meanwhile: so often it is tried.
+/// Maximum number of attempts to return all credit to the roots. An attempt can fail if a member
+/// that was evicted late rejoins during it.
 const HOME_MAX: usize = 3;
-/// So long what is left takes to come home.
+/// The time allowed for the remaining credit to return to the roots.
 const SETTLED: Duration = Duration::from_secs(5);
 
 impl<T: ResourceType> World<T> {
-    /// All is whole: what must follow.
+    /// Runs the final phase and checks that the cluster recovers after all faults have ended.
     pub(super) fn settle(&mut self) -> Result<(), Fault> {
         let healed = self.now;
-        self.out.note(|| "all is whole".into());
+        self.out.note(|| "all faults have ended".into());
         self.is_closing = true;
         for process in &mut self.processes {
             if let Some(live) = &mut process.live {
@@ -45,7 +47,8 @@ impl<T: ResourceType> World<T> {
         is_home
     }
 
-    /// Waits until what nobody knew of is over, which takes a lease, and all that is not used has gone home.
+    /// Waits for the credit of unknown debtors to expire, which takes one lease. Then returns all
+    /// unused credit and checks that it reaches the roots.
     fn bring_home(&mut self) -> Result<(), Fault> {
         self.go_on(self.now.after(LEASE * 3), Self::is_known)?;
         for process in &mut self.processes {
@@ -66,7 +69,7 @@ impl<T: ResourceType> World<T> {
         self.check_home()
     }
 
-    /// Returns whether nobody asks or holds, and all members' lenders are active.
+    /// Returns `true` if all callers are idle and the lenders of all members are active.
     fn is_quiet(&self) -> bool {
         self.processes.iter().all(|process| {
             let Some(live) = &process.live else {
@@ -82,13 +85,14 @@ impl<T: ResourceType> World<T> {
         })
     }
 
-    /// Returns whether no lender has anything to wait for: no debtor that nobody knows, and nobody to tell of the view.
+    /// Returns `true` if no lender is waiting for an unknown debtor or still has to report the view
+    /// to a member.
     fn is_known(&self) -> bool {
         let lives = self.processes.iter().flat_map(|process| &process.live);
         let mut lendings = lives.filter_map(|live| live.lending.as_ref());
         let borrowers = self.processes.len();
         lendings.all(|lending| {
-            // The sessions of those who died are over.
+            // The sessions of dead processes have ended.
             lending.lender.next_tick().is_none() && lending.debtors() == borrowers
         })
     }
@@ -124,7 +128,8 @@ impl<T: ResourceType> World<T> {
         words
     }
 
-    /// All credit is at the roots, and nothing is left of what was.
+    /// Checks that all credit is back at the roots, and that no orphaned or unconfirmed loan
+    /// remains.
     fn check_home(&self) -> Result<(), Fault> {
         for (index, key) in self.keys.iter().enumerate() {
             let mut found = 0;

@@ -16,10 +16,10 @@ use crate::testing::coordinator::Delivery;
 use crate::time::Time;
 use crate::view::View;
 
-/// Who does not hear of all members asks others for the view so often.
+/// The interval at which a borrower that cannot reach all members queries other nodes for the view.
 const ASK_AGAIN: Duration = Duration::from_millis(700);
 
-/// The identity of a request to the coordinator.
+/// The identifier of a request to the coordinator.
 #[derive(Clone, Debug)]
 pub(super) enum Ticket {
     Register(u32),
@@ -30,22 +30,22 @@ pub(super) enum Ticket {
 /// The source of a member's registration.
 pub(super) enum Seat {
     Client,
-    /// A server alone: its registration is its epoch.
+    /// A standalone server, which uses its epoch as its registration.
     Alone,
     Coordinated(Box<Coordination>),
 }
 
-/// One run of a process.
+/// One incarnation of a process.
 pub(super) struct Live<T: ResourceType> {
     pub(super) borrower: Borrower,
     pub(super) seat: Seat,
     pub(super) lending: Option<Lending>,
     pub(super) callers: Vec<Caller<T>>,
-    /// So that they stay.
+    /// Handles that keep the resources from being evicted.
     pub(super) handles: Vec<Handle<T>>,
     pub(super) bell: Arc<Bell>,
     pub(super) boot: Boot,
-    /// A registration that is over for good.
+    /// The most recent registration that has ended permanently.
     pub(super) over: Option<u64>,
     pub(super) view_epoch: u32,
     pub(super) ask_at: Time,
@@ -85,7 +85,7 @@ impl<T: ResourceType> Live<T> {
         out: &mut Outbox,
     ) -> Result<(), Fault> {
         match arrival {
-            // The world answers it.
+            // `World` answers view queries.
             Arrival::Ask { .. } => Ok(()),
             Arrival::Tell(view) => self.learn(local, &view, out),
             Arrival::At(_, _, What::Packet(packet)) if matches!(packet.body, Body::View(_)) => {
@@ -144,7 +144,7 @@ impl<T: ResourceType> Live<T> {
         }
     }
 
-    /// The view itself came before the first packet that was sent in it.
+    /// Checks that a view arrived before the first packet sent in that view.
     fn check_head(&self, side: Side, id: ConnectionId, packet: &Packet) -> Result<(), Fault> {
         let lending = self.lending.as_ref().filter(|it| it.has(id));
         let view = match side {
@@ -156,7 +156,7 @@ impl<T: ResourceType> Live<T> {
             Side::Creditor => lending.is_some(),
         };
         let own = view.map_or(0, |view| view.epoch());
-        // What comes over a connection that is closed by now is not read.
+        // Packets on a connection that has since been closed are ignored.
         let own = if is_known { own } else { u32::MAX };
         if packet.epoch > own {
             return Err(Fault(format!(
@@ -167,7 +167,7 @@ impl<T: ResourceType> Live<T> {
         Ok(())
     }
 
-    /// A view was heard of: both parts adopt it.
+    /// Makes both the lender and the borrower adopt a view.
     pub(super) fn learn(
         &mut self,
         local: Time,
@@ -222,7 +222,7 @@ impl<T: ResourceType> Live<T> {
         Ok(())
     }
 
-    /// Holds of what was claimed, and goes on at another root.
+    /// Counts the holds whose credit was successfully claimed from a new root.
     pub(super) fn count_carried(&self, stage: &mut Stage<'_, T>) {
         for key in core::mem::take(&mut stage.out.carried) {
             let is_of = |caller: &&Caller<T>| match caller {
@@ -253,12 +253,13 @@ impl<T: ResourceType> Live<T> {
         Ok(())
     }
 
-    /// Returns whether the process has left in good order.
+    /// Returns `true` if the process has left the cluster gracefully.
     pub(super) fn has_left(&self) -> bool {
         matches!(&self.seat, Seat::Coordinated(machine) if machine.has_left())
     }
 
-    /// Returns whether it is to ask somebody for the view now.
+    /// Returns `true` if the process should query another node for the view now, and schedules the
+    /// next query.
     pub(super) fn asks(&mut self, local: Time) -> bool {
         let is_due = !self.borrower.is_settled() && local >= self.ask_at;
         if is_due {

@@ -1,4 +1,5 @@
-//! The checks of every moment of a schedule, and its trace in words.
+//! The invariants that are checked after every event of a schedule, and packet formatting for
+//! traces.
 
 use core::time::Duration;
 
@@ -16,14 +17,15 @@ use crate::resource::ResourceType;
 use crate::session::packet::Body;
 use crate::view::View;
 
-/// Without faults, a member hears within this that others know of a new debtor.
+/// Without faults, the maximum time until a member learns that other members have recorded a new
+/// debtor.
 const LIST_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Within this after an heir is active, all who live have claimed theirs.
+/// Maximum time from a successor becoming active until all live debtors have claimed their credit.
 const CLAIMS_PATIENCE: Duration = Duration::from_secs(5);
 
 impl<T: ResourceType> World<T> {
-    /// Checks what must be true at every moment.
+    /// Checks the invariants that must hold at all times.
     pub(super) fn check(&mut self) -> Result<(), Fault> {
         self.check_holds()?;
         self.check_notifications()?;
@@ -42,7 +44,7 @@ impl<T: ResourceType> World<T> {
         self.check_members()
     }
 
-    /// No two that hold of one resource, and may use it at this moment, conflict.
+    /// Checks that no two currently valid holds on the same resource conflict.
     fn check_holds(&self) -> Result<(), Fault> {
         let mut holds = SmallVec::<[((usize, usize), &Holding<T>); 12]>::new();
         for process in &self.processes {
@@ -97,7 +99,7 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// There is no view without a member that believes in its membership.
+    /// Checks that the current view contains every member that considers its membership valid.
     fn check_members(&mut self) -> Result<(), Fault> {
         let stored = self.coordinator.store().snapshot().view.as_ref();
         let Some(view) = stored.map(|stored| &stored.value) else {
@@ -106,7 +108,7 @@ impl<T: ResourceType> World<T> {
         if self.last_view.as_ref().map(View::epoch) != Some(view.epoch()) {
             self.out.counts.views += 1;
             let view = view.clone();
-            self.out.note(|| format!("there is {view}"));
+            self.out.note(|| format!("new view: {view}"));
             let former = self.last_view.iter().flat_map(View::members);
             let is_growing = former.into_iter().all(|member| view.has(member.id()));
             self.is_complete &= is_growing && self.out.counts.views <= PAST_MAX as u64;
@@ -131,14 +133,15 @@ impl<T: ResourceType> World<T> {
         if self.plan.kind == Kind::Heirs {
             self.check_heirs()?;
         }
-        // Where packets may be late, so may be the answer to a list.
+        // If packets can be delayed, the acknowledgment of a borrower list can be delayed too.
         if self.plan.keeps_holds && self.out.counts.faults.is_empty() {
             self.check_sessions_are_had()?;
         }
         Ok(())
     }
 
-    /// Checks that no heir waits for a lease where all who had borrowed live, and so have claimed theirs.
+    /// Checks that no successor waits out a full lease when all borrowers are alive and have
+    /// therefore claimed their credit.
     fn check_heirs(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
@@ -156,7 +159,8 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Nobody waits for a session because no member can be told of it.
+    /// Checks that no borrower waits for a session because its lender cannot report it to another
+    /// member.
     fn check_sessions_are_had(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
@@ -169,8 +173,9 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that no root waits for a lease where every member that ever was is one, since each resource is known to somebody.
-    /// That a value may be lost is told as a wait of some milliseconds.
+    /// Checks that no root waits out a lease while no member has ever left. In that case, some
+    /// member knows the state of every resource. A wait of a few milliseconds is allowed, because
+    /// that is how a possibly lost value is signaled.
     fn check_nothing_is_waited_for(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
@@ -189,7 +194,7 @@ impl<T: ResourceType> World<T> {
     }
 }
 
-/// A packet in a few words.
+/// Returns a short description of a packet.
 pub(super) fn words(body: &Body) -> String {
     let name = |order: &crate::id::Order| format!("{:x}/{}", order.party.node.0 >> 48, order.seq);
     match body {

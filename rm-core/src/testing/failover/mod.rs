@@ -1,8 +1,11 @@
-//! A simulator of clusters that fail: members come and go, roots die, and what was lent is claimed from the next.
+//! A deterministic simulator of cluster failover. Members join and leave, roots crash, and debtors
+//! claim their loans from the new root.
 //!
-//! Everything that decides is the production's: [`Domain`](crate::runtime::Domain), [`Lender`](crate::cluster::Lender),
-//! the sessions, [`Coordination`](crate::coordination::Coordination). Simulated are clocks, the network, the coordinator's
-//! store, the disk of a server alone, pauses and crashes, and what callers do.
+//! All decisions are made by production code: [`Domain`](crate::runtime::Domain),
+//! [`Lender`](crate::cluster::Lender), the sessions and
+//! [`Coordination`](crate::coordination::Coordination). The simulator provides the clocks, the
+//! network, the coordinator's store, the disk of a standalone server, pauses, crashes and the
+//! callers' workload.
 
 mod callers;
 mod checks;
@@ -29,33 +32,34 @@ use super::panic_text;
 use super::random::Random;
 use crate::resource::ResourceType;
 
-/// The theme of a schedule.
+/// The kind of scenario that a schedule simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_enums, reason = "made by the test")]
+#[expect(clippy::exhaustive_enums, reason = "constructed by tests")]
 pub enum Kind {
-    /// Every fault there is.
+    /// All kinds of faults.
     Everything,
-    /// Members join, leave and are cut off; nobody crashes.
+    /// Members join, leave and are partitioned, but no process crashes.
     Moves,
-    /// One server, that restarts.
+    /// A standalone server that crashes and restarts.
     Standalone,
-    /// Members die and come back, and nothing else. No client may lose a hold.
+    /// Members crash and restart, with no other faults. No client may lose a hold.
     Deaths,
-    /// The same, where members only lend: so their heirs know who had borrowed.
+    /// Like `Deaths`, but members only lend, so their successors know all borrowers.
     Heirs,
-    /// One server that is away for a moment. No client may lose a hold.
+    /// A standalone server that restarts quickly. No client may lose a hold.
     Restarts,
-    /// Every fault, and operators who take away at once what is lent. Until its holders hear of that, fencing alone
-    /// protects it.
+    /// All kinds of faults, plus immediate forced releases by an operator. Until the holders learn
+    /// of a forced release, only fencing protects the resource.
     Forced,
-    /// A root and one of its debtors are cut off together, and the root is back first.
+    /// A root and one of its debtors are partitioned together, and the root recovers first.
     Together,
-    /// A member comes and goes again, and a client hears nothing meanwhile, or nothing of that member.
+    /// A member joins and leaves again, while a client is partitioned from all members or from that
+    /// member.
     Visits,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 9] = [
         Self::Everything,
         Self::Moves,
@@ -68,7 +72,7 @@ impl Kind {
         Self::Forced,
     ];
 
-    /// The name by which one is asked for.
+    /// Returns the name used to select this kind.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -85,27 +89,27 @@ impl Kind {
     }
 }
 
-/// So many of the last lines of its trace a failure shows.
+/// Number of trailing trace lines that a failure shows.
 const TRACED: usize = 120;
 
-/// A schedule in which something was wrong.
+/// A schedule that violated an invariant.
 ///
-/// It prints the same with `{}` and `{:?}`, so that a test may simply return it.
+/// `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[error("{trace}{what}\n  of kind {}, seed {seed}, after event {event}; replay it: {replay}", kind.name())]
 pub struct Failure {
-    /// The violation.
+    /// A description of the violation.
     pub what: String,
-    /// Of which kind the schedule was.
+    /// The kind of the schedule.
     pub kind: Kind,
-    /// From what all of it was drawn.
+    /// The seed of the schedule.
     pub seed: u64,
-    /// After which event it was seen.
+    /// The number of the event after which the violation was detected.
     pub event: u64,
-    /// The last that happened before.
+    /// The last lines of the trace before the violation.
     pub trace: String,
-    /// The command that runs it again.
+    /// The command that replays the schedule.
     pub replay: String,
 }
 
@@ -115,27 +119,29 @@ impl fmt::Debug for Failure {
     }
 }
 
-/// One schedule: all that happens in it follows from its kind and its seed.
+/// One simulation run, fully determined by its kind and seed.
 #[derive(Clone, Debug)]
-#[expect(clippy::exhaustive_structs, reason = "made by the test")]
+#[expect(clippy::exhaustive_structs, reason = "constructed by tests")]
 pub struct Schedule<'a, T: ResourceType> {
-    /// The theme.
+    /// The kind of scenario.
     pub kind: Kind,
-    /// From what all of it is drawn.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// The type of all resources: of a small capital.
+    /// The type of all resources. It should have a small capital.
     pub resource_type: &'a T,
-    /// The level that callers ask for.
+    /// A function that generates the level for each request.
     pub ask: fn(&mut Random) -> T::Level,
-    /// The command that runs it again after `RM_SEED=n`.
+    /// The command that replays the schedule when prefixed with `RM_SEED=n`.
     pub replay: &'a str,
 }
 
 impl<T: ResourceType> Schedule<'_, T> {
-    /// Runs it.
+    /// Runs the schedule and returns its statistics.
     ///
     /// # Errors
-    /// What must not happen and did, with what happened before. To see that the schedule is run twice.
+    ///
+    /// Returns the violation and the trace that led to it. A failing schedule is run a second time
+    /// to record the trace.
     pub fn run(&self) -> Result<Counts, Box<Failure>> {
         self.run_as(false)
     }
@@ -143,7 +149,8 @@ impl<T: ResourceType> Schedule<'_, T> {
     /// Runs the schedule with clean stops, in which servers save their ledgers.
     ///
     /// # Errors
-    /// As [`run`](Self::run).
+    ///
+    /// Fails in the same way as [`run`](Self::run).
     pub fn run_with_clean_stops(&self) -> Result<Counts, Box<Failure>> {
         self.run_as(true)
     }
@@ -191,7 +198,7 @@ impl<T: ResourceType> Schedule<'_, T> {
     }
 }
 
-/// The last lines, or all where the environment asks for them.
+/// Returns the last lines of the trace, or all lines if `RM_TRACE=all` is set.
 fn last(trace: &[String]) -> String {
     let lines = trace.iter().flat_map(|entry| entry.lines());
     let all: Vec<_> = lines.collect();

@@ -1,8 +1,9 @@
-//! The simulated connections between processes: in order and without loss, as long as they last.
+//! Simulated connections between processes. A connection is ordered and reliable until it breaks.
 //!
-//! Each direction takes its own time, and may be cut; what was sent meanwhile arrives when it is whole again, unless the
-//! connection broke. A connection that breaks may have delivered any part of what was under way, and each end learns of
-//! it at its own time, or not at all where the other host is gone.
+//! Each direction has its own delay and can be partitioned. Packets sent during a partition arrive
+//! after it heals, unless the connection has broken. A broken connection may have delivered any
+//! prefix of the packets in flight. Each end detects the break at a different time, or never if the
+//! other host is down.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,11 +14,11 @@ use crate::testing::random::Random;
 use crate::time::Time;
 use crate::view::View;
 
-/// The name of a connection.
+/// The ID of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ConnectionId(pub(super) u64);
 
-/// An end of a connection.
+/// One end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Debtor = 0,
@@ -33,39 +34,40 @@ impl Side {
     }
 }
 
-/// An arrival at a process.
+/// A network event that arrives at a process.
 #[derive(Clone, Debug)]
 pub(super) enum Arrival {
-    /// At its end of a connection.
+    /// An event at the process's end of a connection.
     At(Side, ConnectionId, What),
-    /// Somebody asks which view there is.
+    /// A query for the current view.
     Ask { from: usize },
-    /// The answer to that.
+    /// The response to a view query.
     Tell(Arc<View>),
 }
 
-/// An arrival over a connection.
+/// An event on a connection.
 #[derive(Clone, Debug)]
 pub(super) enum What {
-    /// It is over.
+    /// The connection was closed or broke.
     Broken,
-    /// It stands.
+    /// The connection was established.
     Connect,
-    /// A packet.
+    /// A packet arrived.
     Packet(Box<Packet>),
 }
 
 #[derive(Clone, Debug)]
 struct End {
     process: usize,
-    /// Which run of it.
+    /// The incarnation number of the process.
     life: u32,
-    /// Later things do not arrive before this.
+    /// The arrival time of the last queued event. Later events must not arrive before it.
     last: Time,
     is_closed: bool,
-    /// The connection broke: nothing that is said from now on arrives, whether the ends know of it or not.
+    /// Whether the connection has broken. Packets sent afterwards are lost, even if neither end has
+    /// noticed yet.
     is_broken: bool,
-    /// What is under way to it.
+    /// The events in flight to this end.
     queue: VecDeque<What>,
 }
 
@@ -78,15 +80,15 @@ struct Flight {
 
 #[derive(Debug)]
 enum Cargo {
-    /// The next thing that is under way to that end.
+    /// The next queued event for that end.
     Next(Side, ConnectionId),
-    /// The host of that end finds out by itself that the connection is over.
+    /// The host at that end detects that the connection is broken.
     Notice(Side, ConnectionId),
-    /// Without a connection.
+    /// A connectionless message.
     Loose(Arrival),
 }
 
-/// The delays of messages.
+/// The distribution of message delays.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Delays {
     pub(super) usual: Duration,
@@ -94,7 +96,7 @@ pub(super) struct Delays {
     pub(super) rare_percent: u32,
 }
 
-/// All that is under way.
+/// The simulated network, with all connections and messages in flight.
 #[derive(Debug)]
 pub(super) struct Network {
     random: Random,
@@ -102,7 +104,7 @@ pub(super) struct Network {
     flights: BTreeMap<(Time, u64), Flight>,
     connections: BTreeMap<ConnectionId, [End; 2]>,
     counter: u64,
-    /// Until when nothing gets from one process to another.
+    /// For each sender and receiver, the time until which traffic is blocked.
     cut: Vec<Vec<Time>>,
 }
 
@@ -122,7 +124,7 @@ impl Network {
         self.flights.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Nothing gets from one to the other until then.
+    /// Blocks traffic from `from` to `to` until `until`.
     pub(super) fn cut(&mut self, from: usize, to: usize, until: Time) {
         if from != to {
             let cut = &mut self.cut[from][to];
@@ -130,12 +132,12 @@ impl Network {
         }
     }
 
-    /// All is whole.
+    /// Heals all partitions.
     pub(super) fn mend(&mut self, now: Time) {
         for cut in self.cut.iter_mut().flatten() {
             *cut = now.min(*cut);
         }
-        // What was held up until then comes now, in its order.
+        // Deliver the delayed messages soon, preserving their order.
         let flights = core::mem::take(&mut self.flights);
         let soon = now.after(self.delays.usual);
         for ((at, _), flight) in flights {
@@ -146,7 +148,7 @@ impl Network {
         }
     }
 
-    /// A process connects to another.
+    /// Opens a connection between two processes.
     pub(super) fn connect(&mut self, now: Time, id: ConnectionId, ends: [(usize, u32); 2]) {
         let ends = ends.map(|(process, life)| End {
             process,
@@ -160,7 +162,7 @@ impl Network {
         self.send(now, id, Side::Debtor, What::Connect);
     }
 
-    /// Sends something over a connection.
+    /// Sends an event over a connection.
     pub(super) fn send(&mut self, now: Time, id: ConnectionId, from: Side, what: What) {
         let delay = self.delay();
         let Some(ends) = self.connections.get_mut(&id) else {
@@ -187,7 +189,8 @@ impl Network {
         self.put(at, flight);
     }
 
-    /// One end is done with it: the other learns of that in its turn.
+    /// Closes one end of a connection. The other end sees the close after the packets sent before
+    /// it.
     pub(super) fn close(&mut self, now: Time, id: ConnectionId, side: Side) {
         if let Some(ends) = self.connections.get_mut(&id) {
             ends[side as usize].is_closed = true;
@@ -199,7 +202,7 @@ impl Network {
         }
     }
 
-    /// Says something without a connection: it may be lost.
+    /// Sends a connectionless message, which may be lost.
     pub(super) fn post(&mut self, now: Time, from: usize, to: usize, arrival: Arrival) {
         let delay = self.delay();
         if now >= self.cut[from][to] && !self.random.percent(5) {
@@ -208,7 +211,7 @@ impl Network {
         }
     }
 
-    /// Breaks a connection: some of what is under way is lost.
+    /// Breaks a connection and drops some of the packets in flight.
     pub(super) fn break_one(&mut self, now: Time, id: ConnectionId) {
         for side in [Side::Debtor, Side::Creditor] {
             let keeps = self.random.below(6) as usize;
@@ -221,7 +224,7 @@ impl Network {
         }
     }
 
-    /// All connections of a process break.
+    /// Breaks all connections of a process.
     pub(super) fn break_all(&mut self, now: Time, process: usize) {
         let is_its = |ends: &[End; 2]| ends.iter().any(|end| end.process == process);
         let all = self.connections.iter().filter(|(_, ends)| is_its(ends));
@@ -231,7 +234,7 @@ impl Network {
         }
     }
 
-    /// The host of that end finds out that the connection is over.
+    /// Schedules the moment at which the host at `side` detects that the connection is broken.
     fn notice(&mut self, now: Time, id: ConnectionId, side: Side) {
         let delay = self.delay() * 4;
         let Some(ends) = self.connections.get(&id) else {
@@ -248,13 +251,14 @@ impl Network {
         }
     }
 
-    /// Some connection, if there is any.
+    /// Returns a random connection, if any exists.
     pub(super) fn any(&mut self) -> Option<ConnectionId> {
         let which = self.random.below(self.connections.len() as u64);
         self.connections.keys().nth(which as usize).copied()
     }
 
-    /// A process is dead. Where its host is not, the others are told that their connections are over.
+    /// Closes the connections of a dead process. If its host is still up (`is_told`), the peers are
+    /// notified.
     pub(super) fn forget(&mut self, now: Time, process: usize, is_told: bool) {
         let mut others = Vec::new();
         for (&id, ends) in &mut self.connections {
@@ -274,7 +278,8 @@ impl Network {
         self.connections.retain(|_, ends| !is_dead(ends));
     }
 
-    /// The next thing arrives: where, and what. `lives` are the runs of all processes; `None`: it is dead.
+    /// Delivers the next event and returns it with its destination process. `lives` returns a
+    /// process's current incarnation, or `None` if the process is dead.
     pub(super) fn step(
         &mut self,
         lives: impl Fn(usize) -> Option<u32>,
@@ -300,7 +305,7 @@ impl Network {
         let end = &mut ends[side as usize];
         let what = end.queue.pop_front()?;
         if end.is_closed || life != Some(end.life) {
-            // A host whose process is another by now says so.
+            // If the process has restarted, its host resets the connection.
             if life.is_some() && !matches!(what, What::Broken) {
                 self.notice(at, id, side.other());
             }

@@ -1,4 +1,4 @@
-//! The plan of a schedule, drawn from its seed.
+//! The parameters of a schedule, generated from its seed.
 
 use core::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::resource::ResourceType;
 use crate::session::Window;
 use crate::testing::random::Random;
 
-/// The lease of all schedules.
+/// The lease duration in all schedules.
 pub(super) const LEASE: Duration = Duration::from_secs(15);
 
-/// A span of time that is drawn anew each time.
+/// A distribution of random durations.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Spans {
     pub(super) usual: Duration,
@@ -32,14 +32,14 @@ impl Spans {
     }
 }
 
-/// One schedule.
+/// The parameters of one schedule.
 #[derive(Clone, Debug)]
 pub(super) struct Plan<T: ResourceType> {
     pub(super) kind: Kind,
     pub(super) resource_type: T,
     pub(super) ask: fn(&mut Random) -> T::Level,
     pub(super) members: usize,
-    /// So many of them start late.
+    /// Number of members that start late.
     pub(super) late: usize,
     pub(super) clients: usize,
     pub(super) resources: usize,
@@ -50,19 +50,21 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) think: Spans,
     pub(super) hold: Spans,
     pub(super) look: Spans,
-    /// For so long there are faults.
+    /// The duration of the fault injection phase.
     pub(super) span: Duration,
-    /// Between two of them, at most.
+    /// Maximum time between two faults.
     pub(super) gap: Duration,
-    /// Clocks are as far off as they may be.
+    /// Whether all clocks have the maximum permitted drift.
     pub(super) extreme: bool,
-    /// No client ever loses a hold.
+    /// Whether the schedule requires that no client loses a hold.
     pub(super) keeps_holds: bool,
-    /// The lease of a server alone may be another after a restart.
+    /// Whether a standalone server may use a different lease duration after a restart.
     pub(super) changes_lease: bool,
-    /// So many resources have their turn at once: of one, every interleaving with the turns of others is met.
+    /// Number of resources processed per batch. A batch size of one exercises every interleaving
+    /// with other work.
     pub(super) batch: usize,
-    /// Servers also stop cleanly and save their ledgers, and whole clusters are stopped in order.
+    /// Whether servers also stop cleanly and save their ledgers, and whole clusters shut down
+    /// gracefully.
     pub(super) stops_cleanly: bool,
 }
 
@@ -139,7 +141,7 @@ impl<T: ResourceType> Plan<T> {
             keeps_holds: is_calm,
             stops_cleanly: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),
-            // By a copy, so that what is drawn after it stays what it was.
+            // Use a clone of the generator, so that this choice does not shift later random values.
             batch: if random.clone().percent(50) {
                 1
             } else {

@@ -1,4 +1,4 @@
-//! A simulated process: a borrower, and of a member a lender beside it.
+//! A simulated process, which has a borrower and, if it is a member, a lender.
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
@@ -22,7 +22,7 @@ use crate::testing::coordinator::Delivery;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
-/// The epoch of an empty store.
+/// The first epoch, used when the store is empty.
 pub(super) const FIRST_EPOCH: u32 = 1_000;
 
 /// An input to a process.
@@ -37,14 +37,15 @@ pub(super) enum Input {
 pub(super) struct Disk {
     pub(super) epoch: u32,
     pub(super) lease: Duration,
-    /// Who may have something, if that is known.
+    /// The incarnations that may have borrowed credit, if known.
     pub(super) borrowers: Option<BTreeSet<Party>>,
 }
 
-/// In one of so many lives the machine failed before: then nobody knows whether the list on its disk is complete.
+/// One in this many restarts follows a machine failure, after which the borrower list on disk may
+/// be incomplete.
 const MACHINE_FAILS: u32 = 4;
 
-/// A process, whether it runs or not.
+/// A simulated process, which may be running or stopped.
 pub(super) struct Process<T: ResourceType> {
     pub(super) index: usize,
     pub(super) name: Vec<u8>,
@@ -55,11 +56,12 @@ pub(super) struct Process<T: ResourceType> {
     pub(super) inbox: VecDeque<Input>,
     pub(super) disk: Disk,
     pub(super) last_reg: Option<u64>,
-    /// The ledgers that an earlier run saved. They stay, so that later runs are offered stale ones.
+    /// The ledgers saved by an earlier incarnation. They are never cleared, so later incarnations
+    /// are also offered stale ledgers.
     pub(super) saved: Option<SavedLedgers>,
 }
 
-/// The requests of a process to the coordinator.
+/// A process's pending requests to the coordinator.
 pub(super) type Requests = Vec<(Ticket, Transaction)>;
 
 impl<T: ResourceType> Process<T> {
@@ -86,7 +88,7 @@ impl<T: ResourceType> Process<T> {
         Domain::new(settings, role, host).with_type(plan.resource_type.clone())
     }
 
-    /// A new run of it.
+    /// Starts a new incarnation of the process.
     pub(super) fn start(
         &mut self,
         now: Time,
@@ -130,7 +132,7 @@ impl<T: ResourceType> Process<T> {
         });
     }
 
-    /// A member's machine, which talks to the coordinator.
+    /// Creates the state machine that a member uses to communicate with the coordinator.
     pub(super) fn coordination(&self, now: Time, run: u64) -> Box<Coordination> {
         let record = Record {
             address: format!("10.0.0.{}:7600", self.index),
@@ -140,10 +142,10 @@ impl<T: ResourceType> Process<T> {
         };
         let local = self.clock.read(now);
         let machine = Coordination::new(local, &self.name, run, record);
-        Box::new(machine.expect("a record that can be"))
+        Box::new(machine.expect("the record is valid"))
     }
 
-    /// A server alone starts: its next epoch is on disk before anybody hears of it.
+    /// Starts a standalone server. The next epoch is written to disk before any peer can see it.
     pub(super) fn found(
         &mut self,
         now: Time,
@@ -168,7 +170,10 @@ impl<T: ResourceType> Process<T> {
             weight: 1,
         };
         let view = View::new(epoch, lease, vec![member]);
-        let view = Arc::new(view.expect("a view of one").founded_in(FIRST_EPOCH));
+        let view = Arc::new(
+            view.expect("a single-member view is valid")
+                .founded_in(FIRST_EPOCH),
+        );
         self.lend(now, plan, u64::from(epoch), (lease, former.lease));
         if let Some(lending) = self.live.as_mut().and_then(|live| live.lending.as_mut()) {
             lending.come_after(borrowers);
@@ -183,7 +188,7 @@ impl<T: ResourceType> Process<T> {
         live.learn(local, &view, out)
     }
 
-    /// Starts the lender of a process that is registered: from now on it may become a root.
+    /// Starts the lender of a registered process, which can then become a root.
     fn lend(&mut self, now: Time, plan: &Plan<T>, reg: u64, leases: (Duration, Duration)) {
         let Some(boot) = self.live.as_ref().map(|live| live.boot) else {
             return;
@@ -221,7 +226,8 @@ impl<T: ResourceType> Process<T> {
         }
     }
 
-    /// Does all that is due: reads what has come, runs its timers, says what there is to say.
+    /// Runs one step of the process: reads its inputs, handles expired timers, and sends pending
+    /// packets.
     pub(super) fn work(
         &mut self,
         stage: &mut Stage<'_, T>,
@@ -242,7 +248,7 @@ impl<T: ResourceType> Process<T> {
             has_jumped = lending.look(local) == ClockLook::Jumped;
         }
         if stage.random.percent(25) {
-            // A caller is the first to wake up.
+            // Sometimes a caller runs before the process reads its inputs.
             live.call(self.index, stage)?;
         }
         if !has_jumped && stage.random.percent(50) {
@@ -274,18 +280,19 @@ impl<T: ResourceType> Process<T> {
             && matches!(live.seat, Seat::Alone)
         {
             if lending.lender.is_active() && lending.lender.grace(local).is_zero() {
-                // Nobody trusts anything any more that was lent under an earlier lease; under this one they may.
+                // All leases from earlier incarnations have expired, so only the current lease
+                // duration matters.
                 self.disk.lease = lending.lease();
                 lending.borrowers.on_grace_over();
             }
-            // Before anything is said of what was lent.
+            // Persist the list before sending any packet about lent credit.
             self.disk.borrowers = lending.borrowers.list();
         }
         live.listen(stage.out)?;
         live.transmit(local, stage.out)
     }
 
-    /// Tells the lender what the machine says of membership.
+    /// Passes the membership state from the coordination state machine to the lender.
     fn sync(&mut self, stage: &mut Stage<'_, T>, requests: &mut Requests) -> Result<(), Fault> {
         let local = self.clock.read(stage.now);
         let life = self.life;
@@ -349,7 +356,7 @@ impl<T: ResourceType> Process<T> {
         Ok(())
     }
 
-    /// The time at which it does something next, in true time.
+    /// Returns the real time of the process's next step.
     pub(super) fn next_at(&self, now: Time, is_closing: bool) -> Time {
         let Some(live) = &self.live else {
             return Time::MAX;
@@ -377,5 +384,5 @@ impl<T: ResourceType> Process<T> {
 }
 
 fn terms(lease: Duration) -> LeaseTerms {
-    LeaseTerms::new(lease).expect("a lease that can be")
+    LeaseTerms::new(lease).expect("the lease duration is valid")
 }

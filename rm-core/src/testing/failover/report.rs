@@ -1,4 +1,4 @@
-//! The report of a schedule, in numbers.
+//! Statistics of a failover simulation.
 
 use core::fmt;
 use core::time::Duration;
@@ -6,63 +6,64 @@ use core::time::Duration;
 use crate::credit::Opaque;
 use crate::message::{Message, Unclaimed};
 
-/// The counts of a schedule's events.
+/// Event counters for one or more schedules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Schedules.
+    /// Number of schedules run.
     pub schedules: u64,
-    /// Things that happened.
+    /// Number of simulated events.
     pub events: u64,
-    /// The number of times that a process woke up and had nothing to read.
+    /// Number of times that a process woke up with no input to read.
     pub wakes: u64,
-    /// Requests.
+    /// Number of requests made.
     pub asked: u64,
-    /// Those that were granted.
+    /// Number of requests granted.
     pub granted: u64,
-    /// Those that were denied.
+    /// Number of requests denied.
     pub denied: u64,
-    /// Holds that were lost.
+    /// Number of holds lost.
     pub lost: u64,
     /// Number of `lost()` futures that completed.
     pub losses_notified: u64,
     /// Number of `wanted()` futures that reported a waiter.
     pub waiters_notified: u64,
-    /// Values that were read and sure.
+    /// Number of reads that returned a current value.
     pub sure: u64,
-    /// Values that were read and doubtful.
+    /// Number of reads that returned a possibly stale value.
     pub doubtful: u64,
     /// Number of times that a server saved its ledgers.
     pub saved: u64,
     /// Number of read-only requests that a creditor answered with the value.
     pub answered_reads: u64,
-    /// Claims that were confirmed.
+    /// Number of claims confirmed.
     pub claimed: u64,
-    /// Claims that were refused.
+    /// Number of claims refused.
     pub refused: u64,
-    /// Claims that were to be made again.
+    /// Number of claims that the debtor was told to retry.
     pub again: u64,
-    /// Times that a root waited no longer for what was lent before it, because all who had borrowed had claimed theirs.
+    /// Number of times that a root stopped waiting for earlier loans because all borrowers had
+    /// claimed their credit.
     pub settled: u64,
-    /// Holds that went on at another root.
+    /// Number of holds that were carried over to a new root.
     pub carried: u64,
-    /// Sessions that were opened.
+    /// Number of sessions opened.
     pub sessions: u64,
-    /// Connections over which a session was to go on.
+    /// Number of connections opened to resume a session.
     pub reconnections: u64,
-    /// Sessions that went on over another connection.
+    /// Number of sessions resumed on a new connection.
     pub resumptions: u64,
-    /// Sessions whose windows were full.
+    /// Number of sessions whose send window overflowed.
     pub overruns: u64,
-    /// Leases that were in jeopardy.
+    /// Number of times that a lease entered jeopardy.
     pub jeopardies: u64,
-    /// Views.
+    /// Number of views.
     pub views: u64,
-    /// Faults by kind.
+    /// Number of injected faults, by kind.
     pub faults: std::collections::BTreeMap<&'static str, u64>,
-    /// The longest that a request waited that had no limit.
+    /// The longest wait of any request without a timeout.
     pub longest_wait: Duration,
-    /// The same, counted from the end of all faults.
+    /// The longest time from the end of all faults until the cluster was idle and fully active.
     pub longest_healing: Duration,
 }
 
@@ -82,7 +83,7 @@ impl Counts {
         self.longest_wait = self.longest_wait.max(waited);
     }
 
-    /// Adds those of another schedule.
+    /// Merges the counters of another schedule into these.
     pub fn add(&mut self, other: &Self) {
         let Self {
             schedules,
@@ -165,12 +166,12 @@ impl fmt::Display for Counts {
         )?;
         writeln!(
             f,
-            "  {} views; claims: {} confirmed, {} refused, {} again, {} times all; {} holds carried over",
+            "  {} views; claims: {} confirmed, {} refused, {} retried, {} times complete; {} holds carried over",
             self.views, self.claimed, self.refused, self.again, self.settled, self.carried
         )?;
         writeln!(
             f,
-            "  {} sessions, {} reconnections, {} resumed, {} overrun, {} in jeopardy; values: {} sure, {} doubtful, {} read without credit; {} saves",
+            "  {} sessions, {} reconnections, {} resumed, {} overrun, {} in jeopardy; values: {} current, {} possibly stale, {} read without credit; {} saves",
             self.sessions,
             self.reconnections,
             self.resumptions,

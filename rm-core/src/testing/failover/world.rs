@@ -1,4 +1,5 @@
-//! The event loop of a failing cluster, in virtual time: the earliest thing happens next, and after each all is checked.
+//! The event loop of the failover simulation. It runs events in virtual time order and checks the
+//! invariants after each one.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -24,10 +25,10 @@ use crate::testing::random::Random;
 use crate::time::Time;
 use crate::view::View;
 
-/// More events mean that it goes round in a circle.
+/// Maximum number of events in a schedule. Exceeding it indicates a livelock.
 const EVENTS_MAX: u64 = 400_000;
 
-/// How the coordinator is reached, as a rule.
+/// The network parameters for the coordinator when no fault is active.
 pub(super) const CALM: Way = Way {
     delay: Duration::from_millis(5),
     delay_rare: Duration::from_millis(200),
@@ -36,7 +37,7 @@ pub(super) const CALM: Way = Way {
     patience: Duration::from_secs(1),
 };
 
-/// The whole cluster.
+/// The state of the whole simulated cluster.
 pub(super) struct World<T: ResourceType> {
     pub(super) plan: Plan<T>,
     pub(super) random: Random,
@@ -48,13 +49,14 @@ pub(super) struct World<T: ResourceType> {
     pub(super) keys: Vec<ResourceKey>,
     pub(super) oracle: Oracle<T>,
     requests: Requests,
-    /// When each process does something next.
+    /// The time of each process's next step.
     due: Vec<Time>,
-    /// What each process has borrowed of each resource, and until when it may use it by its own clock.
+    /// For each process and resource, the borrowed credit and the local time until which it is
+    /// valid.
     pub(super) trusted: Vec<Vec<(T::Credit, Time)>>,
     pub(super) is_closing: bool,
     pub(super) last_view: Option<View>,
-    /// No member has gone yet, and no view is forgotten.
+    /// Whether no member has left yet and all past views are still retained.
     pub(super) is_complete: bool,
 }
 
@@ -122,10 +124,10 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    /// Faults, healing, and what must then be true.
+    /// Runs the schedule: injects faults, ends them, and checks that the cluster recovers.
     pub(super) fn run(&mut self) -> Result<(), Fault> {
         self.out.counts.schedules = 1;
-        // Where heirs are looked at, the last client comes after the first death.
+        // In a `Heirs` schedule, the last client starts only after the first crash.
         let last = self.processes.len() - usize::from(self.plan.kind == Kind::Heirs);
         for index in self.plan.late..last {
             self.start(index)?;
@@ -144,7 +146,7 @@ impl<T: ResourceType> World<T> {
         self.settle()
     }
 
-    /// A new run of a process.
+    /// Starts a new incarnation of a process.
     pub(super) fn start(&mut self, index: usize) -> Result<(), Fault> {
         let (boot, run) = (self.random.next_u64(), self.random.next_u64());
         let process = &mut self.processes[index];
@@ -174,7 +176,7 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// An operator takes a resource away from whoever has it, at its root.
+    /// Simulates an operator's forced release of a resource at its root.
     pub(super) fn release(&mut self, resource: usize, force: Force) -> Result<(), Fault> {
         let key = &self.keys[resource];
         let now = self.now;
@@ -219,7 +221,8 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    /// A process dies. Nobody is told by it.
+    /// Kills a process without letting it send anything. If `is_told`, its host notifies the peers
+    /// that the connections are closed.
     pub(super) fn kill(&mut self, index: usize, is_told: bool) {
         let process = &mut self.processes[index];
         process.live = None;
@@ -228,7 +231,7 @@ impl<T: ResourceType> World<T> {
         self.coordinator.forget(index);
     }
 
-    /// Goes on until then, or until `is_over`.
+    /// Runs the simulation until time `until`, or until `is_over` returns `true`.
     pub(super) fn go_on(
         &mut self,
         until: Time,
@@ -299,7 +302,7 @@ impl<T: ResourceType> World<T> {
         self.work(index)
     }
 
-    /// Looks anew at what a process does next, and may use: either may be otherwise by now.
+    /// Refreshes a process's cached wake-up time and valid credit.
     pub(super) fn look_at(&mut self, index: usize) {
         let process = &self.processes[index];
         self.due[index] = process.next_at(self.now, self.is_closing);
@@ -311,12 +314,12 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    /// The same of all.
+    /// Refreshes the cached state of all processes.
     fn look_at_all(&mut self) {
         (0..self.processes.len()).for_each(|index| self.look_at(index));
     }
 
-    /// A process works, unless it is paused, and the network gets what it has to say.
+    /// Runs one step of a process unless it is paused, and passes its output to the network.
     pub(super) fn work(&mut self, index: usize) -> Result<(), Fault> {
         if self.now < self.processes[index].paused_until {
             self.look_at(index);
@@ -364,7 +367,7 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// A member that has left says goodbye to whom it borrows from, and ends.
+    /// If the member has left the cluster, disconnects it from its creditors and stops it.
     fn let_go(&mut self, index: usize) -> Result<(), Fault> {
         let live = self.processes[index].live.as_mut();
         let Some(live) = live.filter(|live| live.has_left()) else {
@@ -387,7 +390,7 @@ impl<T: ResourceType> World<T> {
                     format!("\n    {side:?} {} in {}: {body}", id.0, packet.epoch)
                 }
                 Input::Network(arrival) => format!("\n    {arrival:?}"),
-                Input::Store(_) => "\n    of the coordinator".into(),
+                Input::Store(_) => "\n    from the coordinator".into(),
             });
             let read: String = read.collect();
             let name = process.name.escape_ascii();
@@ -396,7 +399,7 @@ impl<T: ResourceType> World<T> {
         });
     }
 
-    /// Somebody asked for the view: a member that has one tells it.
+    /// Responds to a view query if the member has a view.
     fn answer(&mut self, index: usize, from: usize) {
         let live = self.processes[index].live.as_ref();
         let view = live.and_then(|live| live.borrower.domain.view());
@@ -408,7 +411,7 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    /// Carries out what a process wants of the network.
+    /// Executes the network operations that a process has requested.
     pub(super) fn carry(&mut self, index: usize) {
         for out in core::mem::take(&mut self.out.list) {
             match out {

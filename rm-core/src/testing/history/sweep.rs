@@ -1,21 +1,22 @@
-//! The two sweeps over the holds of one resource: which are at the same time, and which follow each other.
+//! Two sweeps over the holds of one resource: one checks concurrent holds, and the other checks
+//! sequential holds.
 
 use std::collections::BTreeSet;
 
 use super::{Amount, Record, Violation, What, conflict, in_words};
 use crate::credit::Credit;
 
-/// The hold of one request over the time in which it did not change.
+/// An interval during which a request held an unchanged amount.
 pub(super) struct Hold<'a, A> {
     amount: &'a A,
     fence: u64,
     began: &'a Record<A>,
-    /// `None` if nobody recorded it.
+    /// The record that ended the interval, or `None` if no end was recorded.
     pub(super) ended: Option<&'a Record<A>>,
 }
 
 impl<'a, A: Amount> Hold<'a, A> {
-    /// The hold that begins with a record, if one does.
+    /// Returns the hold that `record` starts, if any.
     pub(super) const fn begin(record: &'a Record<A>) -> Option<Self> {
         let (amount, fence) = match &record.what {
             What::Granted { credit, fence } | What::Changed { to: credit, fence } => {
@@ -37,7 +38,7 @@ impl<'a, A: Amount> Hold<'a, A> {
         &self.began.resource
     }
 
-    /// The time in which it was there for certain, if it was.
+    /// Returns the interval during which the hold certainly existed, if any.
     fn surely_held(&self) -> Option<(u64, u64)> {
         let ended = self.ended?;
         let from = self.began.at.saturating_add(self.began.uncertainty);
@@ -70,10 +71,10 @@ impl<'a, A: Amount> Hold<'a, A> {
     }
 }
 
-/// Holds of the same amount, as indices.
+/// The indices of the current holds, grouped by amount.
 type Together<'a, A> = Vec<(&'a A, BTreeSet<usize>)>;
 
-/// Two holds at the same time that conflict, or more held than there is.
+/// Finds two concurrent holds that conflict, or concurrent holds that together exceed the capital.
 pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> Option<Violation> {
     const END: u8 = 0;
     const BEGIN: u8 = 1;
@@ -91,7 +92,7 @@ pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> 
         let hold = &holds[index];
         let place = held.iter().position(|(amount, _)| **amount == *hold.amount);
         if kind == END {
-            let place = place.expect("what ends was held");
+            let place = place.expect("a hold begins before it ends");
             held[place].1.remove(&index);
             if held[place].1.is_empty() {
                 held.swap_remove(place);
@@ -102,7 +103,7 @@ pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> 
         let mut others = held.iter();
         let conflict = others.find(|(amount, _)| conflict(*amount, hold.amount, capital));
         if let Some((_, others)) = conflict {
-            let other = others.first().expect("a set that is listed has a member");
+            let other = others.first().expect("empty groups are removed");
             let (one, other) = (hold.in_words(), holds[*other].in_words());
             let what = format!("two holds that conflict at once: {one}; {other}");
             return Some(Violation { at, what });
@@ -128,12 +129,14 @@ pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> 
     None
 }
 
-/// A hold that began after one that conflicts had ended, and has no larger token.
+/// Finds a hold that began after a conflicting hold had ended but does not have a larger fencing
+/// token.
 pub(super) fn falling_token<A: Amount>(
     capital: &A::Credit,
     holds: &[Hold<'_, A>],
 ) -> Option<Violation> {
-    // What ends at the very time at which another begins did not surely end before.
+    // Sort `BEGIN` first, because a hold that ends exactly when another begins did not certainly
+    // end before it.
     const BEGIN: u8 = 0;
     const END: u8 = 1;
     let mut moments = Vec::with_capacity(2 * holds.len());
@@ -144,7 +147,7 @@ pub(super) fn falling_token<A: Amount>(
         }
     }
     moments.sort_unstable();
-    // Of each amount the ended hold with the highest token.
+    // For each amount, the ended hold with the highest token.
     let mut ended: Vec<usize> = Vec::new();
     for (at, kind, index) in moments {
         let hold = &holds[index];

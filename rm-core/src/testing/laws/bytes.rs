@@ -1,8 +1,9 @@
-//! The laws of bytes that a peer sends, for credit and for levels.
+//! The laws for decoding untrusted bytes, for both credit and levels.
 //!
-//! A peer may send anything, by mistake or not. What it sends is most dangerous where it is nearly right: so encodings are
-//! bent a little before wild bytes are tried. They are cut, or go on; a byte is another one, such as a length that
-//! nothing follows; equal parts have changed places, as in a list that is not in order.
+//! A peer can send any bytes, by accident or deliberately. Almost valid input is the most
+//! dangerous, so mutated encodings are tested before random bytes. A mutation truncates or extends
+//! the encoding, changes one byte (such as a length, so that it exceeds the remaining data), or
+//! swaps two parts of equal size (such as the elements of a sorted list).
 
 use std::rc::Rc;
 
@@ -12,15 +13,17 @@ use super::memory::check_lengths;
 use super::{BrokenLaw, LawSettings, WILD_BYTES_MAX, check};
 use crate::credit::Malformed;
 
-/// The bytes of values of one kind.
+/// The encoder and decoder of one type of value.
 pub(super) struct Codec<V> {
     pub(super) encode: fn(&V) -> Vec<u8>,
     pub(super) decode: fn(&[u8]) -> Result<V, Malformed>,
-    /// What is to be said of huge lengths, and of bent and of wild bytes.
+    /// The statements of the four laws: bounded allocation, no panics, canonical encoding, and
+    /// valid decoded values.
     pub(super) laws: [&'static str; 4],
 }
 
-/// Tries the laws on encodings of `values` and on any bytes. `is_sound` says whether a value obeys the laws of its kind.
+/// Tests the laws on mutated encodings of `values` and on random bytes. `is_sound` returns `true`
+/// if a decoded value obeys the laws of its type.
 pub(super) fn check_bytes<V>(
     values: impl Strategy<Value = V>,
     codec: &Codec<V>,
@@ -33,7 +36,8 @@ pub(super) fn check_bytes<V>(
         laws: [is_frugal, is_answered, is_written_so, is_value],
     } = *codec;
     let values = Rc::new(values);
-    // First: what is bent claims lengths too, and would take all the memory there is.
+    // Check lengths first. Mutated encodings can also contain huge lengths, which could exhaust
+    // memory.
     let encodings = Rc::clone(&values).prop_map(move |value| encode(&value));
     check_lengths(is_frugal, encodings, decode, settings)?;
     let bent = (values, 0..WAYS, 0..WILD_BYTES_MAX, 1..=u8::MAX)
@@ -53,10 +57,10 @@ pub(super) fn check_bytes<V>(
     check(is_value, &wild, settings, |bytes| !is_unsound(bytes))
 }
 
-/// In how many ways bytes are bent.
+/// Number of mutation kinds.
 const WAYS: u8 = 8;
 
-/// Bytes that are nearly those.
+/// Returns a slightly mutated copy of `bytes`.
 fn bent(mut bytes: Vec<u8>, way: u8, place: usize, by: u8) -> Vec<u8> {
     if bytes.is_empty() {
         return vec![by];
@@ -67,7 +71,8 @@ fn bent(mut bytes: Vec<u8>, way: u8, place: usize, by: u8) -> Vec<u8> {
         1 => bytes.push(by),
         2 => bytes[place] = bytes[place].wrapping_add(by),
         3 => bytes.extend_from_within(place..),
-        // Two parts of 1, 2, 4 or 8 bytes, counted from the end: there may be a head.
+        // Swap two parts of 1, 2, 4 or 8 bytes. They are aligned from the end because the encoding
+        // may have a header.
         _ => exchange(&mut bytes, 1 << (way - 4), place, usize::from(by)),
     }
     bytes

@@ -1,4 +1,5 @@
-//! The laws of colours: of what a type says of modes that exclude each other, but not their own kind.
+//! The laws of compatibility classes, in which modes conflict with other classes but not with their
+//! own.
 
 use core::any::TypeId;
 use std::collections::HashSet;
@@ -12,10 +13,10 @@ use crate::credit::{Colour, Credit, InColour, Level};
 use crate::resource::ResourceType;
 use crate::testing::quiet::quietly;
 
-/// So many colours of a type are tried: it has two or three that matter.
+/// Maximum number of compatibility classes to test. A type typically has only two or three.
 const COLOURS_MAX: usize = 6;
 
-/// Tries what a type says of the colours of its requests. Without colours there is nothing to say.
+/// Tests a type's compatibility class methods. A type without classes passes trivially.
 pub(super) fn check_colours<T: ResourceType>(
     capital: &T::Credit,
     strategy: impl Strategy<Value = T::Credit> + 'static,
@@ -28,7 +29,8 @@ pub(super) fn check_colours<T: ResourceType>(
         .filter_map(|level| T::colour_of(&level))
         .collect();
     let has_colours = !told.is_empty();
-    // Who took the level for colours, or said which credit has one, meant to have two at least.
+    // A type that uses `InColour` as its level, or declares credit subject to classes, is expected
+    // to have at least two classes.
     let is_meant = TypeId::of::<T::Level>() == TypeId::of::<InColour<T::Credit>>()
         || !T::coloured(capital).is_empty();
     check(
@@ -81,7 +83,8 @@ pub(super) fn check_colours<T: ResourceType>(
     )
 }
 
-/// Colours that requests of a type can have: those that reach another node. Not all of them, if there are many.
+/// Returns the compatibility classes that requests of this type can have and that survive encoding,
+/// up to a fixed maximum.
 pub(in crate::testing) fn of_requests<T: ResourceType>(capital: &T::Credit) -> Vec<Colour> {
     let plain = T::Level::of(capital);
     let is_one = |colour: &Colour| {
@@ -96,13 +99,14 @@ pub(in crate::testing) fn of_requests<T: ResourceType>(capital: &T::Credit) -> V
         .collect()
 }
 
-/// Everything in that colour, if the type has it: of one that it has not it may say anything.
+/// Returns the level for the whole capital in the given class, or `None` if the type panics. The
+/// result is unspecified for a class that the type does not have.
 fn tinted<T: ResourceType>(capital: &T::Credit, colour: Colour) -> Option<T::Level> {
     let tint = || T::in_colour(T::Level::of(capital), colour);
     quietly(|| catch_unwind(AssertUnwindSafe(tint))).ok()
 }
 
-/// Returns whether a level arrives as it was sent, in its colour.
+/// Returns `true` if a level and its compatibility class survive an encoding round trip.
 fn travels<T: ResourceType>(level: &T::Level) -> bool {
     let mut bytes = Vec::new();
     level.write(&mut bytes);

@@ -1,13 +1,16 @@
-//! The law of memory: a length that nothing follows sets none aside.
+//! The allocation law: a decoder must not allocate memory based on a length that exceeds the
+//! remaining input.
 //!
-//! A peer may claim any length, and a `decode` that believes it has its node killed by a packet of a few bytes. Here lengths
-//! are put into good encodings, each time one about twice as large. Where the address space of this process grows with them,
-//! `decode` believes them. That shows long before memory is short, and takes no allocator of its own. Only Linux tells how
-//! large the address space has been: elsewhere nothing is found.
+//! A peer can claim any length. If `decode` trusts that length, a packet of a few bytes can kill
+//! the node. This check inserts lengths into valid encodings, roughly doubling the length each
+//! time. If the process's address space grows with the lengths, `decode` trusts them. The growth is
+//! visible long before memory runs out, and detecting it needs no custom allocator. Only Linux
+//! reports the peak address space size, so the check finds nothing on other platforms.
 //!
-//! A length that is read in another way than it was written would be far too large at once, and no memory at all ends a
-//! process. So numbers of eight bytes go first, in the order that an encoding shows; those of four bytes read the same from
-//! both ends.
+//! If the decoder reads a length in a different format than the check wrote it, the length could be
+//! huge on the first attempt, and a failed allocation aborts the process. Eight-byte lengths are
+//! therefore tried first, in the byte order that the encoding suggests. Four-byte lengths are
+//! chosen to have the same value in both byte orders.
 
 use core::cell::RefCell;
 use core::ops::Range;
@@ -17,28 +20,32 @@ use proptest::strategy::Strategy;
 use super::{BrokenLaw, LawSettings, run};
 use crate::credit::Malformed;
 
-/// The number of encodings into which lengths are put. What is wrong with one is mostly wrong with all.
+/// Number of encodings into which lengths are inserted. A bug that affects one encoding usually
+/// affects all of them.
 const ENCODINGS: usize = 16;
 
-/// The number of places in each, from its first byte on.
+/// Number of byte offsets to try in each encoding, starting at the first byte.
 const PLACES_MAX: usize = 24;
 
 /// The claimed lengths, as powers of two.
 const POWERS: Range<u32> = 16..32;
 
-/// The growth that counts, in kB. What else a process does at this very moment mostly takes less.
+/// The minimum growth that counts, in kB. Unrelated concurrent activity in the process usually
+/// allocates less.
 const GROWTH_MIN: u64 = 16 << 10;
 
-/// The number of lengths in a row with which memory has to grow: other threads take some too.
+/// Number of consecutive lengths for which memory must grow. One is not enough, because other
+/// threads also allocate.
 const GROWTHS: u32 = 3;
 
-/// An encoding with a length of that power of two at a place, if there can be one.
+/// A function that writes a power-of-two length at an offset in an encoding, or returns `None` if
+/// that is not possible.
 type Claim = fn(&[u8], usize, u32) -> Option<Vec<u8>>;
 
-/// The ways in which lengths are written, in the order in which they are safe to try.
+/// The length formats, in the order in which they are safe to try.
 const CLAIMS: [Claim; 3] = [eight_bytes, four_bytes, groups_of_seven_bits];
 
-/// Tries `decode` on `encodings` in which a part is a huge length.
+/// Tests `decode` on `encodings` in which some bytes are replaced by a huge length.
 pub(super) fn check_lengths<V>(
     law: &'static str,
     encodings: impl Strategy<Value = Vec<u8>>,
@@ -50,7 +57,8 @@ pub(super) fn check_lengths<V>(
         tried.replace(bytes);
         drop(decode(&tried.borrow()));
     };
-    // What was found shows only once: the address space has been that large from then on.
+    // Disable shrinking. The peak address space never decreases, so a failure can be observed only
+    // once.
     let encodings = proptest::collection::vec(encodings, ENCODINGS).no_shrink();
     run(
         law,
@@ -71,7 +79,7 @@ pub(super) fn check_lengths<V>(
     )
 }
 
-/// Returns whether memory grows with the length in some bytes, and goes on to grow.
+/// Returns `true` if memory grows repeatedly as the claimed length increases.
 fn grows(claim: impl Fn(u32) -> Option<Vec<u8>>, decode: impl Fn(Vec<u8>)) -> bool {
     let Some(mut before) = peak() else {
         return false;
@@ -90,7 +98,7 @@ fn grows(claim: impl Fn(u32) -> Option<Vec<u8>>, decode: impl Fn(Vec<u8>)) -> bo
     false
 }
 
-/// A small number shows by its zeros which end it begins at.
+/// Replaces a small eight-byte number with a length. The number's zero bytes reveal its byte order.
 fn eight_bytes(encoding: &[u8], place: usize, power: u32) -> Option<Vec<u8>> {
     let written: [u8; 8] = *encoding[place..].first_chunk()?;
     let length = 1_u64 << power;
@@ -102,14 +110,15 @@ fn eight_bytes(encoding: &[u8], place: usize, power: u32) -> Option<Vec<u8>> {
     Some(replaced(encoding, place, 8, &length))
 }
 
-/// The same number from both ends.
+/// Writes a four-byte length that has the same value in both byte orders.
 fn four_bytes(encoding: &[u8], place: usize, power: u32) -> Option<Vec<u8>> {
     let length = 1_u32 << power;
     let bytes = (length | length.swap_bytes()).to_be_bytes();
     (place + 4 <= encoding.len()).then(|| replaced(encoding, place, 4, &bytes))
 }
 
-/// The lowest group goes first, and all but the last have the highest bit: LEB128.
+/// Writes a length in LEB128: groups of seven bits, lowest first, with the high bit set on all but
+/// the last byte.
 fn groups_of_seven_bits(encoding: &[u8], place: usize, power: u32) -> Option<Vec<u8>> {
     let mut bytes = vec![0x80; power as usize / 7];
     bytes.push(1 << (power % 7));
@@ -120,7 +129,7 @@ fn replaced(encoding: &[u8], place: usize, width: usize, by: &[u8]) -> Vec<u8> {
     [&encoding[..place], by, &encoding[place + width..]].concat()
 }
 
-/// The most address space that this process has had, in kB.
+/// Returns the peak address space size of this process, in kB.
 fn peak() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let mut lines = status.lines();

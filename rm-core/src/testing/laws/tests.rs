@@ -1,4 +1,4 @@
-//! Tests of the laws: each fault of a toy type breaks the law that speaks of it.
+//! Tests that each bug injected into a toy type breaks the corresponding law.
 
 use proptest::prelude::*;
 
@@ -18,18 +18,18 @@ fn broken<const FAULT: u8>(seed: u64) -> Result<(), BrokenLaw> {
 
 #[track_caller]
 fn breaks<const FAULT: u8>(law: &str) -> BrokenLaw {
-    let broken = broken::<FAULT>(fresh_seed()).expect_err("a fault breaks a law");
+    let broken = broken::<FAULT>(fresh_seed()).expect_err("the injected bug breaks a law");
     assert_eq!(broken.law, law, "{broken}");
     broken
 }
 
 #[test]
-fn a_sound_credit_keeps_every_law() -> Result<(), BrokenLaw> {
+fn correct_credit_obeys_every_law() -> Result<(), BrokenLaw> {
     broken::<SOUND>(fresh_seed())
 }
 
 #[test]
-fn the_ready_made_count_keeps_every_law() -> Result<(), BrokenLaw> {
+fn built_in_count_obeys_every_law() -> Result<(), BrokenLaw> {
     use crate::credit::Units;
 
     let counts = prop_oneof![0..12_u64, any::<u64>()].prop_map(Units);
@@ -37,7 +37,7 @@ fn the_ready_made_count_keeps_every_law() -> Result<(), BrokenLaw> {
 }
 
 #[test]
-fn the_ready_made_set_keeps_every_law() -> Result<(), BrokenLaw> {
+fn built_in_set_obeys_every_law() -> Result<(), BrokenLaw> {
     for capital in [0b111, u64::MAX] {
         let sets = prop_oneof![0..16_u64, any::<u64>()].prop_map(Bits);
         check_credit(sets, &Bits(capital), LawSettings::default())?;
@@ -46,7 +46,7 @@ fn the_ready_made_set_keeps_every_law() -> Result<(), BrokenLaw> {
 }
 
 #[test]
-fn each_fault_breaks_the_law_that_speaks_of_it() {
+fn each_fault_breaks_the_corresponding_law() {
     breaks::<JOIN_SATURATES>("a + c == b + c  =>  a == b");
     breaks::<JOIN_FORGETS_THE_SECOND>("a + b == b + a");
     breaks::<COVERS_IS_STRICT>("a <= a");
@@ -62,14 +62,15 @@ fn each_fault_breaks_the_law_that_speaks_of_it() {
     breaks::<EMPTY_CONFLICTS>("empty conflicts with no a");
     breaks::<SLICE_ROUNDS_UP>("slice(a, n) <= a");
     breaks::<ENCODE_TRUNCATES>("decode(encode(a)) == a");
-    // Nothing that covers both is the least: the first law about the difference shows it.
+    // With wrapping subtraction, `a + (b - a)` is not the least upper bound. This is the first
+    // subtraction law to fail.
     breaks::<LESS_WRAPS>("sup(a, b) == a + (b - a)");
 }
 
-/// Elsewhere the address space is not known.
+/// Only Linux reports the peak address space size.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_decode_that_believes_a_length_is_found_before_memory_is_short() {
+fn decoder_that_trusts_a_length_is_detected_before_memory_runs_out() {
     let law = "decode sets no memory aside for a length that nothing follows";
     let broken = breaks::<DECODE_BELIEVES_A_LENGTH>(law);
     let told = "memory grows with the length for [0, 0, 0, ";
@@ -77,7 +78,7 @@ fn a_decode_that_believes_a_length_is_found_before_memory_is_short() {
 }
 
 #[test]
-fn a_panic_breaks_the_law_in_which_it_happens() {
+fn panic_breaks_the_law_under_test() {
     let broken = breaks::<DECODE_PANICS>("decode of a part of some bytes is a value or an error");
     assert!(
         broken.counterexample.contains("not eight bytes"),
@@ -86,21 +87,22 @@ fn a_panic_breaks_the_law_in_which_it_happens() {
 }
 
 #[test]
-fn the_counterexample_is_the_smallest_and_the_seed_finds_it_again() {
+fn counterexample_is_minimal_and_reproducible_from_seed() {
     let first = breaks::<SLICE_ROUNDS_UP>("slice(a, n) <= a");
     assert!(first.counterexample.ends_with("a = Units(0)"), "{first}");
     assert_eq!(broken::<SLICE_ROUNDS_UP>(first.seed), Err(first));
 }
 
 #[test]
-fn each_law_names_an_amount_that_breaks_it() {
+fn each_law_mentions_at_least_one_amount() {
     for (law, _) in credit_laws::<Units<SOUND>>() {
         let mut words = law.split(|letter: char| !letter.is_alphanumeric());
         assert!(words.any(|word| ["a", "b", "c"].contains(&word)), "{law}");
     }
 }
 
-/// A type that forgets that a hold of everything conflicts with its kind, or that a loan may have served one.
+/// A buggy type that either never advances the fencing counter for a self-conflicting hold, or
+/// ignores that a partial loan can serve such a hold.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Forgetful<const TICKS: bool>;
 
@@ -126,7 +128,7 @@ impl<const TICKS: bool> ResourceType for Forgetful<TICKS> {
 }
 
 #[test]
-fn a_type_that_ticks_too_seldom_is_found() {
+fn type_that_advances_fencing_counter_too_rarely_is_detected() {
     let units = || (0..12_u64).prop_map(Units);
     let law = |outcome: Result<(), BrokenLaw>| outcome.map_err(|broken| broken.law);
     let hold = check_type(&Forgetful::<false>, units(), LawSettings::default());
@@ -140,7 +142,7 @@ const FORGETS_TO_TELL_A_COLOUR: u8 = 2;
 const FORGETS_TO_GIVE_A_COLOUR: u8 = 3;
 const GIVES_ONE_COLOUR_ONLY: u8 = 4;
 
-/// A type whose requests have colours, with at most one fault.
+/// A type with compatibility classes and at most one injected bug.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Coloured<const FAULT: u8>;
 
@@ -180,7 +182,7 @@ impl<const FAULT: u8> ResourceType for Coloured<FAULT> {
 }
 
 #[test]
-fn a_type_that_forgets_a_part_of_its_colours_is_found() {
+fn incomplete_compatibility_class_support_is_detected() {
     fn check<const FAULT: u8>() -> Result<(), BrokenLaw> {
         let units = (0..12_u64).prop_map(Units);
         check_type(&Coloured::<FAULT>, units, LawSettings::default())
@@ -192,7 +194,7 @@ fn a_type_that_forgets_a_part_of_its_colours_is_found() {
         check::<FORGETS_TO_GIVE_A_COLOUR>(),
         check::<GIVES_ONE_COLOUR_ONLY>(),
     ] {
-        let broken = outcome.expect_err("two colours would be held at once");
+        let broken = outcome.expect_err("two classes would be held concurrently");
         assert!(broken.law.starts_with("a type has colours"), "{broken}");
     }
 }

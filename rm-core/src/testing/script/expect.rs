@@ -1,4 +1,4 @@
-//! The parser of `expect`, the part of a script that says what must be so.
+//! The parser for `expect` steps, which are a script's assertions.
 
 use core::cmp::Ordering;
 
@@ -8,7 +8,7 @@ use super::tokens::{Reading, Tokens, list};
 use crate::resource::ResourceType;
 
 impl<T: ResourceType> Parser<'_, T> {
-    /// One or more, with commas between them.
+    /// Parses one or more comma-separated expectations.
     pub(super) fn expectations(&mut self, tokens: &mut Tokens<'_>) -> Reading<()> {
         loop {
             match tokens.peek() {
@@ -16,7 +16,8 @@ impl<T: ResourceType> Parser<'_, T> {
                     tokens.next();
                     let name = tokens.name("the name of a node")?;
                     let row = self.row(name, tokens)?;
-                    // Each comma after it is its own, so it is the last.
+                    // A `books` row consumes all following commas, so it must be the last
+                    // expectation.
                     return self.push(Step::Books(vec![row]));
                 }
                 Some("granted") => self.grants(tokens)?,
@@ -24,7 +25,7 @@ impl<T: ResourceType> Parser<'_, T> {
                     tokens.next();
                     let count = tokens.number()?;
                     let count =
-                        usize::try_from(count).map_err(|_| "so many messages there are not")?;
+                        usize::try_from(count).map_err(|_| "the message count is too large")?;
                     self.expect(Expectation::Messages(count))?;
                 }
                 Some("tokens") => self.tokens(tokens)?,
@@ -40,21 +41,21 @@ impl<T: ResourceType> Parser<'_, T> {
         self.push(Step::Expect(expectation))
     }
 
-    /// `granted A then B`.
+    /// Parses `granted A then B`.
     fn grants(&mut self, tokens: &mut Tokens<'_>) -> Reading<()> {
         tokens.next();
         let requests = self.names_in_order(tokens)?;
         self.expect(Expectation::Granted(requests))
     }
 
-    /// `A then B`.
+    /// Parses `A then B`.
     fn names_in_order(&self, tokens: &mut Tokens<'_>) -> Reading<Vec<usize>> {
         let mut requests = Vec::new();
         loop {
             let name = tokens.name("the name of a request")?;
             let request = self.request(name)?;
             if requests.contains(&request) {
-                return Err(format!("`{name}` stands there twice"));
+                return Err(format!("`{name}` is listed twice"));
             }
             requests.push(request);
             if !tokens.take("then") {
@@ -63,7 +64,7 @@ impl<T: ResourceType> Parser<'_, T> {
         }
     }
 
-    /// `tokens A < B = C`.
+    /// Parses `tokens A < B = C`.
     fn tokens(&mut self, tokens: &mut Tokens<'_>) -> Reading<()> {
         tokens.next();
         let name = tokens.name("the name of a request")?;
@@ -85,13 +86,14 @@ impl<T: ResourceType> Parser<'_, T> {
         }
     }
 
-    /// `A and B hold read`, `T lends 2 read`.
+    /// Parses an expectation that starts with names, such as `A and B hold read` or
+    /// `T lends 2 read`.
     fn of_subjects(&mut self, tokens: &mut Tokens<'_>) -> Reading<()> {
         let mut names = vec![tokens.name("an expectation")?];
         while tokens.take("and") {
             names.push(tokens.name("a name")?);
         }
-        // What is said of several is read once for each.
+        // Parse the predicate once for each subject.
         let said = tokens.clone();
         match self.subjects(&names)? {
             Subjects::Nodes(nodes) => {
@@ -146,10 +148,9 @@ impl<T: ResourceType> Parser<'_, T> {
                 return Ok(Expectation::Recalled { node, is_recalled });
             }
             _ => {
-                let verbs = "`borrows`, `caches`, `holds`, `lends`, `recalled`, `told`, `wound up`, or `not` one of the last three";
-                return Err(format!(
-                    "of a node, or of several with `and`, is expected: {verbs}"
-                ));
+                let verbs = "`borrows`, `caches`, `holds`, `lends`, `recalled`, `told`, `wound up`, or \
+                 `not` before one of the last three";
+                return Err(format!("after one or more node names, expected {verbs}"));
             }
         };
         let credit = self.language.amount(tokens)?;
@@ -200,9 +201,7 @@ impl<T: ResourceType> Parser<'_, T> {
             Some("wait") => Expectation::Waits(request),
             _ => {
                 let verbs = "`holds`, `waits`, `denied REASON`, `lost`, `behind REQUEST` or `told of REQUEST`";
-                return Err(format!(
-                    "of a request, or of several with `and`, is expected: {verbs}"
-                ));
+                return Err(format!("after one or more request names, expected {verbs}"));
             }
         })
     }

@@ -1,4 +1,4 @@
-//! The language of credit in scripts: the words of a type, and sums of them.
+//! The syntax of credit amounts in scripts: type-specific words, and their sums and differences.
 //!
 //! ```text
 //! amount = term { ("+" | "-") term }
@@ -15,23 +15,25 @@ use crate::testing::any_key;
 
 /// The meaning of a word.
 enum Meaning<C> {
-    /// That much; with a count before it, so many times that much.
+    /// A fixed amount, which a preceding count multiplies.
     Amount(C),
-    /// What its argument, the token behind it, says.
+    /// An amount that is parsed from the next token.
     Argument {
         example: &'static str,
         read: fn(&str) -> Option<C>,
     },
 }
 
-/// The words in which scripts speak of the credit of one type.
+/// The vocabulary that scripts use for the credit of one resource type.
 ///
-/// `all` is the capital and `nothing` is nothing, for every type. The other words are told to it, each with
-/// [`word`](Self::word) or [`word_with`](Self::word_with).
+/// For every type, `all` is the capital and `nothing` is the empty credit. Define further words
+/// with [`word`](Self::word) or [`word_with`](Self::word_with). See the module documentation for an
+/// example.
 pub struct Language<T: ResourceType> {
     resource_type: T,
     words: Vec<(&'static str, Meaning<T::Credit>)>,
-    /// Of what can be asked for and is no credit: the word, an example, and what its argument says.
+    /// Words for levels that are not amounts of credit. Each entry has the word, an example
+    /// argument and the argument's parser.
     levels: Vec<LevelWord<T::Level>>,
 }
 
@@ -54,7 +56,7 @@ impl<T: ResourceType> fmt::Debug for Language<T> {
 }
 
 impl<T: ResourceType> Language<T> {
-    /// A language with no words but `all` and `nothing`.
+    /// Creates a language with only the words `all` and `nothing`.
     #[must_use]
     pub const fn of(resource_type: T) -> Self {
         Self {
@@ -64,20 +66,25 @@ impl<T: ResourceType> Language<T> {
         }
     }
 
-    /// Adds one more word, which means that much: `read`, or with a count `3 read`.
+    /// Defines a word for a fixed amount of credit. Scripts can use it alone (`read`) or with a
+    /// count (`3 read`).
     ///
     /// # Panics
-    /// If it is no word, or means something already.
+    ///
+    /// Panics if `name` is not a valid name, is a keyword, or is already defined.
     #[must_use]
     pub fn word(self, name: &'static str, credit: T::Credit) -> Self {
         self.with(name, Meaning::Amount(credit))
     }
 
-    /// Adds one more word, which has one argument: `units 3`. `read` makes credit of the argument, or says
-    /// that it is none; `example` is one that it takes.
+    /// Defines a word that takes one argument, such as `units 3`.
+    ///
+    /// `read` parses the argument into credit, and returns `None` if the argument is invalid.
+    /// `example` is a valid argument to show in error messages.
     ///
     /// # Panics
-    /// If it is no word, or means something already.
+    ///
+    /// Panics if `name` is not a valid name, is a keyword, or is already defined.
     #[must_use]
     pub fn word_with(
         self,
@@ -88,11 +95,12 @@ impl<T: ResourceType> Language<T> {
         self.with(name, Meaning::Argument { example, read })
     }
 
-    /// Adds one more word for what can be asked for, but is no credit: `any 3`. Like
-    /// [`word_with`](Self::word_with).
+    /// Defines a word for a level that is not an amount of credit, such as `any 3`. The arguments
+    /// are the same as for [`word_with`](Self::word_with).
     ///
     /// # Panics
-    /// If it is no word, or means something already.
+    ///
+    /// Panics if `name` is not a valid name, is a keyword, or is already defined.
     #[must_use]
     pub fn level_with(
         mut self,
@@ -114,25 +122,31 @@ impl<T: ResourceType> Language<T> {
     fn check_unused(&self, name: &str) {
         assert!(
             is_name(name),
-            "{name:?} is no word, or has a meaning in every script"
+            "{name:?} is not a valid name, or is a reserved keyword"
         );
         let levels = self.levels.iter().map(|(known, ..)| *known);
         let mut known = self.words.iter().map(|(known, _)| *known).chain(levels);
-        assert!(known.all(|known| known != name), "{name:?} is said already");
+        assert!(
+            known.all(|known| known != name),
+            "{name:?} is already defined"
+        );
     }
 
-    /// Reads a scenario.
+    /// Parses a script.
     ///
     /// # Errors
-    /// The first line that cannot be read, and why. Any text is answered so.
+    ///
+    /// Returns the first line that cannot be parsed, with the reason. No input causes a panic.
     pub fn parse(&self, text: &str) -> Result<Script<T>, Mistake> {
         super::parse::parse(self, text)
     }
 
-    /// Reads a scenario and runs it.
+    /// Parses and runs a script.
     ///
     /// # Panics
-    /// If it cannot be read, or goes another way than it says. The message has the script, the line and what was found.
+    ///
+    /// Panics if the script cannot be parsed or an expectation fails. The message includes the
+    /// script, the line and the actual state.
     #[track_caller]
     pub fn play(&self, text: &str) {
         let script = match self.parse(text) {
@@ -148,7 +162,7 @@ impl<T: ResourceType> Language<T> {
         &self.resource_type
     }
 
-    /// Takes what a request asks for: an amount, or a word for a level.
+    /// Parses the level of a request, which is either an amount or a level word.
     pub(super) fn ask(&self, tokens: &mut Tokens<'_>) -> Reading<T::Level> {
         let named = |name| self.levels.iter().find(|(known, ..)| Some(*known) == name);
         let Some((name, example, read)) = named(tokens.peek()) else {
@@ -158,7 +172,7 @@ impl<T: ResourceType> Language<T> {
         argument(name, example, *read, tokens)
     }
 
-    /// Takes an amount.
+    /// Parses an amount.
     pub(super) fn amount(&self, tokens: &mut Tokens<'_>) -> Reading<T::Credit> {
         let mut total = self.term(tokens)?;
         loop {
@@ -166,11 +180,11 @@ impl<T: ResourceType> Language<T> {
                 let more = self.term(tokens)?;
                 total = total
                     .join(&more)
-                    .ok_or("this is more than one credit can be")?;
+                    .ok_or("the sum is not a valid amount of credit")?;
             } else if tokens.take("-") {
                 let less = self.term(tokens)?;
                 if !total.covers(&less) {
-                    return Err(format!("there is no {less:?} in {total:?} to take off"));
+                    return Err(format!("cannot subtract {less:?} from {total:?}"));
                 }
                 total = total.less(&less);
             } else {
@@ -205,17 +219,20 @@ impl<T: ResourceType> Language<T> {
         };
         tokens.next();
         match (meaning, count) {
-            (Meaning::Amount(credit), count) => times(credit, count.unwrap_or(1))
-                .ok_or_else(|| format!("so many times `{name}` is more than one credit can be")),
+            (Meaning::Amount(credit), count) => {
+                times(credit, count.unwrap_or(1)).ok_or_else(|| {
+                    format!("this multiple of `{name}` is not a valid amount of credit")
+                })
+            }
             (Meaning::Argument { example, .. }, Some(_)) => Err(format!(
-                "`{name}` takes no count: say it like `{name} {example}`"
+                "`{name}` takes no count; write it like `{name} {example}`"
             )),
             (Meaning::Argument { example, read }, None) => argument(name, example, *read, tokens),
         }
     }
 }
 
-/// Takes the argument of a word.
+/// Parses the argument of a word.
 fn argument<V>(
     name: &str,
     example: &str,
@@ -230,7 +247,7 @@ fn argument<V>(
     Ok(value)
 }
 
-/// `credit`, so many times.
+/// Returns `credit` multiplied by `count`, or `None` if the sum is not a valid credit.
 fn times<C: Credit>(credit: &C, mut count: u64) -> Option<C> {
     let (mut total, mut power) = (C::empty(), credit.clone());
     while count > 0 {

@@ -1,7 +1,9 @@
-//! Scripts, which are scenarios as text: a tree of owners, what happens, and what must be so then.
+//! Test scenarios written as text. A script describes a tree of owners, a sequence of events, and
+//! the expected results.
 //!
-//! A [`Language`] knows the words for the credit of one type. [`Language::play`] reads a script and runs it on
-//! production [`Owner`](crate::owner::Owner)s, with all invariants of a [`Cluster`] after every step.
+//! A [`Language`] defines the words for the credit of one type. [`Language::play`] parses a script
+//! and runs it on production [`Owner`](crate::owner::Owner)s. All invariants of a [`Cluster`] are
+//! checked after every step.
 //!
 //! ```
 //! # use rm_core::policy::Policy;
@@ -28,56 +30,57 @@
 //!
 //! # The language
 //!
-//! A line is a step, or several with `;` between them. `#` begins a comment. Names are those of nodes and of requests,
-//! each used for one thing; a list of them has `,` or `and` in steps, and `and` in expectations. Verbs may have their `s` or not.
+//! Each line has one step, or several steps separated by `;`. `#` starts a comment. Names refer to
+//! nodes and requests, and must be unique. In a list of names, the separator is `,` or `and` in
+//! steps, and only `and` in expectations. The trailing `s` of a verb is optional.
 //!
-//! | setup | says |
+//! | Setup | Meaning |
 //! |---|---|
-//! | `tree T` | `T` is the root |
-//! | `A, B < T` | they borrow from it |
-//! | `policy slice 16` | `exact`, `slice N` or `max`; `exact` unless said |
+//! | `tree T` | Makes `T` the root. |
+//! | `A, B < T` | Adds `A` and `B` as debtors of `T`. |
+//! | `policy slice 16` | Sets the policy to `exact` (the default), `slice N` or `max`. |
 //!
-//! | step | does |
+//! | Step | Effect |
 //! |---|---|
-//! | `R at A: read` | at `A` a request is made, called `R` from now on. It waits as long as it takes |
-//! | `R at A: try read` | it waits for no holder and no older request |
-//! | `R at A: read within 5 s` | it waits so long at most (`ms`, `s`, `min`) |
-//! | `.. older than Q`, `.. as old as Q` | it is older than `Q` by a little, or the node decides. Else it is the youngest |
-//! | `.. in group g` | it is a member of that group |
-//! | `.. giving way within 1 s` | it promises to release that soon after somebody waits for what it holds |
-//! | `R converts to write` | it asks to hold that instead; it keeps what it has until then. Also with `try` and `within` |
-//! | `R reduces to read` | it keeps that of what it has |
-//! | `R releases`, `R cancels` | its hold ends; it does not want any more what it waits for |
-//! | `A caches read` | it takes that and releases it, and all messages arrive. They are not counted |
-//! | `A returns spare` | it sends back what is cached and nobody there waits for |
-//! | `A loses its session` | with its creditor, and with it all it borrowed, and the nodes below it theirs. The creditors take it back. A new session is there at once |
-//! | `A shuts down` | it decides nothing any more |
-//! | `A winds up` | it takes nothing new, waits for its holders, calls home what it lent, and returns what it borrowed |
-//! | `deliver A -> T` | the next message from `A` to `T` arrives |
-//! | `deliver all` | all that is under way arrives, what is sent because of it not |
-//! | `settle` | messages arrive until none is under way |
-//! | `5 s pass` | on every clock |
+//! | `R at A: read` | Makes a request named `R` at node `A`, without a timeout. |
+//! | `R at A: try read` | Makes a request that does not wait for holders or older requests. |
+//! | `R at A: read within 5 s` | Makes a request with a timeout (`ms`, `s` or `min`). |
+//! | `.. older than Q`, `.. as old as Q` | Orders the request just before `Q`, or gives it the same timestamp so that the node breaks the tie. By default it is the youngest. |
+//! | `.. in group g` | Makes the request a member of group `g`. |
+//! | `.. giving way within 1 s` | Promises to release within that time once another request waits for the hold. |
+//! | `R converts to write` | Requests a conversion. `R` keeps its current hold while it waits. Accepts `try` and `within`. |
+//! | `R reduces to read` | Reduces the hold to that amount. |
+//! | `R releases`, `R cancels` | Releases the hold, or cancels the pending request or conversion. |
+//! | `A caches read` | Acquires and releases that amount at `A`, and delivers all messages without counting them. |
+//! | `A returns spare` | Returns the cached credit that no request at `A` is waiting for. |
+//! | `A loses its session` | Ends the session of `A` with its creditor. `A` and the nodes below it lose all borrowed credit, and their creditors reclaim it. New sessions start immediately. |
+//! | `A shuts down` | Stops `A`, which makes no further decisions. |
+//! | `A winds up` | Starts a graceful shutdown. `A` rejects new requests, waits for its holders, recalls its loans, and returns what it borrowed. |
+//! | `deliver A -> T` | Delivers the next message from `A` to `T`. |
+//! | `deliver all` | Delivers the messages currently in flight, but not the messages that they trigger. |
+//! | `settle` | Delivers messages until none are in flight. |
+//! | `5 s pass` | Advances all clocks. |
 //!
-//! | `expect ..` | is true if |
+//! | `expect ..` | Passes if |
 //! |---|---|
-//! | `R holds`, `R holds read` | it was granted and has not ended; and is just that much |
-//! | `R waits` | it, or its conversion, has no outcome |
-//! | `R denied busy` | it, or its last conversion, failed so: `busy`, `timeout`, `deadlock`, `refused`, `shutdown` |
-//! | `R behind Q` | `Q` is named among those that were in the way when `R` was denied |
-//! | `R told of Q`, `R told of nobody` | since last asked, its holder was told that `Q` waits for what it holds; of several with `then` |
-//! | `R lost` | its hold ended before its time |
-//! | `A caches read`, `A holds ..`, `A lends ..`, `A borrows ..` | that much is there, and no more |
-//! | `A recalled`, `A not recalled` | its creditor asks it for something back that it still has |
-//! | `A wound up`, `A not wound up` | it winds up, and nothing is left there |
-//! | `A told`, `A not told` | since last asked, it was told that credit it had cached leaves |
-//! | `messages 4` | so many arrived since they were last counted |
-//! | `granted R then Q` | in this order, others between them or not; of a request that converted the last grant counts |
-//! | `tokens R < Q` | so compare the fencing tokens of two that hold, or held; also `=` |
-//! | `books T: cached .., held .., lent ..; A: ..` | that is where all credit is: what is not said is nothing. It comes last |
+//! | `R holds`, `R holds read` | `R` was granted and has not ended. If an amount is given, `R` holds exactly that amount. |
+//! | `R waits` | `R` or its conversion is undecided. |
+//! | `R denied busy` | `R` or its last conversion was denied for that reason: `busy`, `timeout`, `deadlock`, `refused` or `shutdown`. |
+//! | `R behind Q` | The denial of `R` lists `Q` as a blocker. |
+//! | `R told of Q`, `R told of nobody` | Since the last such check, the holder of `R` was notified that `Q` (or no request) is waiting. Separate several names with `then`. |
+//! | `R lost` | The hold of `R` was lost. |
+//! | `A caches read`, `A holds ..`, `A lends ..`, `A borrows ..` | `A` has exactly that amount in that category. |
+//! | `A recalled`, `A not recalled` | `A` still has credit that its creditor has recalled. |
+//! | `A wound up`, `A not wound up` | `A` has completed its graceful shutdown. |
+//! | `A told`, `A not told` | Since the last such check, `A` was notified that cached credit is leaving. |
+//! | `messages 4` | Exactly that many messages were delivered since the last count. |
+//! | `granted R then Q` | The requests were granted in this order, possibly with others in between. For a converted request, the last grant counts. |
+//! | `tokens R < Q` | The fencing tokens of two current or former holds compare this way. `=` is also accepted. |
+//! | `books T: cached .., held .., lent ..; A: ..` | The credit of all nodes is distributed as listed. Omitted entries must be empty. This must be the last expectation in its step. |
 //!
-//! An amount is a word of the type, with a count before it (`3 read`) or an argument behind it (`units 3`), `all`, or
-//! `nothing`; or several with `+` and `-`. What a request asks for may also be a word for a level that is no credit, such
-//! as `any 3`.
+//! An amount is `all`, `nothing`, or a word defined for the type. A word can have a count before it
+//! (`3 read`) or an argument after it (`units 3`). Amounts can be combined with `+` and `-`. A
+//! request can also use a word for a level that is not an amount of credit, such as `any 3`.
 
 mod expect;
 mod language;
@@ -97,10 +100,10 @@ use crate::resource::ResourceType;
 use crate::testing::cluster::Cluster;
 use crate::testing::explore::Tree;
 
-/// The longest script, in bytes.
+/// Maximum size of a script, in bytes.
 pub const SCRIPT_BYTES_MAX: usize = 1 << 16;
 
-/// A scenario that was read, and can be run.
+/// A parsed script that is ready to run.
 #[derive(Clone, Debug)]
 pub struct Script<T: ResourceType> {
     resource_type: T,
@@ -113,51 +116,54 @@ pub struct Script<T: ResourceType> {
 }
 
 impl<T: ResourceType> Script<T> {
-    /// Plays it, and returns the cluster as it is in the end.
+    /// Runs the script and returns the final state of the cluster.
     ///
     /// # Errors
-    /// The first expectation that is not met, or step that cannot be taken.
+    ///
+    /// Returns the first expectation that fails or the first step that cannot be executed.
     ///
     /// # Panics
-    /// If an invariant of the cluster breaks. The script is printed then, with a mark at the step that did it.
+    ///
+    /// Panics if a cluster invariant is violated. The script is printed with a marker at the
+    /// failing step.
     pub fn run(&self) -> Result<Cluster<T>, Failure> {
         run::run(self)
     }
 }
 
-/// A text that is no script.
+/// An error from parsing a script.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("line {line} of the script cannot be read: {what}\n  {line} | {text}")]
 #[non_exhaustive]
 pub struct Mistake {
-    /// The line, counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The line.
+    /// The text of the line.
     pub text: String,
-    /// The mistake, and what could stand there.
+    /// A description of the error and of what was expected.
     pub what: String,
 }
 
-/// A scenario that went another way than its script says.
+/// An error from running a script: an expectation failed or a step could not be executed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "line {line} of the script: expected that {expected}, but {found}\n\n{script}\nwhere the credit is:\n{books}"
 )]
 #[non_exhaustive]
 pub struct Failure {
-    /// The line, counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The state that should have been.
+    /// The expected state.
     pub expected: String,
-    /// The state that was.
+    /// The actual state.
     pub found: String,
-    /// The script, with a mark at that line.
+    /// The script, with a marker at the failing line.
     pub script: Marked,
-    /// The books of all nodes, and what is under way.
+    /// The ledgers of all nodes and the messages in flight.
     pub books: String,
 }
 
-/// A script with a mark at one of its lines.
+/// The text of a script, displayed with a marker at one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marked {
     text: String,
@@ -166,7 +172,7 @@ pub struct Marked {
 
 impl fmt::Display for Marked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // As far as all lines are indented, that is the test's.
+        // Strip the common indentation, which comes from the surrounding test code.
         let indents = self.text.lines().filter(|line| !line.trim().is_empty());
         let indents = indents.map(|line| line.len() - line.trim_start().len());
         let indent = indents.min().unwrap_or(0);

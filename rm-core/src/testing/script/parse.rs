@@ -1,7 +1,8 @@
-//! The parser of scripts: from text to steps.
+//! The script parser, which turns text into steps.
 //!
-//! **Total**: any text is a script or a [`Mistake`], and there is no other end. Names of nodes and requests are known
-//! when they are used, so a misspelt one shows here and not in a run.
+//! The parser is **total**: every input yields either a script or a [`Mistake`], and none causes a
+//! panic. Node and request names must be defined before use, so a misspelled name is reported
+//! during parsing instead of at run time.
 
 use super::language::Language;
 use super::step::{Options, Placed, Rank, Row, Step};
@@ -15,7 +16,7 @@ use crate::runtime::Patience;
 use crate::testing::cluster::ROOT;
 use crate::testing::explore::{NODES_MAX, Tree};
 
-/// Reads a scenario.
+/// Parses a script.
 pub(super) fn parse<T: ResourceType>(
     language: &Language<T>,
     text: &str,
@@ -26,7 +27,8 @@ pub(super) fn parse<T: ResourceType>(
         what,
     };
     if text.len() > SCRIPT_BYTES_MAX {
-        let what = format!("a script has at most {SCRIPT_BYTES_MAX} bytes: make two of it");
+        let what =
+            format!("a script has at most {SCRIPT_BYTES_MAX} bytes; split it into several scripts");
         return Err(mistake(1, what));
     }
     let mut parser = Parser {
@@ -71,19 +73,19 @@ pub(super) fn parse<T: ResourceType>(
 
 const NO_TREE: &str = "a script begins with its nodes: `tree T; A, B < T`";
 
-/// A script, as far as it was read.
+/// The parser state for a partially parsed script.
 pub(super) struct Parser<'a, T: ResourceType> {
     pub(super) language: &'a Language<T>,
     line: usize,
     tree: Option<Tree>,
     policy: Option<Policy>,
-    /// Their names.
+    /// The names of the requests made so far.
     requests: Vec<String>,
     groups: Vec<String>,
     steps: Vec<Placed<T>>,
 }
 
-/// Nodes or requests, by number.
+/// The subjects of a step or expectation, as node or request numbers.
 pub(super) enum Subjects {
     Nodes(Vec<usize>),
     Requests(Vec<usize>),
@@ -116,7 +118,7 @@ impl<T: ResourceType> Parser<'_, T> {
         tokens.end()
     }
 
-    /// A step that begins with names.
+    /// Parses a step that starts with names.
     fn named(&mut self, tokens: &mut Tokens<'_>) -> Reading<()> {
         let mut names = vec![tokens.name("a step")?];
         while tokens.take(",") || tokens.take("and") {
@@ -137,19 +139,19 @@ impl<T: ResourceType> Parser<'_, T> {
         tokens.next();
         let root = tokens.name("the name of the root")?;
         if self.tree.is_some() {
-            return Err("a script has one tree".into());
+            return Err("a script can have only one `tree` step".into());
         }
         self.tree = Some(Tree::rooted(root));
         Ok(())
     }
 
-    /// `A, B < T`: they borrow from it.
+    /// Parses `A, B < T`, which makes `A` and `B` debtors of `T`.
     fn link(&mut self, names: &[&str], tokens: &mut Tokens<'_>) -> Reading<()> {
         tokens.next();
         let creditor = tokens.name("the name of the creditor")?;
         let creditor = self.node(creditor)?;
         if !self.steps.is_empty() {
-            return Err("nodes are named before the first step".into());
+            return Err("nodes must be declared before the first step".into());
         }
         for name in names {
             self.check_unused(name)?;
@@ -171,13 +173,13 @@ impl<T: ResourceType> Parser<'_, T> {
         } else if tokens.take("slice") {
             let parts = tokens.number()?;
             let parts = u32::try_from(parts).ok().filter(|&parts| parts > 0);
-            Policy::slice(parts.ok_or("a slice is one part in 1 to 4294967295")?)
+            Policy::slice(parts.ok_or("the slice divisor must be between 1 and 4294967295")?)
         } else {
             let place = tokens.place();
             return Err(format!("`exact`, `slice 16` or `max` is expected {place}"));
         };
         if self.policy.is_some() || !self.steps.is_empty() {
-            return Err("a script has one policy, and names it before the first step".into());
+            return Err("a script can set the policy only once, before the first step".into());
         }
         self.policy = Some(policy);
         Ok(())
@@ -195,7 +197,7 @@ impl<T: ResourceType> Parser<'_, T> {
         self.push(Step::Deliver { from, to })
     }
 
-    /// `A at L: try read older than B`.
+    /// Parses a request, such as `A at L: try read older than B`.
     fn acquire(&mut self, names: &[&str], tokens: &mut Tokens<'_>) -> Reading<()> {
         tokens.next();
         let node = tokens.name("the name of a node")?;
@@ -212,12 +214,14 @@ impl<T: ResourceType> Parser<'_, T> {
         Ok(())
     }
 
-    /// `try write`, or `write within 5 s`.
+    /// Parses a level with its wait mode, such as `try write` or `write within 5 s`.
     fn patient_ask(&self, tokens: &mut Tokens<'_>) -> Reading<(T::Level, Patience)> {
         let tries = tokens.take("try");
         let ask = self.language.ask(tokens)?;
         let patience = match (tries, tokens.take("within")) {
-            (true, true) => return Err("a `try` does not wait: leave out `try` or `within`".into()),
+            (true, true) => {
+                return Err("a `try` does not wait; remove either `try` or `within`".into());
+            }
             (true, false) => Patience::Try,
             (false, true) => Patience::AtMost(tokens.duration()?),
             (false, false) => Patience::Forever,
@@ -225,7 +229,7 @@ impl<T: ResourceType> Parser<'_, T> {
         Ok((ask, patience))
     }
 
-    /// Reads what stands behind an ask, each part at most once.
+    /// Parses the options that follow a request's level. Each option may appear at most once.
     fn options(&mut self, patience: Patience, tokens: &mut Tokens<'_>) -> Reading<Options> {
         let rank = self.rank(tokens)?;
         let group = if tokens.take("in") {
@@ -264,7 +268,7 @@ impl<T: ResourceType> Parser<'_, T> {
         Ok(Rank::Youngest)
     }
 
-    /// A group is there once it is named.
+    /// Returns the ID of a group, creating the group on first use.
     fn group(&mut self, name: &str) -> GroupId {
         let known = self.groups.iter().position(|known| known == name);
         let index = known.unwrap_or_else(|| {
@@ -317,7 +321,7 @@ impl<T: ResourceType> Parser<'_, T> {
                 tokens.expect("its")?;
                 tokens.expect("session")?;
                 if nodes.contains(&ROOT) {
-                    return Err("the root has no creditor, and so no session to lose".into());
+                    return Err("the root has no creditor, so it has no session to lose".into());
                 }
                 self.push_each(nodes, Step::LoseSession)
             }
@@ -346,27 +350,28 @@ impl<T: ResourceType> Parser<'_, T> {
             .try_for_each(|&subject| self.push(step(subject)))
     }
 
-    /// `T: cached all - 2 read, lent 2 read`, after the first row.
+    /// Parses a further row of `expect books`, such as `T: cached all - 2 read, lent 2 read`.
     fn row_of_books(&mut self, names: &[&str], tokens: &mut Tokens<'_>) -> Reading<()> {
         let [name] = names else {
-            return Err("a row of books is about one node".into());
+            return Err("a `books` row must name exactly one node".into());
         };
         let row = self.row(name, tokens)?;
         match self.steps.last_mut().map(|placed| &mut placed.step) {
             Some(Step::Books(rows)) if rows.iter().any(|known| known.node == row.node) => {
-                Err(format!("`{name}` has a row already"))
+                Err(format!("`{name}` already has a row"))
             }
             Some(Step::Books(rows)) => {
                 rows.push(row);
                 Ok(())
             }
             _ => Err(format!(
-                "a request is made with `{name} at NODE: AMOUNT`, and books begin with `expect books`"
+                "write `{name} at NODE: AMOUNT` to make a request, or `expect books` before \
+                 the first ledger row"
             )),
         }
     }
 
-    /// A row from its colon on.
+    /// Parses a row, starting at its colon.
     pub(super) fn row(&self, name: &str, tokens: &mut Tokens<'_>) -> Reading<Row<T::Credit>> {
         tokens.expect(":")?;
         let (mut cached, mut held, mut lent) = (None, None, None);
@@ -375,10 +380,12 @@ impl<T: ResourceType> Parser<'_, T> {
                 Some("cached") => &mut cached,
                 Some("held") => &mut held,
                 Some("lent") => &mut lent,
-                _ => return Err("a row of books says what is `cached`, `held` and `lent`".into()),
+                _ => return Err("expected `cached`, `held` or `lent` in a `books` row".into()),
             };
             if place.replace(self.language.amount(tokens)?).is_some() {
-                return Err("a row of books says each of `cached`, `held` and `lent` once".into());
+                return Err(
+                    "a `books` row can list each of `cached`, `held` and `lent` only once".into(),
+                );
             }
             if !tokens.take(",") {
                 break;
@@ -441,13 +448,13 @@ impl<T: ResourceType> Parser<'_, T> {
             .and_then(|tree| tree.find(name))
             .is_some();
         if is_node || self.request(name).is_ok() {
-            return Err(format!("`{name}` names something already"));
+            return Err(format!("the name `{name}` is already in use"));
         }
         Ok(())
     }
 }
 
-/// `releases` and `release` are one verb.
+/// Strips a verb's trailing `s`, so that `releases` and `release` are equivalent.
 pub(super) fn singular(verb: &str) -> &str {
     verb.strip_suffix('s').unwrap_or(verb)
 }

@@ -1,4 +1,4 @@
-//! The interpreter of scripts, which plays them on a cluster.
+//! The interpreter that runs scripts on a test cluster.
 
 use core::cmp::Ordering;
 use core::fmt;
@@ -13,13 +13,13 @@ use crate::message::Blocker;
 use crate::resource::ResourceType;
 use crate::testing::cluster::{Age, Asked, Cluster, Options, Outcome};
 
-/// The reason why a script does not go on: what should have been, and what was.
+/// The expected and actual state at a failed step.
 struct Unmet {
     expected: String,
     found: String,
 }
 
-/// Plays a script to its end, or to where it goes another way.
+/// Runs a script until it ends or a step fails.
 pub(super) fn run<T: ResourceType>(script: &Script<T>) -> Result<Cluster<T>, Failure> {
     let mut play = Play {
         script,
@@ -46,7 +46,7 @@ pub(super) fn run<T: ResourceType>(script: &Script<T>) -> Result<Cluster<T>, Fai
     Ok(play.cluster)
 }
 
-/// A mark that shows where a script was when an invariant broke.
+/// A guard that prints the current script position if an invariant check panics.
 struct Mark(Marked);
 
 impl Drop for Mark {
@@ -57,13 +57,13 @@ impl Drop for Mark {
     }
 }
 
-/// A script in the middle.
+/// The state of a running script.
 struct Play<'a, T: ResourceType> {
     script: &'a Script<T>,
     cluster: Cluster<T>,
     /// The requests made so far.
     asked: Vec<Asked>,
-    /// Messages since they were last counted.
+    /// Number of messages delivered since the last `messages` expectation.
     arrived: usize,
 }
 
@@ -90,7 +90,7 @@ impl<T: ResourceType> Play<'_, T> {
             Step::Deliver { from, to } => {
                 if self.cluster.under_way(*from, *to) == 0 {
                     let (from, to) = (self.node(*from), self.node(*to));
-                    let expected = format!("a message is under way from {from} to {to}");
+                    let expected = format!("a message is in flight from {from} to {to}");
                     return Err(unmet(expected, "there is none"));
                 }
                 self.cluster.deliver(*from, *to);
@@ -219,7 +219,7 @@ impl<T: ResourceType> Play<'_, T> {
             }
             Expectation::Messages(count) => {
                 let arrived = core::mem::take(&mut self.arrived);
-                same("so many messages arrived", count, &arrived)
+                same("the number of delivered messages is", count, &arrived)
             }
             Expectation::Place {
                 node,
@@ -250,7 +250,7 @@ impl<T: ResourceType> Play<'_, T> {
             Expectation::WoundUp { node, is_wound_up } => {
                 let found = self.cluster.is_wound_up(*node);
                 same(
-                    &format!("whether {} has wound up is", self.node(*node)),
+                    &format!("the graceful shutdown status of {} is", self.node(*node)),
                     is_wound_up,
                     &found,
                 )
@@ -284,14 +284,14 @@ impl<T: ResourceType> Play<'_, T> {
         }
         let (request, other) = (self.request(request), self.request(other));
         let expected = format!("{request} is denied because of {other}");
-        Err(unmet(expected, format!("those in its way are {labels:?}")))
+        Err(unmet(expected, format!("its blockers are {labels:?}")))
     }
 
     fn granted(&self, requests: &[usize]) -> Result<(), Unmet> {
         let mut found = Vec::new();
         let all = self.numbers(self.cluster.granted()).into_iter();
         for request in all.filter(|request| requests.contains(request)) {
-            // A conversion is granted after its request was: the last grant counts.
+            // A converted request is granted more than once. Only its last grant counts.
             found.retain(|&other| other != request);
             found.push(request);
         }
@@ -299,7 +299,7 @@ impl<T: ResourceType> Play<'_, T> {
         same(what, &self.names(requests), &self.names(&found))
     }
 
-    /// The numbers of those of the requests that have names.
+    /// Returns the script's numbers for the given requests, skipping unnamed requests.
     fn numbers(&self, asked: &[Asked]) -> Vec<usize> {
         let number = |one: &Asked| self.asked.iter().position(|known| known == one);
         asked.iter().filter_map(number).collect()
@@ -327,7 +327,7 @@ impl<T: ResourceType> Play<'_, T> {
         ))
     }
 
-    /// Compares the books. What is not said is nothing.
+    /// Compares all ledgers with the expected rows. Omitted entries must be empty.
     fn books(&self, rows: &[Row<T::Credit>]) -> Result<(), Unmet> {
         for node in 0..self.cluster.size() {
             let empty = T::Credit::empty();
@@ -376,9 +376,9 @@ fn is(denied: &Denied, why: Why) -> bool {
         Denied::ShuttingDown => why == Why::Shutdown,
         Denied::Timeout { .. } => why == Why::Timeout,
         Denied::WouldDeadlock { .. } => why == Why::Deadlock,
-        // No owner has rules, and all have the same types.
+        // Test owners have no access rules, and all use the same resource type.
         Denied::NotAllowed { .. } | Denied::Unlike { .. } => false,
-        // The runtime says these, when it gives an outcome to a caller.
+        // Only the runtime produces these, when it reports an outcome to a caller.
         Denied::InCircle { .. } | Denied::Lost(_) => false,
     }
 }

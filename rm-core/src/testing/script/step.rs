@@ -7,15 +7,16 @@ use crate::id::GroupId;
 use crate::resource::ResourceType;
 use crate::runtime::Patience;
 
-/// One step, and where it stands.
+/// A step with its line number.
 #[derive(Clone, Debug)]
 pub(super) struct Placed<T: ResourceType> {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub(super) line: usize,
     pub(super) step: Step<T>,
 }
 
-/// The age of a request: [`cluster::Age`](crate::testing::cluster::Age) by the number of the other request.
+/// A request's [`cluster::Age`](crate::testing::cluster::Age), with the other request identified by
+/// its number.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rank {
     AsOldAs(usize),
@@ -23,7 +24,7 @@ pub(super) enum Rank {
     Youngest,
 }
 
-/// The options of a request: [`cluster::Options`](crate::testing::cluster::Options).
+/// The parsed form of [`cluster::Options`](crate::testing::cluster::Options).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options {
     pub(super) patience: Patience,
@@ -32,10 +33,10 @@ pub(super) struct Options {
     pub(super) gives_way: Option<Duration>,
 }
 
-/// A step of a script: something that happens, or that must be so.
+/// A step of a script, which is either an action or an assertion.
 #[derive(Clone, Debug)]
 pub(super) enum Step<T: ResourceType> {
-    /// The next request is made.
+    /// Makes the next request.
     Acquire {
         node: usize,
         ask: T::Level,
@@ -71,7 +72,7 @@ pub(super) enum Step<T: ResourceType> {
     WindUp(usize),
 }
 
-/// The credit that one node must have.
+/// The expected credit of one node.
 #[derive(Clone, Debug)]
 pub(super) struct Row<C> {
     pub(super) node: usize,
@@ -80,10 +81,10 @@ pub(super) struct Row<C> {
     pub(super) lent: C,
 }
 
-/// An expectation other than that of all books.
+/// Any expectation other than `books`.
 #[derive(Clone, Debug)]
 pub(super) enum Expectation<C> {
-    /// Among those that are in the way of a denied request is another one.
+    /// The denial of `request` lists `other` as a blocker.
     Behind {
         request: usize,
         other: usize,
@@ -93,29 +94,29 @@ pub(super) enum Expectation<C> {
         request: usize,
         why: Why,
     },
-    /// These were granted in this order, others between them or not.
+    /// These requests were granted in this order, possibly with others in between.
     Granted(Vec<usize>),
-    /// A request holds something, or just that much.
+    /// A request is held, with exactly `credit` if that is given.
     Holds {
         request: usize,
         credit: Option<C>,
     },
-    /// A hold is over before its time.
+    /// A hold was lost.
     Lost(usize),
-    /// Whether a node was told that cached credit leaves, since that was last asked.
+    /// Whether a node was notified that cached credit is leaving since the last such check.
     Leaving {
         node: usize,
         was_told: bool,
     },
-    /// So many messages arrived since they were last counted.
+    /// This many messages were delivered since the last count.
     Messages(usize),
-    /// A node has that much in one place.
+    /// A node has exactly this much credit in one category.
     Place {
         node: usize,
         place: Place,
         credit: C,
     },
-    /// Whether a node is asked for something back.
+    /// Whether a node has credit that its creditor has recalled.
     Recalled {
         node: usize,
         is_recalled: bool,
@@ -124,22 +125,22 @@ pub(super) enum Expectation<C> {
         node: usize,
         is_wound_up: bool,
     },
-    /// The fencing token of one request compares so with that of another.
+    /// The fencing tokens of two requests have the given ordering.
     Tokens {
         first: usize,
         is: Ordering,
         second: usize,
     },
-    /// Of these, in this order, a holder was told since that was last asked: they wait for what it holds.
+    /// Since the last such check, a holder was notified of these waiting requests, in this order.
     Told {
         request: usize,
         of: Vec<usize>,
     },
-    /// A request or its conversion waits.
+    /// A request or its conversion is waiting.
     Waits(usize),
 }
 
-/// The reason why a request is denied, as scripts say it.
+/// A denial reason in the script language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Why {
     Busy,
@@ -159,7 +160,7 @@ impl Why {
     ];
 }
 
-/// The place of credit at a node.
+/// A category of credit at a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Borrowed,

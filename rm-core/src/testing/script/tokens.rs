@@ -1,26 +1,26 @@
-//! The tokens of a step, and a reader that takes one after the other.
+//! The tokenizer for a single step.
 //!
-//! A token is one of `,` `:` `<` `=` `+` `-` `->`, or a run of other characters without a blank. Errors are
-//! sentences without the line, which the parser knows.
+//! A token is one of `,` `:` `<` `=` `+` `-` `->`, or a run of other non-whitespace characters.
+//! Errors are plain messages, to which the parser adds the line.
 
 use core::time::Duration;
 
-/// The result of reading. What cannot be read is an error, as a sentence.
+/// A parse result with an error message.
 pub(super) type Reading<V> = Result<V, String>;
 
-/// Words that mean something in every script, so that no node, request or amount has them for a name.
+/// Reserved words, which cannot be used as the name of a node, request or amount.
 pub(super) const KEYWORDS: [&str; 29] = [
     "all", "and", "as", "at", "behind", "books", "cached", "deliver", "denied", "expect", "giving",
     "granted", "held", "in", "lent", "messages", "nobody", "not", "nothing", "older", "policy",
     "settle", "than", "then", "tokens", "told", "tree", "try", "within",
 ];
 
-/// Returns whether a token stands for itself and separates others.
+/// Returns `true` if `c` is punctuation, which forms its own token and separates other tokens.
 fn is_mark(c: char) -> bool {
     matches!(c, ',' | ':' | '<' | '=' | '+' | '-')
 }
 
-/// Returns whether `text` is one token that may be a name.
+/// Returns `true` if `text` is a single token that is valid as a name.
 pub(super) fn is_name(text: &str) -> bool {
     let is_plain = |c: char| !is_mark(c) && !c.is_whitespace() && c != ';' && c != '#';
     text.chars().all(is_plain)
@@ -39,7 +39,7 @@ impl<'a> Tokens<'a> {
         Self { rest: step.trim() }
     }
 
-    /// The next one, which stays.
+    /// Returns the next token without consuming it.
     pub(super) fn peek(&self) -> Option<&'a str> {
         let first = self.rest.chars().next()?;
         let end = if self.rest.starts_with("->") {
@@ -53,14 +53,14 @@ impl<'a> Tokens<'a> {
         Some(&self.rest[..end])
     }
 
-    /// Takes the next one.
+    /// Consumes and returns the next token.
     pub(super) fn next(&mut self) -> Option<&'a str> {
         let token = self.peek()?;
         self.rest = self.rest[token.len()..].trim_start();
         Some(token)
     }
 
-    /// Takes the next one if it is `token`.
+    /// Consumes the next token if it equals `token`. Returns `true` if it did.
     pub(super) fn take(&mut self, token: &str) -> bool {
         let is_next = self.peek() == Some(token);
         if is_next {
@@ -69,7 +69,7 @@ impl<'a> Tokens<'a> {
         is_next
     }
 
-    /// Takes the next one, which is `token`.
+    /// Consumes the next token, which must be `token`.
     pub(super) fn expect(&mut self, token: &str) -> Reading<()> {
         if self.take(token) {
             return Ok(());
@@ -77,7 +77,7 @@ impl<'a> Tokens<'a> {
         Err(format!("`{token}` is expected {}", self.place()))
     }
 
-    /// Takes the next one, which is a name.
+    /// Consumes the next token, which must be a name.
     pub(super) fn name(&mut self, what: &str) -> Reading<&'a str> {
         match self.peek() {
             Some(name) if is_name(name) => {
@@ -85,14 +85,14 @@ impl<'a> Tokens<'a> {
                 Ok(name)
             }
             Some(word) if KEYWORDS.contains(&word) => Err(format!(
-                "{what} is expected {}: that word means something in every script, and names nothing",
+                "{what} is expected {}: that word is a reserved keyword",
                 self.place()
             )),
             _ => Err(format!("{what} is expected {}", self.place())),
         }
     }
 
-    /// Takes the next one, which is a whole number.
+    /// Consumes the next token, which must be a non-negative integer.
     pub(super) fn number(&mut self) -> Reading<u64> {
         let number = self.peek().and_then(|token| token.parse().ok());
         let number =
@@ -101,7 +101,7 @@ impl<'a> Tokens<'a> {
         Ok(number)
     }
 
-    /// Takes the next two, which are a span of time.
+    /// Consumes a duration, which consists of a number and a unit.
     pub(super) fn duration(&mut self) -> Reading<Duration> {
         let number = self.number()?;
         let units = "a unit of time, `ms`, `s` or `min`, is expected";
@@ -112,10 +112,10 @@ impl<'a> Tokens<'a> {
             _ => return Err(format!("{units} {}", self.place())),
         };
         self.next();
-        duration.ok_or_else(|| format!("{number} minutes are more than time can be"))
+        duration.ok_or_else(|| format!("a duration of {number} minutes is too large"))
     }
 
-    /// Nothing is left.
+    /// Checks that no tokens remain.
     pub(super) fn end(&self) -> Reading<()> {
         match self.peek() {
             None => Ok(()),
@@ -125,7 +125,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// The place of the next one, for a sentence.
+    /// Describes the current position for an error message.
     pub(super) fn place(&self) -> String {
         match self.peek() {
             Some(token) => format!("instead of `{token}`"),
@@ -134,7 +134,7 @@ impl<'a> Tokens<'a> {
     }
 }
 
-/// `names`, for a sentence.
+/// Formats a list of names for an error message.
 pub(super) fn list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<_> = names.into_iter().map(|name| format!("`{name}`")).collect();
     if names.is_empty() {

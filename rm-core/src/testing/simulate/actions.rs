@@ -1,4 +1,4 @@
-//! The actions of simulated clients, and what the clients are told.
+//! The actions of simulated clients, and the handling of their outcomes and notifications.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -35,32 +35,33 @@ pub(super) enum Phase {
     Waiting,
 }
 
-/// One client.
+/// The state of one client.
 pub(super) struct Client<'a, T: ResourceType> {
     pub(super) kind: &'a Clients<T>,
     pub(super) node: u32,
     pub(super) phase: Phase,
-    /// Counts what it did: what it was to do before that, it does not do.
+    /// A generation counter that increases on each phase change. Actions scheduled for an earlier
+    /// generation are ignored.
     pub(super) turn: u32,
-    /// Counts its rounds.
+    /// Number of rounds started.
     round: u32,
-    /// What it waits for, or has waited for.
+    /// The level of the current or most recent request.
     pub(super) asked: Ask<T>,
     pub(super) order: Order,
     pub(super) asked_at: u64,
     deadline: Option<u64>,
     pub(super) try_only: bool,
     group: u32,
-    /// How many younger requests passed this one.
+    /// Number of younger requests that were granted before this one.
     pub(super) passed: u32,
-    /// What it holds; empty if nothing.
+    /// The held credit, which is empty if the client has no hold.
     pub(super) holds: T::Credit,
-    /// In which colour.
+    /// The compatibility class of the hold.
     pub(super) colour: Option<Colour>,
     fence: u64,
-    /// How much longer it will hold.
+    /// The remaining hold time after a conversion.
     hold_left: u64,
-    /// Since it holds it was told that somebody waits for that.
+    /// Whether the client has been notified of a waiter during the current hold.
     pub(super) told: bool,
 }
 
@@ -92,12 +93,12 @@ impl<'a, T: ResourceType> Client<'a, T> {
         }
     }
 
-    /// Returns what it holds, and in which colour.
+    /// Returns the held credit and its compatibility class.
     pub(super) fn mode(&self) -> (T::Credit, Option<Colour>) {
         (self.holds.clone(), self.colour)
     }
 
-    /// Returns whether it waits, and that is the order of what it waits for.
+    /// Returns `true` if the client is waiting for the request with this order.
     pub(super) fn waits_in(&self, order: Order) -> bool {
         let waits = matches!(self.phase, Phase::Converting | Phase::Waiting);
         waits && self.order == order
@@ -110,7 +111,8 @@ impl<'a, T: ResourceType> Client<'a, T> {
 }
 
 impl<T: ResourceType> World<'_, T> {
-    /// A client does what it was to do, unless it did something else since. Returns its node if its owner was told.
+    /// Performs a client's scheduled action, unless the action is obsolete. Returns the client's
+    /// node if the action was performed.
     pub(super) fn act(
         &mut self,
         client: usize,
@@ -176,7 +178,7 @@ impl<T: ResourceType> World<'_, T> {
         let state = &self.clients[client];
         let (node, order, ask) = (state.node as usize, state.order, state.asked.clone());
         if takes_first {
-            // As the async face does.
+            // Try the fast path first, as the async API does.
             let taken = self.input(node, cause, |owner, now, _| {
                 owner.take(now, token, &ask, None)
             })?;
@@ -194,13 +196,14 @@ impl<T: ResourceType> World<'_, T> {
         })
     }
 
-    /// A client is about to ask. It is alone if nobody else is there and no word of anybody is under way.
+    /// Records whether a client's new request is uncontended, meaning that all clients are idle and
+    /// no message is in flight.
     fn note_company(&mut self, client: usize) {
         let is_alone = self.engaged == 0 && self.is_quiet();
         self.alone = is_alone.then_some(client as u32);
     }
 
-    /// A request, of which the owner is not told yet.
+    /// Records a new request in the client and the oracle. The caller passes it to the owner.
     fn ask(&mut self, client: usize, ask: Ask<T>, class: Class, phase: Phase) {
         let round = self.clients[client].round;
         let order = self.order(client, class, round);
@@ -264,7 +267,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Does what a client does whose request, made in `phase`, came to nothing.
+    /// Continues a client's script after a request made in `phase` was denied or canceled.
     fn go_on_without(&mut self, client: usize, phase: Phase) {
         if phase == Phase::Converting {
             self.enter(client, Phase::Holding);
@@ -275,14 +278,14 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// The end of a round.
+    /// Ends a round and schedules the next one.
     fn rest(&mut self, client: usize) {
         self.enter(client, Phase::Idle);
         let think = self.clients[client].kind.think.draw(&mut self.choices);
         self.schedule_client(client, think, Act::Begin);
     }
 
-    /// Half-way through a hold it becomes something else.
+    /// Converts or reduces a hold halfway through its duration.
     fn change(&mut self, client: usize) -> Result<(), Fault> {
         let state = &self.clients[client];
         let (node, holds) = (state.node as usize, state.holds.clone());
@@ -352,25 +355,25 @@ impl<T: ResourceType> World<'_, T> {
         self.rest(client);
         let puts_back = self.choices.one_in(2);
         self.input(node, cause, |owner, now, fx| {
-            // As the async face does.
+            // Try the fast path first, as the async API does.
             if !(puts_back && owner.put_back(token)) {
                 owner.release(now, token, fx);
             }
         })?;
         if self.choices.percent(kind.return_spare) {
-            self.note(|_| format!("node {node} returns what is spare"));
+            self.note(|_| format!("node {node} returns its spare credit"));
             let dropped = self.input(node, cause, |owner, now, fx| {
                 let before = owner.cached().clone();
                 owner.return_spare(now, fx);
                 before.less(owner.cached())
             })?;
-            // What is given for good is not returned but dropped.
+            // Consumable credit is dropped instead of being returned.
             self.use_up(&dropped)?;
         }
         Ok(())
     }
 
-    /// A hold ends. Returns what it was of.
+    /// Ends a hold and returns its credit.
     fn end_hold(&mut self, client: usize) -> T::Credit {
         let state = &mut self.clients[client];
         let holds = core::mem::replace(&mut state.holds, T::Credit::empty());
@@ -441,7 +444,7 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// Somebody waits for what a client holds.
+    /// Handles a notification that a request is waiting for a client's hold.
     pub(super) fn on_wanted(&mut self, node: usize, token: Token) -> Result<(), Fault> {
         self.report.notices += 1;
         if self.plan.sabotage == Some(Sabotage::LoseNotice(self.report.notices)) {
@@ -456,16 +459,11 @@ impl<T: ResourceType> World<'_, T> {
             )));
         };
         state.told = true;
-        self.note(|world| {
-            format!(
-                "    {} is told that somebody waits",
-                world.client_name(client)
-            )
-        });
+        self.note(|world| format!("    {} is notified of a waiter", world.client_name(client)));
         Ok(())
     }
 
-    /// Decides how a hold will go on.
+    /// Chooses the duration of a new hold, and schedules its conversion or release.
     fn hold(&mut self, client: usize) {
         let kind = self.clients[client].kind;
         let random = &mut self.choices;
@@ -486,11 +484,12 @@ impl<T: ResourceType> World<'_, T> {
         self.end_wait(client)?;
         let state = &self.clients[client];
         let phase = state.phase;
-        // A `try` that nobody answers in time, or before its own deadline, is busy.
+        // A `try` is also denied as busy if no response arrives before the try limit or its own
+        // deadline.
         let waited = Duration::from_nanos(self.now - state.asked_at);
         let is_due = state.deadline == Some(self.now);
         let answered = waited < self.plan.settings.try_limit && !is_due;
-        // What is used up is not asked back from where it is.
+        // Consumable credit is never recalled.
         let is_alone =
             T::LENDING == Lending::Loaned && self.alone == Some(client as u32) && answered;
         let is_closed = *why == Denied::ShuttingDown && self.winds_up_above(node);
@@ -523,7 +522,7 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// The client that waits for the outcome of `token`.
+    /// Returns the client that is waiting for the outcome of `token`.
     fn pending(&self, node: usize, token: Token) -> Result<usize, Fault> {
         let client = self.nodes[node].first_client as usize + token.index as usize;
         let is_pending = self.clients.get(client).is_some_and(|state| {
@@ -540,7 +539,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// A request has its outcome, which is not later than its deadline.
+    /// Records that a request was decided, and checks that its deadline has not passed.
     fn end_wait(&mut self, client: usize) -> Result<(), Fault> {
         self.note_over(client);
         let state = &self.clients[client];
@@ -554,7 +553,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// A request was granted after so many hops.
+    /// Records a granted request's wait time and hop count, and checks the wait against its limit.
     fn note_wait(&mut self, client: usize, hops: u32) -> Result<(), Fault> {
         let state = &self.clients[client];
         let wait = self.now - state.asked_at;

@@ -1,5 +1,5 @@
-//! The checks of a simulation: after every event, in a moment of rest, and at the end. How often what is looked at, and why that
-//! is enough, stands in the words of the module above.
+//! The invariants that a simulation checks after every event, in quiescent states, and at the end.
+//! The parent module documents how often each check runs and why that is sufficient.
 
 use super::actions::Phase;
 use super::oracle::Fault;
@@ -12,20 +12,21 @@ use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::{differ, reckoned};
 use crate::testing::history;
 
-/// The lists of owners with more debtors than this are not checked after every input.
+/// Owners with at least this many debtors are checked periodically instead of after every input.
 const DEBTORS_CHECKED: u64 = 64;
 
-/// Where more requests wait, holders hear only of the oldest.
+/// If more requests than this are waiting, holders are notified only of the oldest ones.
 const WAITS_TOLD: usize = 64;
 
 impl<T: ResourceType> World<'_, T> {
-    /// Returns the size of the world: what is looked at as a whole is looked at once in so many events.
+    /// Returns the interval, in events, between global checks. The interval grows with the size of
+    /// the simulation.
     fn world_size(&self) -> u64 {
-        // The smallest are looked at as a whole after every few events.
+        // Small simulations are checked globally every few events.
         self.nodes.len().max(self.oracle.waits()) as u64 / 8
     }
 
-    /// After an event in which `node` acted.
+    /// Runs the checks after an event at `node`.
     pub(super) fn check(&mut self, node: usize) -> Result<(), Fault> {
         let place = &self.nodes[node];
         let sparse = u64::from(place.debtors) / DEBTORS_CHECKED;
@@ -52,7 +53,8 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// Checks that what is lent over a link is borrowed or under way. What is given for good nobody keeps books of.
+    /// Checks that the credit lent over a link is either borrowed or in flight. Loans of consumable
+    /// credit are not tracked.
     fn check_link(&self, debtor: usize) -> Result<(), Fault> {
         if debtor == 0 || T::LENDING == Lending::UsedUp {
             return Ok(());
@@ -74,7 +76,8 @@ impl<T: ResourceType> World<'_, T> {
         )))
     }
 
-    /// Every unit that the root ever had is cached, held, under way or used up, once.
+    /// Checks that every unit that the root has issued is cached, held, in flight or consumed
+    /// exactly once.
     fn check_sum(&mut self) -> Result<(), Fault> {
         self.summed_at = self.event;
         let mut total = self.oracle.held_total().clone();
@@ -89,7 +92,7 @@ impl<T: ResourceType> World<'_, T> {
                 add(owner.cached())?;
             }
         }
-        // The root's credit is where it is, even if it never had to act.
+        // Owners are created lazily. If the root has never acted, it still has all its credit.
         if self.nodes[0].owner.is_none() || total == self.issued {
             return Ok(());
         }
@@ -99,8 +102,8 @@ impl<T: ResourceType> World<'_, T> {
         )))
     }
 
-    /// Nothing is under way: no request waits that the free credit of the world, taken in order, would cover, and
-    /// no `try` is undecided.
+    /// Checks that a quiescent state has no undecided `try`, and no waiting request that the free
+    /// credit would cover if it were allocated in request order.
     fn check_progress(&self) -> Result<(), Fault> {
         let mut free = self.issued.less(self.oracle.held_total());
         let mut owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
@@ -113,7 +116,7 @@ impl<T: ResourceType> World<'_, T> {
                     "all is quiet, and the try of {name} is undecided"
                 )));
             }
-            // What is used up is not asked back from where it is.
+            // Consumable credit is never recalled.
             let asked = reckoned::<T>(&state.asked, colour, &self.plan.capital);
             let need = asked.beyond(&T::Level::of(&state.holds));
             if T::LENDING == Lending::Loaned && need.draw_all(&free).is_some() {
@@ -126,7 +129,8 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// Nothing more will happen: nobody waits, and nothing of any request is left.
+    /// Checks the final state, in which all clients must be idle and no request may have left any
+    /// state behind.
     pub(super) fn check_end(&mut self) -> Result<(), Fault> {
         if let Some(client) = self.clients.iter().position(|c| c.phase != Phase::Idle) {
             let (name, phase) = (self.client_name(client), self.clients[client].phase);
@@ -145,7 +149,8 @@ impl<T: ResourceType> World<'_, T> {
         self.check_wind_ups()
     }
 
-    /// Nothing is under way: whoever is in the way of a request was told that somebody waits, once since it holds.
+    /// Checks that, in a quiescent state, every holder that blocks a request has been notified at
+    /// least once during its hold.
     fn check_notices(&self) -> Result<(), Fault> {
         let waiting: Vec<_> = self.oracle.waiting().map(|(_, client)| client).collect();
         if T::LENDING == Lending::UsedUp || waiting.len() > WAITS_TOLD {
@@ -172,8 +177,8 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// Checks what clients saw, by the rules of those who know nothing of owners. Of a run that came to its end every request
-    /// has an outcome, and every hold was released.
+    /// Checks the clients' recorded history with the owner-independent history checker. In a
+    /// finished run, every request must have an outcome and every hold must have been released.
     pub(super) fn check_history(&self) -> Result<(), Fault> {
         match history::check(|_| self.plan.capital.clone(), &self.report.history) {
             Err(violation) => Err(Fault(format!("the history is not good {violation}"))),
@@ -184,7 +189,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Nothing is under way: no want, reservation or recall of a request that is over.
+    /// Checks that a quiescent state has no want, reservation or recall for a finished request.
     fn check_nothing_left_over(&self) -> Result<(), Fault> {
         let is_over = |order: &Order| {
             if order.seq as u32 == NO_CLIENT {

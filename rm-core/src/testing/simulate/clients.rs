@@ -1,8 +1,10 @@
-//! Kinds of simulated clients, each of which goes round and round.
+//! Workload definitions for simulated clients, which run in repeated rounds.
 //!
-//! A round: think, ask, and, once it is granted, hold and release. Chance may make the request a `try`, give it
-//! a deadline, have it cancelled, convert the hold half-way, keep the hold for long, write the value at its end, or
-//! send spare credit home afterwards. A client that is denied because the way to the root winds up is done.
+//! In each round, a client pauses for a think time, makes a request, holds the lock once it is
+//! granted, and releases it. Each round may randomly use a `try`, set a deadline, cancel the
+//! request, convert the hold halfway through, hold for a long time, write the value before
+//! releasing, or return spare credit afterwards. A client stops if it is denied because a node on
+//! its path to the root is shutting down.
 
 use core::fmt;
 use std::sync::Arc;
@@ -14,13 +16,13 @@ use crate::testing::random::Random;
 /// The level that a request asks for.
 pub(super) type Ask<T> = <T as ResourceType>::Level;
 
-/// A function that draws what a request asks for.
+/// A function that generates the level of a request.
 type DrawAsk<T> = Arc<dyn Fn(&mut Random) -> Ask<T> + Send + Sync>;
 
-/// A function that draws what a hold is to become, of what it is.
+/// A function that generates the target level of a conversion from the currently held credit.
 type DrawChange<T> = Arc<dyn Fn(&mut Random, &<T as ResourceType>::Credit) -> Ask<T> + Send + Sync>;
 
-/// The nodes on which clients of one kind live.
+/// The nodes on which a group of clients runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Everywhere,
@@ -28,7 +30,7 @@ pub(super) enum Place {
     Node(usize),
 }
 
-/// A chance event: how often it happens, and how long it then takes.
+/// A random event with a probability and a duration.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sometimes {
     pub(super) percent: u32,
@@ -41,16 +43,17 @@ impl Sometimes {
         span: Span::NONE,
     };
 
-    /// The span, if it happens this time.
+    /// Returns a random duration if the event occurs this time.
     pub(super) fn draw(self, random: &mut Random) -> Option<u64> {
         random.percent(self.percent).then(|| self.span.draw(random))
     }
 }
 
-/// Clients of one kind. Unless told otherwise there is one at its place, which asks for all there is, again and
-/// again, as fast as it can.
+/// A group of simulated clients with the same behavior. By default, each selected node has one
+/// client, which repeatedly requests the whole capital as fast as possible.
 ///
-/// All closures must answer the same for the same numbers, or a run does not replay.
+/// All closures must be deterministic functions of the random numbers that they draw. Otherwise a
+/// run cannot be replayed.
 #[derive(Clone)]
 pub struct Clients<T: ResourceType> {
     pub(super) place: Place,
@@ -82,19 +85,19 @@ impl<T: ResourceType> fmt::Debug for Clients<T> {
 }
 
 impl<T: ResourceType> Clients<T> {
-    /// One at that node.
+    /// Creates a group with one client at `node`.
     #[must_use]
     pub const fn at(node: usize) -> Self {
         Self::new(Place::Node(node))
     }
 
-    /// One at each node, the root included.
+    /// Creates a group with one client at each node, including the root.
     #[must_use]
     pub const fn everywhere() -> Self {
         Self::new(Place::Everywhere)
     }
 
-    /// One at each node that nobody borrows from.
+    /// Creates a group with one client at each node that has no debtors.
     #[must_use]
     pub const fn at_leaves() -> Self {
         Self::new(Place::Leaves)
@@ -121,85 +124,90 @@ impl<T: ResourceType> Clients<T> {
         }
     }
 
-    /// So many at each place.
+    /// Sets the number of clients at each selected node.
     #[must_use]
     pub const fn each(mut self, count: u32) -> Self {
         self.each = count;
         self
     }
 
-    /// Sets what their requests are called in the report; otherwise each is called by its mode.
+    /// Sets the name under which the report groups these clients' requests. By default, requests
+    /// are grouped by mode.
     #[must_use]
     pub const fn called(mut self, name: &'static str) -> Self {
         self.name = Some(name);
         self
     }
 
-    /// After so many rounds a client is done.
+    /// Sets the number of rounds after which a client stops.
     #[must_use]
     pub const fn rounds(mut self, count: u64) -> Self {
         self.rounds = count;
         self
     }
 
-    /// Sets how long after the beginning they start.
+    /// Sets the delay before each client's first round.
     #[must_use]
     pub fn starting(mut self, after: impl Into<Span>) -> Self {
         self.start = after.into();
         self
     }
 
-    /// Sets how long they think between two rounds.
+    /// Sets the think time between rounds.
     #[must_use]
     pub fn thinking(mut self, span: impl Into<Span>) -> Self {
         self.think = span.into();
         self
     }
 
-    /// Sets how long they hold.
+    /// Sets the duration of each hold.
     #[must_use]
     pub fn holding(mut self, span: impl Into<Span>) -> Self {
         self.hold = span.into();
         self
     }
 
-    /// In so many rounds of a hundred the hold takes `span` instead.
+    /// Makes the hold last for `span` instead of the usual duration in `percent` percent of the
+    /// rounds.
     #[must_use]
     pub fn stuck(mut self, percent: u32, span: impl Into<Span>) -> Self {
         self.stuck = sometimes(percent, span);
         self
     }
 
-    /// Sets what they ask for.
+    /// Sets the function that generates the level of each request.
     #[must_use]
     pub fn asking(mut self, ask: impl Fn(&mut Random) -> Ask<T> + Send + Sync + 'static) -> Self {
         self.ask = Some(Arc::new(ask));
         self
     }
 
-    /// In so many rounds of a hundred the request waits for no holder and no older request.
+    /// Makes `percent` percent of the requests a `try`, which does not wait for holders or older
+    /// requests.
     #[must_use]
     pub const fn trying(mut self, percent: u32) -> Self {
         self.tries = percent;
         self
     }
 
-    /// In so many rounds of a hundred the request has a deadline, `patience` after it was made.
+    /// Gives `percent` percent of the requests a timeout of `patience`.
     #[must_use]
     pub fn with_deadline(mut self, percent: u32, patience: impl Into<Span>) -> Self {
         self.deadline = sometimes(percent, patience);
         self
     }
 
-    /// In so many rounds of a hundred the client cancels what still waits `patience` after it asked.
+    /// In `percent` percent of the rounds, cancels the request if it is still waiting after
+    /// `patience`.
     #[must_use]
     pub fn cancelling(mut self, percent: u32, patience: impl Into<Span>) -> Self {
         self.cancel = sometimes(percent, patience);
         self
     }
 
-    /// In so many rounds of a hundred the hold becomes something else, half-way: by [`reduce`] where that is
-    /// part of what it is, by [`convert`] otherwise.
+    /// In `percent` percent of the rounds, changes the hold halfway through to the level that
+    /// `change` returns. Uses [`reduce`] if the current hold covers that level, and [`convert`]
+    /// otherwise.
     ///
     /// [`reduce`]: crate::owner::Owner::reduce
     /// [`convert`]: crate::owner::Owner::convert
@@ -214,15 +222,17 @@ impl<T: ResourceType> Clients<T> {
         self
     }
 
-    /// After so many rounds of a hundred the node sends back what is cached and nobody there waits for.
+    /// After `percent` percent of the rounds, makes the node return the cached credit that no
+    /// request there is waiting for.
     #[must_use]
     pub const fn returning_spare(mut self, percent: u32) -> Self {
         self.return_spare = percent;
         self
     }
 
-    /// In so many rounds of a hundred in which a client held everything in the end it writes the value before it
-    /// releases. Every holder must read what was written last.
+    /// In `percent` percent of the rounds that end with a hold of the whole capital, makes the
+    /// client write the value before releasing. Every holder must read the most recently written
+    /// value.
     #[must_use]
     pub const fn writing(mut self, percent: u32) -> Self {
         self.write = percent;
@@ -237,7 +247,7 @@ fn sometimes(percent: u32, span: impl Into<Span>) -> Sometimes {
     }
 }
 
-/// Half of a span, rounded down, and the rest.
+/// Splits a duration into its half, rounded down, and the remainder.
 pub(super) const fn halves(nanos: u64) -> (u64, u64) {
     (nanos / 2, nanos - nanos / 2)
 }

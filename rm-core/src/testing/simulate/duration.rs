@@ -1,11 +1,12 @@
-//! Random lengths of time: delays, holds, pauses for thought.
+//! Random durations for message delays, hold times and think times.
 
 use core::time::Duration;
 
 use crate::testing::random::Random;
 use crate::time::saturating_nanos;
 
-/// A length of time, drawn anew each time it is needed. A [`Duration`] is one that is always the same.
+/// A distribution of durations, which is sampled on each use. A [`Duration`] converts into a
+/// constant distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     least: u64,
@@ -20,16 +21,17 @@ enum Shape {
 }
 
 impl Span {
-    /// No time at all.
+    /// A constant duration of zero.
     pub const NONE: Self = Self::nanos(0, 0, Shape::Even);
 
-    /// Any length between the two, all equally likely.
+    /// Returns a uniform distribution between `least` and `most`.
     #[must_use]
     pub const fn between(least: Duration, most: Duration) -> Self {
         Self::nanos(saturating_nanos(least), saturating_nanos(most), Shape::Even)
     }
 
-    /// Mostly near `least`, and rarely very long: twice as long is half as likely. Cut off at `most`.
+    /// Returns a heavy-tailed distribution that starts at `least` and is capped at `most`. Each
+    /// doubling of the duration halves its probability.
     #[must_use]
     pub const fn heavy_tail(least: Duration, most: Duration) -> Self {
         Self::nanos(
@@ -43,7 +45,7 @@ impl Span {
         Self { least, most, shape }
     }
 
-    /// The longest there is, in nanoseconds.
+    /// Returns the maximum duration, in nanoseconds.
     pub(super) const fn most(self) -> u64 {
         if self.most > self.least {
             self.most
@@ -52,7 +54,7 @@ impl Span {
         }
     }
 
-    /// One of them, in nanoseconds.
+    /// Samples a duration, in nanoseconds.
     pub(super) const fn draw(self, random: &mut Random) -> u64 {
         match self.shape {
             Shape::Even => {
@@ -89,7 +91,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn every_shape_keeps_its_bounds() {
+    fn every_distribution_stays_within_its_bounds() {
         let mut random = Random::new(1);
         let spans = [
             Span::NONE,

@@ -1,25 +1,34 @@
-//! The checks of fairness: who may pass whom, and how long one waits for what nobody uses.
+//! Fairness checks, which bound overtaking and the time that a request waits for free credit.
 //!
-//! * **An owner keeps the order that it knows.** It hands out nothing to a request while it knows of an older one that
-//!   conflicts with it: one that waits there, or a recall that it has not met.
-//! * **Nobody is passed once word of it is there.** A request is passed by a younger one only while its want and its
-//!   recall are under way: over the links between the two nodes, each at the longest delay.
-//! * **Who is next gets it in two round trips.** A request is *due* from the moment at which the credit that nobody
-//!   holds, less what older requests ask for, covers it. It is granted two round trips later at the latest.
+//! * **An owner respects the order of the requests that it knows about.** It grants nothing to a
+//!   request while it knows of an older conflicting request, either as a local waiter or through an
+//!   unsatisfied recall.
+//! * **A request is not overtaken once it has propagated.** A younger request can overtake it only
+//!   while its want and its recall are in flight. The bound is the number of links between the two
+//!   nodes, multiplied by the maximum delay.
+//! * **The next request is granted within two round trips.** A request is *due* as soon as the
+//!   unheld credit, minus the credit that older requests need, covers it. It must be granted at
+//!   most two round trips later.
 //!
-//! Together they bound every wait: it lasts until those who held before word came, and those who asked before, have let
-//! go, and two round trips more. A request that excludes none of its kind has four: since each debtor is asked for all that
-//! is missing, what arrives for it may be asked back for an older one that gets more than it needs. Under the policies by which
-//! debtors keep all they were not asked for, that can happen to it again and again, and there is no bound.
+//! Together these rules bound every wait. A request waits until all older requests, and all holds
+//! granted before it propagated, have been released, plus two round trips. A request that does not
+//! conflict with its own mode gets four round trips. Each debtor is asked for the whole missing
+//! amount, so credit that arrives for this request may be recalled for an older request that then
+//! gets more than it needs. Under policies in which debtors keep all credit that was not recalled,
+//! this can repeat indefinitely, and there is no bound.
 //!
-//! **When word leaves.** With the request; but it leaves anew where an older request of the same node spoke for it, and is
-//! over; and where the node gave something back for an older request elsewhere. If that crosses the grant, the creditor
-//! takes the request for served until the node asks again, which is at most a round trip later.
+//! **When propagation starts.** Normally it starts when the request is made. It restarts when an
+//! older request at the same node, whose want also covered this request, finishes. It also restarts
+//! when the node returns credit for an older request elsewhere. If that return crosses the grant in
+//! flight, the creditor considers the request served until the node sends a new want, at most one
+//! round trip later.
 //!
-//! All this is looked at in flat trees, among as many clients as a recall register has steps. In deep ones a request can
-//! lose its place for a while, and behind so many others word of it is not sent at all. Of credit that is used up every
-//! node has its own, and there is no order among them. A `try` waits for nobody, so nobody passes it. What a request needs
-//! whose type has colours depends on where the others are with theirs: there only progress is looked at.
+//! These checks apply only to flat trees with no more clients than a recall register has steps. In
+//! a deep tree, a request can temporarily lose its position. With more clients, a request far back
+//! in the queue is not propagated at all. With consumable credit, every node has its own supply, so
+//! there is no order between nodes. A `try` never waits, so it cannot be overtaken. For types with
+//! compatibility classes, a request's needs depend on the classes of other requests, so only
+//! progress is checked.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -34,16 +43,17 @@ use crate::owner::STEPS_MAX;
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 
-/// The memory of the checks of fairness.
+/// The state of the fairness checks.
 pub(super) struct Fairness {
     is_kept: bool,
-    /// Asked for, in whatever tree.
+    /// Whether the overtaking bound was requested explicitly, regardless of the tree's shape.
     bounds_bypass: bool,
-    /// The longest that a message takes.
+    /// Maximum message delay, in nanoseconds.
     delay_max: u64,
-    /// Requests that are due, and since when.
+    /// The requests that are due, each with the time at which it became due.
     due: BTreeMap<Order, u64>,
-    /// Requests that wait no more, for two round trips: where they were made, and since when.
+    /// The requests that stopped waiting within the last two round trips, each with its node and
+    /// that time.
     over: VecDeque<(u32, Order, u64)>,
 }
 
@@ -63,7 +73,7 @@ impl Fairness {
         }
     }
 
-    /// Among so many clients.
+    /// Disables the checks if there are too many clients.
     pub(super) const fn limit(&mut self, clients: usize) {
         self.is_kept &= clients <= STEPS_MAX;
     }
@@ -76,7 +86,7 @@ impl Fairness {
         self.delay_max.saturating_mul(2 * count)
     }
 
-    /// A request of a node waits no more.
+    /// Records that a request at `node` has stopped waiting.
     fn on_over(&mut self, now: u64, node: u32, order: Order) {
         let kept = self.round_trips(2);
         while (self.over.front()).is_some_and(|&(_, _, since)| now - since > kept) {
@@ -85,7 +95,7 @@ impl Fairness {
         self.over.push_back((node, order, now));
     }
 
-    /// Returns when a request of a node that is older than `order` last ceased to wait.
+    /// Returns the last time that a request at `node` older than `order` stopped waiting.
     fn older_over(&self, node: u32, order: Order) -> Option<u64> {
         let mut latest = self.over.iter().rev();
         let older = latest.find(|&&(at, other, _)| at == node && other < order);
@@ -94,7 +104,7 @@ impl Fairness {
 }
 
 impl<T: ResourceType> World<'_, T> {
-    /// A request is about to have its outcome.
+    /// Records that a client's request is about to be decided.
     pub(super) fn note_over(&mut self, client: usize) {
         if self.fairness.bounds_bypass() {
             let state = &self.clients[client];
@@ -102,7 +112,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// A request is about to be granted: it was not due for too long.
+    /// Checks that a request that is about to be granted was not due for too long.
     pub(super) fn check_grant(&mut self, client: usize) -> Result<(), Fault> {
         let order = self.clients[client].order;
         match self.fairness.due.get(&order) {
@@ -111,7 +121,7 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Works out who is due, after an event.
+    /// Recomputes the due requests after an event, and checks that none has been due for too long.
     pub(super) fn check_waits(&mut self) -> Result<(), Fault> {
         if !self.fairness.is_kept || !self.oracle.take_changed() {
             return Ok(());
@@ -156,7 +166,7 @@ impl<T: ResourceType> World<'_, T> {
         )))
     }
 
-    /// Returns how long a request may be due, if that has a bound.
+    /// Returns the maximum time that a request may be due, or `None` if there is no bound.
     fn due_max(&self, client: usize) -> Option<u64> {
         let asked = &self.clients[client].asked;
         let its_kind = (asked.draw(&self.plan.capital), T::colour_of(asked));
@@ -168,7 +178,8 @@ impl<T: ResourceType> World<'_, T> {
         }
     }
 
-    /// Returns when word of a request that waits left its node, at the latest.
+    /// Returns the latest time at which a waiting request can have started to propagate from its
+    /// node.
     fn speaks_since(&self, client: usize) -> u64 {
         let state = &self.clients[client];
         let is_older_try = |(_, other): (Order, u32)| {
@@ -191,7 +202,7 @@ impl<T: ResourceType> World<'_, T> {
         since.max(asks_anew.unwrap_or_default()).min(self.now)
     }
 
-    /// Notes who is passed by what is granted now.
+    /// Records the requests that this grant overtakes, and checks that overtaking them is allowed.
     pub(super) fn note_bypasses(&mut self, client: usize) -> Result<(), Fault> {
         let state = &self.clients[client];
         let node = state.node as usize;
@@ -220,9 +231,11 @@ impl<T: ResourceType> World<'_, T> {
         Ok(())
     }
 
-    /// Returns whether the owner of a node knows that a request needs some of that credit: it waits there for it, or the creditor
-    /// asks for some for it. A want names only the components of the loan that have to grow; that it needs others too, its node
-    /// says when it gives those away.
+    /// Returns `true` if the owner at `node` knows that a request needs some of `credit`, because
+    /// the request waits there or the creditor has recalled credit for it.
+    ///
+    /// A want lists only the components of the loan that must grow. The requesting node reports
+    /// that it needs other components only when it gives them away.
     fn knows(&self, node: usize, order: Order, credit: &T::Credit) -> bool {
         self.nodes[node].owner.as_ref().is_some_and(|owner| {
             let asks_back = |step: &Step<T::Credit>| {

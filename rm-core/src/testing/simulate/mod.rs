@@ -1,44 +1,55 @@
-//! A simulator of clusters, in simulated time: thousands of the production's owners, and clients that go round and round.
+//! A discrete-event simulator that runs up to thousands of production owners with looping clients.
 //!
-//! A [`Simulation`] is a tree of owners of one resource, links that deliver in order and exactly once, as sessions
-//! do, and kinds of [`Clients`]. Time is a number; whatever happens next is the earliest event in a heap, and
-//! ties go to the one that was decided first. Everything random follows from one seed: the same seed is the
-//! same run, event by event.
+//! A [`Simulation`] consists of a tree of owners of one resource, groups of [`Clients`], and links
+//! that deliver messages in order and exactly once, as sessions do. Time is simulated. The next
+//! event is the earliest one in a heap, and ties go to the event that was scheduled first. All
+//! randomness derives from one seed, so the same seed reproduces the same run, event by event.
 //!
-//! **Faults** are those of delay and of order: every message takes its own time, so messages over different links
-//! overtake each other; links stall; holders are stuck; the clocks that stamp requests are off. After the
-//! end of the working time ([`Simulation::until`]) nothing stalls any more, no client begins a round, and all
-//! must come to rest. Nobody crashes.
+//! **Faults** are limited to delays and reordering. Each message has its own delay, so messages on
+//! different links overtake each other. Links stall, holders get stuck, and the clocks that
+//! timestamp requests are skewed. After the end of the workload ([`Simulation::until`]), no link
+//! stalls, no client starts a round, and the system must become quiescent. Nodes never crash.
 //!
-//! **After every event** it checks the books of the owner that acted and of every link that it used: what is lent
-//! is borrowed or under way. Since the books of the root are the capital, conservation follows for the whole.
-//! It checks that no two holds conflict, that tokens rise over conflicting holds, that whoever holds reads the value
-//! that was written last, that a request has one outcome, that only a `try` which was not alone, a request with a
-//! deadline, a conversion that would deadlock and whoever asks where the way to the root winds up are denied,
-//! and that no outcome comes later than the deadline.
+//! **After every event**, the simulator checks the following:
 //!
-//! In a flat tree it also checks that nobody is passed, and nobody waits, for longer than word of it takes: `fairness.rs`
-//! has the rules.
+//! - The ledger of the owner that acted is consistent. On every link that the owner used, the lent
+//!   credit is either borrowed or in flight. Since the root's ledger covers the capital, this
+//!   implies global conservation of credit.
+//! - No two holds conflict, and fencing tokens increase across conflicting holds.
+//! - Every holder reads the most recently written value.
+//! - Each request has exactly one outcome, which arrives no later than its deadline.
+//! - A request is denied only if it is a contended `try`, has a deadline, is a conversion that
+//!   would deadlock, or has a node on its path to the root that is shutting down.
 //!
-//! **Now and then**, as often as keeps a run linear: the credit of the whole world adds up to the capital; the
-//! lists of an owner with more than 64 debtors are in order; and, while no message is under way, no request waits
-//! that the free credit of the world, taken in order, would cover, nothing is left of one that is over, whoever
-//! holds what somebody waits for was told so, and an owner that winds up has nothing but what is held there or below.
-//! The first and the last are looked at once in an eighth as many events as there are nodes, or as there are requests
-//! that wait, if those are more; the lists once in a 64th as many events as the owner has debtors.
+//! In a flat tree, the simulator also checks that overtaking and waiting are bounded by the time
+//! that a request takes to propagate. `fairness.rs` documents the rules.
 //!
-//! **At the end** everybody has their outcome, all of the above is looked at once more, no want, reservation
-//! or recall is left anywhere, and what was told to wind up is wound up.
+//! **Periodically**, at intervals that keep the run time linear, it checks the following:
+//!
+//! 1. All credit in the system adds up to the capital.
+//! 2. The lists of an owner with more than 64 debtors are consistent.
+//! 3. While no message is in flight, no waiting request could be covered by the free credit
+//!    allocated in request order, and no state remains for a finished request. Every holder that
+//!    blocks a request has been notified. An owner that is shutting down has only the credit held
+//!    at or below it.
+//!
+//! Checks 1 and 3 run once every `n / 8` events, where `n` is the number of nodes or of waiting
+//! requests, whichever is larger. Check 2 runs once every `d / 64` events for an owner with `d`
+//! debtors.
+//!
+//! **At the end**, the simulator repeats the checks above. Every request must have an outcome, no
+//! want, reservation or recall may remain, and every graceful shutdown must have completed.
 //!
 //! # Examples
 //!
-//! Of the semaphore that the [explorer](super::explore)'s example has, in a tree of fifty nodes:
+//! Simulate the semaphore from the [explorer](super::explore)'s example in a tree of fifty nodes:
 //!
 //! ```
 //! use rm_core::credit::Units;
 //! # use rm_core::id::{ResourceKey, TypeId};
 //! # use rm_core::resource::ResourceType;
 //! use std::time::Duration;
+//!
 //! use rm_core::testing::simulate::{Clients, Failure, Simulation, Span, Tree};
 //!
 //! # #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -62,7 +73,7 @@
 //!             .trying(10),
 //!     )
 //!     .until(2_000 * MS)
-//!     .seed(1) // without it, another one each time
+//!     .seed(1) // omit this to use a new seed on each run
 //!     .run()?;
 //! assert!(report.granted() > 100);
 //! println!("{report}");
@@ -98,57 +109,59 @@ use crate::testing::quiet::quietly;
 use crate::testing::{any_key, fresh_seed, how_to_replay, panic_text};
 use crate::time::saturating_nanos;
 
-/// The most events of one run, unless set: beyond it the owners are taken to talk in a circle.
+/// Default maximum number of events in a run. Exceeding it is treated as a livelock.
 pub const EVENTS_MAX: u64 = 50_000_000;
 
-/// So many of the last events a failure shows.
+/// Number of trailing events that a failure shows.
 const TRACED: u64 = 40;
 
-/// A sabotage: what is done to a run on purpose, once, to see that its checks can fail. Messages go by the names they have in
-/// [`Report::messages`]; the first is number 1.
+/// A deliberate one-time fault, used to verify that the simulator's checks can fail.
+///
+/// Messages are identified by their name in [`Report::messages`] and by an occurrence number. All
+/// occurrence numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "made by the caller")]
+#[expect(clippy::exhaustive_enums, reason = "constructed by the caller")]
 pub enum Sabotage {
-    /// That message never arrives.
+    /// Drops the nth message with this name.
     LoseMessage(&'static str, u64),
-    /// That message arrives twice.
+    /// Delivers the nth message with this name twice.
     DoubleMessage(&'static str, u64),
-    /// A client is not told of that outcome.
+    /// Drops the nth request outcome.
     LoseOutcome(u64),
-    /// A client is told of that outcome twice.
+    /// Reports the nth request outcome twice.
     DoubleOutcome(u64),
-    /// A holder is not told that somebody waits for what it has.
+    /// Drops the nth notification that a request is waiting for a hold.
     LoseNotice(u64),
-    /// The message that is the so-manyeth with a value arrives without it.
+    /// Removes the value from the nth message that carries one.
     LoseValue(u64),
 }
 
-/// The constants of a simulation, the same for all seeds.
+/// The parameters of a simulation, shared by all seeds.
 #[derive(Clone, Debug)]
 struct Plan<T: ResourceType> {
     tree: Tree,
     capital: T::Credit,
     settings: Arc<Settings>,
     clients: Vec<Clients<T>>,
-    /// How long a message takes.
+    /// The distribution of message delays.
     delay: Span,
-    /// One message in so many finds its link stalled, for so long.
+    /// The stall frequency (one in this many messages) and the stall duration.
     stall: (u64, Span),
-    /// How far a node's clock may be off, in nanoseconds.
+    /// Maximum clock skew of a node, in nanoseconds.
     skew: u64,
     until: u64,
     events_max: u64,
-    /// Requests that are called so wait no longer, in nanoseconds.
+    /// Maximum wait for each named request group, in nanoseconds.
     waits_max: Vec<(&'static str, u64)>,
-    /// Nobody may be passed by a younger one later than word of it can have got there.
+    /// Whether to fail if a request is overtaken after it has had time to propagate.
     bounds_bypass: bool,
     records: bool,
     sabotage: Option<Sabotage>,
-    /// Which nodes wind up, and when.
+    /// The nodes that shut down gracefully, each with its start time.
     wind_ups: Vec<(u32, u64)>,
 }
 
-/// A cluster to be simulated. See the module's words.
+/// A builder for a simulation. See the module documentation for an example.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Simulation<T: ResourceType> {
@@ -158,12 +171,13 @@ pub struct Simulation<T: ResourceType> {
 }
 
 impl<T: ResourceType> Simulation<T> {
-    /// A tree of owners of a resource of that type, without clients.
+    /// Creates a simulation of one resource of the given type on `tree`, with no clients.
     pub fn new(resource_type: &T, tree: Tree) -> Self {
         let settings = Settings {
-            // A client waits for its outcome before it asks again, so their number is the bound.
+            // Each client has at most one pending request, so the number of clients already bounds
+            // the wants.
             wants_per_debtor_max: usize::MAX,
-            // So limits of the fence are reached, asked for and raised all the time.
+            // A small token range makes owners frequently exhaust and extend their fencing limits.
             fence_room: 4,
             ..Settings::default()
         };
@@ -189,115 +203,133 @@ impl<T: ResourceType> Simulation<T> {
         }
     }
 
-    /// Clients of one more kind.
+    /// Adds a group of clients.
     ///
     /// # Panics
-    /// If they live at a node that the tree does not have.
+    ///
+    /// Panics if the clients' node is not in the tree.
     pub fn clients(mut self, clients: Clients<T>) -> Self {
         if let Place::Node(node) = clients.place {
             let nodes = self.plan.tree.len();
-            assert!(node < nodes, "clients live at node {node} of {nodes}");
+            assert!(
+                node < nodes,
+                "cannot place clients at node {node}: the tree has {nodes} nodes"
+            );
         }
         self.plan.clients.push(clients);
         self
     }
 
-    /// Sets how much owners grant beyond what was asked. The default [`Policy`] unless set.
+    /// Sets how much credit owners grant beyond the requested amount. Defaults to the default
+    /// [`Policy`].
     pub fn policy(mut self, policy: Policy) -> Self {
         let settings = Settings::clone(&self.plan.settings);
         self.plan.settings = Arc::new(settings.with_policy(policy));
         self
     }
 
-    /// Sets how long a message takes from one node to the next; it passes none that was sent before it over the same link. 1 ms
-    /// unless set.
+    /// Sets the message delay between adjacent nodes. A message never overtakes an earlier message
+    /// on the same link. Defaults to 1 ms.
     pub fn delay(mut self, delay: impl Into<Span>) -> Self {
         self.plan.delay = delay.into();
         self
     }
 
-    /// One message in so many finds its link stalled: for `span` nothing is delivered over it in that direction.
+    /// Stalls the link for one in `one_in` messages. A stalled link delivers nothing in that
+    /// direction for `span`.
     pub fn stalling(mut self, one_in: u64, span: impl Into<Span>) -> Self {
         self.plan.stall = (one_in, span.into());
         self
     }
 
-    /// By how much the clocks that stamp requests may be ahead or behind.
+    /// Sets the maximum skew, in either direction, of the clocks that timestamp requests.
     pub fn skew(mut self, most: Duration) -> Self {
         self.plan.skew = saturating_nanos(most);
         self
     }
 
-    /// No client begins a round later than this, and no link stalls. 1 s unless set.
+    /// Sets the time after which no client starts a round and no link stalls. Defaults to 1 s.
     pub fn until(mut self, end: Duration) -> Self {
         self.plan.until = saturating_nanos(end);
         self
     }
 
-    /// So long after the beginning a node winds up: from then on it grants nothing, to nobody, and all it has goes
-    /// home.
+    /// Schedules a graceful shutdown of `node` at time `after`. From then on, the node grants no
+    /// requests and returns all its credit.
     ///
     /// # Panics
-    /// If there is no such node, or if credit is used up: then nothing goes home.
+    ///
+    /// Panics if the node does not exist, or if the type's credit is consumable and therefore never
+    /// returned.
     pub fn winding_up(mut self, node: usize, after: Duration) -> Self {
-        assert!(node < self.plan.tree.len(), "no node {node} to wind up");
+        assert!(
+            node < self.plan.tree.len(),
+            "cannot shut down node {node}: it is not in the tree"
+        );
         assert!(
             T::LENDING == Lending::Loaned,
-            "what is used up does not go home"
+            "cannot simulate a graceful shutdown with consumable credit, which is never returned"
         );
         let wind_up = (node as u32, saturating_nanos(after));
         self.plan.wind_ups.push(wind_up);
         self
     }
 
-    /// The most events; a run with more has failed.
+    /// Sets the maximum number of events. A run that exceeds it fails.
     pub fn events_max(mut self, events: u64) -> Self {
         self.plan.events_max = events;
         self
     }
 
-    /// The run fails if a request that is called so in the report is granted after a longer wait.
+    /// Makes the run fail if a request in the report group `name` is granted after waiting longer
+    /// than `most`.
     pub fn bounding_wait(mut self, name: &'static str, most: Duration) -> Self {
         self.plan.waits_max.push((name, saturating_nanos(most)));
         self
     }
 
-    /// The run fails if a request is granted ahead of an older one that waits and conflicts, later than word of
-    /// the older one can have got there: over the links between them, each at the longest delay, stalls included. In
-    /// flat trees of up to 64 clients this is always so.
+    /// Makes the run fail if a request overtakes an older conflicting request that has had time to
+    /// propagate.
+    ///
+    /// The propagation time is the number of links between the two nodes, multiplied by the maximum
+    /// delay including stalls. This check is always enabled in flat trees with up to 64 clients.
     pub fn bounding_bypass(mut self) -> Self {
         self.plan.bounds_bypass = true;
         self
     }
 
-    /// The report brings the [history](super::history) along, and the run fails if that is none of a good lock.
+    /// Records the [history](super::history) in the report, and makes the run fail if the history
+    /// checker rejects it.
     pub fn recording(mut self) -> Self {
         self.plan.records = true;
         self
     }
 
-    /// From what everything random is drawn. Unless set, `RM_SEED`, or else a number drawn afresh.
+    /// Sets the random seed. Defaults to `RM_SEED` if that is set, and to a fresh random number
+    /// otherwise.
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self
     }
 
-    /// The command that runs this again, for a failure to print after `RM_SEED=n`.
+    /// Sets the replay command that a failure prints after `RM_SEED=n`.
     pub fn replay(mut self, command: &str) -> Self {
         self.replay = Some(command.into());
         self
     }
 
-    /// Breaks something on purpose.
+    /// Injects a deliberate fault.
     pub fn sabotage(mut self, sabotage: Sabotage) -> Self {
         self.plan.sabotage = Some(sabotage);
         self
     }
 
-    /// Runs it until nothing more happens.
+    /// Runs the simulation until no events remain.
     ///
     /// # Errors
-    /// The first broken rule, with the last events before it. To see them the run is repeated.
+    ///
+    /// Returns the first violation and the last events before it. A failing run is repeated to
+    /// record those events.
     pub fn run(&self) -> Result<Report<T::Credit>, Failure> {
         let seed = self.seed.unwrap_or_else(fresh_seed);
         simulate(&self.plan, seed, u64::MAX).map_err(|found| {
@@ -318,10 +350,11 @@ impl<T: ResourceType> Simulation<T> {
     }
 }
 
-/// The seeds of a test: the one that `RM_SEED` names, otherwise the first so many.
+/// Returns the seeds for a test: the value of `RM_SEED` if it is set, and `0..count` otherwise.
 ///
 /// # Panics
-/// If `RM_SEED` is set and is no number.
+///
+/// Panics if `RM_SEED` is set but is not a number.
 pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let chosen = std::env::var_os("RM_SEED").map(|_| fresh_seed());
     match chosen {
@@ -330,7 +363,7 @@ pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
     }
 }
 
-/// A finding: what went wrong, and where.
+/// A violation and the point in the run at which it occurred.
 struct Found {
     what: String,
     event: u64,
@@ -338,7 +371,7 @@ struct Found {
     trace: String,
 }
 
-/// One run. Events after number `trace_from` are put down in words.
+/// Runs the simulation once, and traces the events from number `trace_from` onward.
 fn simulate<T: ResourceType>(
     plan: &Plan<T>,
     seed: u64,

@@ -1,7 +1,8 @@
-//! The test oracle of a simulation: what must be true of holds and requests over the whole world, kept up as they come and go.
+//! The simulator's oracle, which tracks all holds and requests and checks the global invariants on
+//! them.
 //!
-//! Holds and requests are counted by what they are of, so a flood of readers is one line here: what a grant costs
-//! to check grows with the number of different amounts, not of clients.
+//! Holds and requests are grouped by amount, so any number of readers take a single entry. The cost
+//! of checking a grant grows with the number of distinct amounts, not with the number of clients.
 
 use core::marker::PhantomData;
 use std::collections::BTreeMap;
@@ -11,25 +12,25 @@ use crate::id::Order;
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::{differ, level};
 
-/// A violation, in words: what must not happen and did.
+/// A human-readable description of a violation.
 pub(super) struct Fault(pub(super) String);
 
-/// A hold: how much, and in which colour.
+/// The amount and compatibility class of a hold.
 type Mode<C> = (C, Option<Colour>);
 
-/// All holds and all requests that wait.
+/// A global record of all holds and waiting requests.
 pub(super) struct Oracle<T: ResourceType> {
     capital: T::Credit,
-    /// How many hold that much.
+    /// The number of current holds in each mode.
     held: Vec<(Mode<T::Credit>, u32)>,
     held_total: T::Credit,
-    /// The highest token of ended holds of that much.
+    /// For each mode, the highest fencing token of any hold that has ended.
     ended: Vec<(Mode<T::Credit>, u64)>,
-    /// Who waits for that much.
+    /// The waiting clients, grouped by requested level.
     waiting: Vec<(T::Level, BTreeMap<Order, u32>)>,
-    /// The same, whatever they wait for.
+    /// All waiting clients, in request order.
     queue: BTreeMap<Order, u32>,
-    /// Whether a hold or a request came or went since somebody asked.
+    /// Whether any hold or request has changed since the last call to `take_changed`.
     has_changed: bool,
     resource_type: PhantomData<T>,
 }
@@ -48,12 +49,13 @@ impl<T: ResourceType> Oracle<T> {
         }
     }
 
-    /// Returns what is held in the whole world.
+    /// Returns the total credit held by all clients.
     pub(super) const fn held_total(&self) -> &T::Credit {
         &self.held_total
     }
 
-    /// A hold begins: it conflicts with none, and its token is above those of all that conflict and ended.
+    /// Records a new hold. Checks that it conflicts with no current hold, and that its token
+    /// exceeds those of all ended conflicting holds.
     pub(super) fn on_grant(&mut self, mode: Mode<T::Credit>, fence: u64) -> Result<(), Fault> {
         let (credit, colour) = &mode;
         let conflicts = |(other, of_other): &Mode<T::Credit>| {
@@ -78,7 +80,7 @@ impl<T: ResourceType> Oracle<T> {
         self.on_reduce(mode)
     }
 
-    /// Notes what is left of a hold that was reduced.
+    /// Records the remaining part of a reduced hold.
     pub(super) fn on_reduce(&mut self, mode: Mode<T::Credit>) -> Result<(), Fault> {
         self.has_changed = true;
         let total = self.held_total.join(&mode.0);
@@ -91,18 +93,18 @@ impl<T: ResourceType> Oracle<T> {
         Ok(())
     }
 
-    /// A hold ends.
+    /// Records the end of a hold.
     pub(super) fn on_end(&mut self, mode: Mode<T::Credit>, fence: u64) {
         self.has_changed = true;
         self.held_total = self.held_total.less(&mode.0);
         let place = self.held.iter().position(|(other, _)| *other == mode);
-        let place = place.expect("what ends was held");
+        let place = place.expect("a hold begins before it ends");
         self.held[place].1 -= 1;
         if self.held[place].1 == 0 {
             self.held.swap_remove(place);
         }
         if T::LENDING == Lending::UsedUp {
-            // Nobody will ever hold any of it again.
+            // Consumed credit is never held again, so its token need not be recorded.
             return;
         }
         match self.ended.iter_mut().find(|(other, _)| *other == mode) {
@@ -111,7 +113,7 @@ impl<T: ResourceType> Oracle<T> {
         }
     }
 
-    /// A request waits.
+    /// Records a waiting request.
     pub(super) fn on_wait(&mut self, ask: &T::Level, order: Order, client: u32) {
         self.has_changed = true;
         self.queue.insert(order, client);
@@ -125,20 +127,20 @@ impl<T: ResourceType> Oracle<T> {
         }
     }
 
-    /// A request has its outcome, and waits no more.
+    /// Removes a request that has been decided.
     pub(super) fn on_outcome(&mut self, ask: &T::Level, order: Order) {
         self.has_changed = true;
         self.queue.remove(&order);
         let place = self.waiting.iter().position(|(other, _)| other == ask);
-        let place = place.expect("what has an outcome waited");
+        let place = place.expect("a decided request was waiting");
         self.waiting[place].1.remove(&order);
         if self.waiting[place].1.is_empty() {
             self.waiting.swap_remove(place);
         }
     }
 
-    /// Returns who waits, is older than `order`, and asks for what conflicts with `credit`. Of credit that is used up every
-    /// node has its own, and there is no order among them.
+    /// Returns the waiting clients that are older than `order` and conflict with `mode`. Consumable
+    /// credit has no such order, because every node has its own supply.
     pub(super) fn passed_by(&self, mode: &Mode<T::Credit>, order: Order) -> Vec<u32> {
         let conflicts = |ask| T::LENDING == Lending::Loaned && self.conflicts(ask, mode);
         self.waiting
@@ -148,23 +150,23 @@ impl<T: ResourceType> Oracle<T> {
             .collect()
     }
 
-    /// Returns whether two of these amounts may not be held at one time.
+    /// Returns `true` if a request for `ask` conflicts with a hold in the given mode.
     pub(super) fn conflicts(&self, ask: &T::Level, (credit, colour): &Mode<T::Credit>) -> bool {
         ask.draw(&self.capital).conflicts(credit, &self.capital)
             || differ(T::colour_of(ask), *colour)
     }
 
-    /// Returns how many wait.
+    /// Returns the number of waiting requests.
     pub(super) fn waits(&self) -> usize {
         self.queue.len()
     }
 
-    /// Returns who waits, the oldest first.
+    /// Returns the waiting requests and their clients, oldest first.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (Order, u32)> {
         self.queue.iter().map(|(&order, &client)| (order, client))
     }
 
-    /// Returns whether a hold or a request came or went since this was asked last.
+    /// Returns `true` if any hold or request has changed since the previous call.
     pub(super) const fn take_changed(&mut self) -> bool {
         core::mem::replace(&mut self.has_changed, false)
     }

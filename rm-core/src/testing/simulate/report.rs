@@ -1,4 +1,4 @@
-//! The report of a run: its counts, or what went wrong and how to see it again.
+//! Simulation results: statistics on success, or the violation and replay instructions on failure.
 
 use core::fmt;
 use core::time::Duration;
@@ -6,36 +6,36 @@ use std::collections::BTreeMap;
 
 use crate::testing::history::Record;
 
-/// The counts of a run in which nothing was wrong.
+/// Statistics of a run that found no violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report<C> {
-    /// From what everything random in it was drawn.
+    /// The random seed of the run.
     pub seed: u64,
-    /// Things that happened: steps of clients, messages that arrived, deadlines.
+    /// The number of events, which are client steps, message deliveries and deadlines.
     pub events: u64,
-    /// The time that it took, in simulated time.
+    /// The duration of the run in simulated time.
     pub span: Duration,
-    /// Messages by name.
+    /// The number of messages, by message name.
     pub messages: BTreeMap<&'static str, u64>,
-    /// Requests by what their clients are called, otherwise by mode.
+    /// Request statistics, grouped by the clients' name or, for unnamed clients, by mode.
     pub groups: BTreeMap<&'static str, Group>,
-    /// Grants ahead of an older request that waited and conflicts, for each such request.
+    /// The number of times that a waiting request was overtaken by a younger conflicting request.
     pub bypasses: u64,
-    /// The longest that a request had waited when such a younger one passed it.
+    /// The longest time that a request had waited when it was overtaken.
     pub bypass_age_max: Duration,
-    /// The largest number of younger requests that passed one.
+    /// The largest number of times that a single request was overtaken.
     pub passed_max: u32,
-    /// The longest that a request waited beside credit that nobody held and no older request waited for; zero where
-    /// nobody looked.
+    /// The longest time that a request waited while enough credit was neither held nor needed by an
+    /// older request. This is zero if the fairness checks were disabled.
     pub idle_max: Duration,
-    /// The number of times that a holder was told that somebody waits for what it has.
+    /// The number of times that a holder was notified of a waiting request.
     pub notices: u64,
-    /// The history of who asked for, held and released what, and when; empty unless asked for.
+    /// The recorded history of requests, grants and releases. Empty unless recording was enabled.
     pub history: Vec<Record<C>>,
 }
 
-/// The outcomes of the requests of one kind. A conversion is a request too, of the kind of the mode it asks for.
+/// Statistics for one group of requests. A conversion counts as a request for its target mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Group {
@@ -43,24 +43,28 @@ pub struct Group {
     pub asked: u64,
     /// The number of requests that were granted.
     pub granted: u64,
-    /// The number of requests that a holder or an older request was in the way of: only a `try` can be.
+    /// The number of `try` requests that were blocked by a holder or an older request.
     pub busy: u64,
-    /// The number of requests that were not granted in time.
+    /// The number of requests that timed out.
     pub late: u64,
     /// The number of conversions that would have deadlocked.
     pub deadlocked: u64,
-    /// The number of requests that were made where the way to the root winds up.
+    /// The number of requests that were denied because a node on the path to the root was shutting
+    /// down.
     pub closed: u64,
-    /// The number of requests that were cancelled while they waited.
+    /// The number of requests that were canceled while waiting.
     pub cancelled: u64,
-    /// Messages that followed from what their clients did.
+    /// The number of messages caused by the actions of this group's clients.
     pub messages: u64,
-    /// Hops of all that were granted, together. The hops of a request are the messages that followed from one
-    /// another from what a client did last, its making or the release of a holder it waited for, to its grant.
+    /// The total number of hops over all granted requests.
+    ///
+    /// A request's hop count is the length of the message chain that led to its grant. The chain
+    /// starts at the last client action, which is either the request itself or the release of a
+    /// hold that blocked it.
     pub hops: u64,
-    /// The most hops of one.
+    /// The largest hop count of any granted request.
     pub hops_max: u32,
-    /// How long each that was granted had waited, in nanoseconds; sorted.
+    /// The sorted wait times of all granted requests, in nanoseconds.
     waits: Vec<u64>,
 }
 
@@ -72,7 +76,7 @@ impl Group {
         self.waits.push(wait);
     }
 
-    /// The percentile of the waits of those that were granted: what so many of a hundred did not exceed. Zero if none was
+    /// Returns the given percentile of the wait times of granted requests, or zero if none was
     /// granted.
     #[must_use]
     pub fn wait(&self, percent: u32) -> Duration {
@@ -82,19 +86,19 @@ impl Group {
         Duration::from_nanos(nanos)
     }
 
-    /// The longest of them.
+    /// Returns the longest wait time of any granted request.
     #[must_use]
     pub fn wait_max(&self) -> Duration {
         self.wait(100)
     }
 
-    /// Hops of a grant, on average.
+    /// Returns the mean number of hops per grant.
     #[must_use]
     pub fn hops_mean(&self) -> f64 {
         ratio(self.hops, self.granted)
     }
 
-    /// Messages for each grant, on average.
+    /// Returns the mean number of messages per grant.
     #[must_use]
     pub fn messages_per_grant(&self) -> f64 {
         ratio(self.messages, self.granted)
@@ -108,38 +112,42 @@ impl<C> Report<C> {
         }
     }
 
-    /// All requests that are called so.
+    /// Returns the statistics of the group with the given name.
     ///
     /// # Panics
-    /// If there were none.
+    ///
+    /// Panics if no such group exists.
     #[must_use]
     pub fn group(&self, name: &str) -> &Group {
         let known = || self.groups.keys().copied().collect::<Vec<_>>();
-        self.groups
-            .get(name)
-            .unwrap_or_else(|| panic!("no request is called {name}, only {:?}", known()))
+        self.groups.get(name).unwrap_or_else(|| {
+            panic!(
+                "no request group is named {name}; the groups are {:?}",
+                known()
+            )
+        })
     }
 
-    /// The number of requests that were granted.
+    /// Returns the number of granted requests.
     #[must_use]
     pub fn granted(&self) -> u64 {
         self.groups.values().map(|group| group.granted).sum()
     }
 
-    /// The number of requests that were denied.
+    /// Returns the number of denied requests.
     #[must_use]
     pub fn denied(&self) -> u64 {
         let denied = |group: &Group| group.busy + group.late + group.deadlocked + group.closed;
         self.groups.values().map(denied).sum()
     }
 
-    /// All messages.
+    /// Returns the total number of messages.
     #[must_use]
     pub fn messages_total(&self) -> u64 {
         self.messages.values().sum()
     }
 
-    /// Messages for each grant, on average.
+    /// Returns the mean number of messages per grant.
     #[must_use]
     pub fn messages_per_grant(&self) -> f64 {
         ratio(self.messages_total(), self.granted())
@@ -150,7 +158,7 @@ impl<C> fmt::Display for Report<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "seed {}: {} events in {:.3} s, {} messages, {:.2} a grant, {} bypasses",
+            "seed {}: {} events in {:.3} s, {} messages, {:.2} per grant, {} bypasses",
             self.seed,
             self.events,
             self.span.as_secs_f64(),
@@ -161,9 +169,7 @@ impl<C> fmt::Display for Report<C> {
         for (name, group) in &self.groups {
             writeln!(
                 f,
-                "  {name}: {} asked, {} granted, {} busy, {} late, {} deadlocked, {} closed, {} \
-                 cancelled; hops {:.2}, at \
-                 most {}; waits {:?} in the middle, {:?} at most",
+                "  {name}: {} asked, {} granted, {} busy, {} late, {} deadlocked, {} closed, {} cancelled; hops {:.2}, at most {}; waits {:?} median, {:?} at most",
                 group.asked,
                 group.granted,
                 group.busy,
@@ -189,24 +195,24 @@ fn ratio(part: u64, whole: u64) -> f64 {
     }
 }
 
-/// A run in which a rule was broken.
+/// A simulation run that violated an invariant.
 ///
-/// It prints the same with `{}` and `{:?}`, so that a test may simply return it.
+/// `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[error("{what}\nat {at:?}, event {event}; the last events:\n{trace}replay it: {replay}")]
 pub struct Failure {
-    /// The rule that was broken, in words.
+    /// A description of the violation.
     pub what: String,
-    /// From what everything random in the run was drawn.
+    /// The random seed of the run.
     pub seed: u64,
-    /// The number of the event after which it was seen.
+    /// The number of the event after which the violation was detected.
     pub event: u64,
     /// The time of the violation, in simulated time.
     pub at: Duration,
-    /// The last events, with what they caused.
+    /// The last events before the violation, with their effects.
     pub trace: String,
-    /// The command that runs it again.
+    /// The command that replays the run.
     pub replay: String,
 }
 
@@ -221,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_those_of_the_waits() {
+    fn percentiles_are_computed_from_wait_times() {
         let mut report = Report::<u8> {
             seed: 0,
             events: 0,
@@ -235,7 +241,7 @@ mod tests {
             notices: 0,
             history: Vec::new(),
         };
-        let group = report.groups.get_mut("read").expect("it is there");
+        let group = report.groups.get_mut("read").expect("the group exists");
         for wait in [5, 3, 1, 4, 2] {
             group.note_grant(2, wait);
         }

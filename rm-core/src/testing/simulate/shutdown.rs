@@ -1,4 +1,5 @@
-//! Nodes that wind up in the middle of a run: nothing new is granted there or below, and all credit goes home.
+//! Graceful shutdown of nodes during a run. No new request is granted at or below such a node, and
+//! all its credit is returned.
 
 use super::actions::Phase;
 use super::oracle::Fault;
@@ -7,12 +8,12 @@ use crate::credit::Credit;
 use crate::id::Class;
 use crate::resource::ResourceType;
 
-/// In orders of wind-ups, where requests name their client.
+/// The placeholder client number in the order of a graceful shutdown, which belongs to no client.
 pub(super) const NO_CLIENT: u32 = u32::MAX;
 
 impl<T: ResourceType> World<'_, T> {
     pub(super) fn wind_up(&mut self, node: usize) -> Result<usize, Fault> {
-        self.note(|_| format!("node {node} winds up"));
+        self.note(|_| format!("node {node} starts a graceful shutdown"));
         let seq = (node as u64) << 32 | u64::from(NO_CLIENT);
         let order = self.order_at(node, Class::New, seq);
         self.alone = None;
@@ -21,7 +22,7 @@ impl<T: ResourceType> World<'_, T> {
         Ok(node)
     }
 
-    /// Returns whether a node winds up, or one between it and the root.
+    /// Returns `true` if `node` or any of its ancestors is shutting down gracefully.
     pub(super) fn winds_up_above(&self, node: usize) -> bool {
         let mut path = self.plan.tree.path(node);
         path.any(|above| {
@@ -30,8 +31,8 @@ impl<T: ResourceType> World<'_, T> {
         })
     }
 
-    /// Nothing is under way: an owner that winds up is done, unless somebody holds there or below; and it keeps
-    /// nothing that is free.
+    /// Checks graceful shutdowns in a quiescent state. A shutdown must be complete unless there is
+    /// a holder at or below the node, and the node must not keep free credit.
     pub(super) fn check_wind_ups(&self) -> Result<(), Fault> {
         for &(node, _) in &self.plan.wind_ups {
             let node = node as usize;

@@ -1,86 +1,94 @@
-//! The tree of owners: who borrows from whom.
+//! The topology of a simulation, which defines each owner's creditor.
 
-/// The most nodes of a tree.
+/// Maximum number of nodes in a tree.
 pub const NODES_MAX: usize = 1 << 20;
 
-/// A tree of owners of any depth and arity. Node 0 is the root; a creditor has a smaller number than its debtors.
+/// A tree of owners of any depth and arity. Node 0 is the root; a creditor has a smaller number
+/// than its debtors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
-    /// The root is its own.
+    /// The creditor of each node. The root is its own creditor.
     creditors: Vec<u32>,
 }
 
 impl Tree {
-    /// Node 0 alone.
+    /// Creates a tree with only the root, node 0.
     #[must_use]
     pub fn root() -> Self {
         Self { creditors: vec![0] }
     }
 
-    /// The root and so many debtors of it.
+    /// Creates a root with `leaves` direct debtors.
     ///
     /// # Panics
-    /// If there are more than [`NODES_MAX`] nodes, as for all that make a tree.
+    ///
+    /// Panics if the tree would have more than [`NODES_MAX`] nodes. The same applies to all other
+    /// methods that add nodes.
     #[must_use]
     pub fn star(leaves: usize) -> Self {
         (0..leaves).fold(Self::root(), |tree, _| tree.with(0))
     }
 
-    /// The root, and below it so many owners in a row.
+    /// Creates a root with a chain of `debtors` owners below it.
     #[must_use]
     pub fn chain(debtors: usize) -> Self {
         (0..debtors).fold(Self::root(), Self::with)
     }
 
-    /// So many nodes, filled level by level, each with up to `arity` debtors.
+    /// Creates a tree of `nodes` nodes, filled level by level, in which each node has up to `arity`
+    /// debtors.
     ///
     /// # Panics
-    /// If `arity` is 0.
+    ///
+    /// Panics if `arity` is 0.
     #[must_use]
     pub fn uniform(nodes: usize, arity: usize) -> Self {
-        assert!(arity > 0, "a node of a tree has at least one debtor");
+        assert!(arity > 0, "the arity of a tree must be at least 1");
         (1..nodes).fold(Self::root(), |tree, node| tree.with((node - 1) / arity))
     }
 
-    /// Adds one more node, of the next number, that borrows from `creditor`.
+    /// Adds a node that borrows from `creditor`. The new node gets the next number.
     ///
     /// # Panics
-    /// If there is no node of that number.
+    ///
+    /// Panics if node `creditor` does not exist.
     #[must_use]
     pub fn with(mut self, creditor: usize) -> Self {
         let nodes = self.creditors.len();
-        assert!(creditor < nodes, "the creditor of a node comes before it");
+        assert!(creditor < nodes, "a node's creditor must be added first");
         assert!(nodes < NODES_MAX, "a tree has at most {NODES_MAX} nodes");
         self.creditors.push(creditor as u32);
         self
     }
 
-    /// The number of nodes.
+    /// Returns the number of nodes.
     #[must_use]
-    #[expect(clippy::len_without_is_empty, reason = "a tree has a root")]
+    #[expect(clippy::len_without_is_empty, reason = "a tree always has a root")]
     pub fn len(&self) -> usize {
         self.creditors.len()
     }
 
-    /// From whom a node borrows; the root: itself.
+    /// Returns the creditor of `node`. The root is its own creditor.
     ///
     /// # Panics
-    /// If there is no such node, as for all questions about one.
+    ///
+    /// Panics if the node does not exist. The same applies to all other methods that take a node.
     #[must_use]
     pub fn creditor(&self, node: usize) -> usize {
         self.creditors[node] as usize
     }
 
-    /// The number of links between a node and the root.
+    /// Returns the number of links between `node` and the root.
     #[must_use]
     pub fn depth(&self, node: usize) -> usize {
         self.path(node).count() - 1
     }
 
-    /// The number of links between two nodes.
+    /// Returns the number of links between two nodes.
     #[must_use]
     pub fn distance(&self, one: usize, other: usize) -> usize {
-        // A creditor has a smaller number, so the larger of two nodes is not above the other.
+        // A creditor has a lower number than its debtors, so the higher-numbered node cannot be an
+        // ancestor of the other.
         let (mut one, mut other, mut links) = (one, other, 0);
         while one != other {
             let lower = one.max(other);
@@ -90,13 +98,13 @@ impl Tree {
         links
     }
 
-    /// Returns whether everybody borrows from the root.
+    /// Returns `true` if all nodes borrow directly from the root.
     #[must_use]
     pub fn is_flat(&self) -> bool {
         self.creditors.iter().all(|&creditor| creditor == 0)
     }
 
-    /// The number of debtors that each node can have.
+    /// Returns the number of direct debtors of each node.
     pub(super) fn debtors(&self) -> Vec<u32> {
         let mut debtors = vec![0; self.len()];
         for &creditor in &self.creditors[1..] {
@@ -105,7 +113,7 @@ impl Tree {
         debtors
     }
 
-    /// A node and all above it, up to the root.
+    /// Returns `node` and its ancestors, ending with the root.
     pub(super) fn path(&self, node: usize) -> impl Iterator<Item = usize> {
         core::iter::successors(Some(node), |&node| (node != 0).then(|| self.creditor(node)))
     }
@@ -125,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_distance_goes_over_the_lowest_owner_above_both() {
+    fn distance_is_measured_through_lowest_common_ancestor() {
         let tree = Tree::uniform(8, 2);
         assert_eq!(tree.distance(7, 7), 0);
         assert_eq!(tree.distance(7, 3), 1);

@@ -1,4 +1,4 @@
-//! The check of values: what holders of everything write, and what every holder must read.
+//! Value checks. Exclusive holders write the value, and every holder must read the latest write.
 
 use super::oracle::Fault;
 use super::world::World;
@@ -6,7 +6,7 @@ use crate::id::Token;
 use crate::resource::{Lending, ResourceType};
 
 impl<T: ResourceType> World<'_, T> {
-    /// A client that is about to release may write, if it has everything.
+    /// Randomly writes the value if a client that is about to release holds the whole capital.
     pub(super) fn maybe_write(&mut self, client: usize, token: Token) -> Result<(), Fault> {
         let state = &self.clients[client];
         let node = state.node as usize;
@@ -17,14 +17,15 @@ impl<T: ResourceType> World<'_, T> {
         let number = self.written.unwrap_or(0) + 1;
         self.note(|world| format!("{} writes {number}", world.client_name(client)));
         let owner = self.nodes[node].owner.as_mut();
-        let owner = owner.expect("who holds has an owner");
+        let owner = owner.expect("a holder's node has an owner");
         let wrote = owner.write_value(token, &number.to_le_bytes());
         wrote.map_err(|why| Fault(format!("{}: {why}", self.client_name(client))))?;
         self.written = Some(number);
         Ok(())
     }
 
-    /// A client that holds reads the last write: nobody else can have written since it began to hold.
+    /// Checks that a holder reads the most recent write. No other client can have written since the
+    /// hold began.
     pub(super) fn check_value(&self, client: usize) -> Result<(), Fault> {
         let owner = self.nodes[self.clients[client].node as usize]
             .owner

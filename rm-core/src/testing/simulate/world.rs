@@ -1,7 +1,7 @@
-//! The event loop: owners, links and the agenda.
+//! The simulator's event loop, with the owners, the links and the event queue.
 //!
-//! An owner comes to be at the first input that reaches its node, so a node that has nothing to do with the
-//! resource costs about a hundred bytes and no time.
+//! An owner is created lazily on the first input to its node. A node that never uses the resource
+//! therefore costs about a hundred bytes and no time.
 
 use core::cmp::Ordering;
 use core::fmt::Write as _;
@@ -29,19 +29,20 @@ use crate::testing::render;
 use crate::time::Time;
 use crate::timestamp::HybridClock;
 
-/// What the clocks that stamp requests show at the beginning, so that one may be behind.
+/// The initial reading of the clocks that timestamp requests. It is large so that a clock can have
+/// negative skew.
 const CLOCK_START: u64 = 1 << 60;
 
 const FIRST_EPOCH: u32 = 1;
 
-/// An event that will happen.
+/// A simulation event.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// A client does something, unless it did something else since.
+    /// A client action, which is ignored if the client's `turn` has changed.
     Client { client: u32, turn: u32, act: Act },
-    /// A deadline of requests at a node is over.
+    /// A request deadline expires at a node.
     Deadline { node: u32 },
-    /// A node winds up.
+    /// A node starts a graceful shutdown.
     WindUp { node: u32 },
     /// A message arrives over the link between a debtor and its creditor.
     Deliver {
@@ -51,18 +52,18 @@ enum Event {
     },
 }
 
-/// A scheduled event, and its time.
+/// An event with its scheduled time.
 #[derive(Debug)]
 struct Scheduled {
     at: u64,
-    /// What was decided first happens first.
+    /// A tie-breaker, so that simultaneous events run in the order in which they were scheduled.
     sequence: u64,
     event: Event,
 }
 
 impl Ord for Scheduled {
     fn cmp(&self, other: &Self) -> Ordering {
-        // The agenda gives out the greatest.
+        // Reversed, because `BinaryHeap` is a max-heap.
         (other.at, other.sequence).cmp(&(self.at, self.sequence))
     }
 }
@@ -81,41 +82,42 @@ impl PartialEq for Scheduled {
 
 impl Eq for Scheduled {}
 
-/// The cause of an input: how many messages in a row led to it, and whose doing the first was.
+/// The cause of an input: the length of the message chain that led to it, and the request group
+/// that started the chain.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cause {
     pub(super) hops: u32,
     pub(super) group: u32,
 }
 
-/// A message under way.
+/// A message in flight.
 #[derive(Debug)]
 struct Mail<T: ResourceType> {
     message: Message<T::Credit, T::Level>,
     cause: Cause,
-    /// The highest stamp that its sender had seen.
+    /// The highest timestamp that the sender had seen.
     stamp: Stamp,
 }
 
-/// One node, and its link to the creditor.
+/// A node and the link to its creditor.
 #[derive(Debug)]
 pub(super) struct Node<T: ResourceType> {
     pub(super) owner: Option<Box<Owner<T>>>,
-    /// The credit under way on the link, in both directions.
+    /// The credit in flight on the link, in both directions.
     pub(super) under_way: T::Credit,
-    /// Nothing arrives over the link before: up, and down.
+    /// The earliest possible arrival time of the next message on the link, upward and downward.
     clear: [u64; 2],
     clock: HybridClock,
     skew: u64,
-    /// When its next deadline is on the agenda.
+    /// The time of the node's next scheduled deadline event.
     timer: u64,
     pub(super) first_client: u32,
-    /// When it last gave something back.
+    /// The last time that the node returned credit.
     pub(super) returned_at: Option<u64>,
     pub(super) debtors: u32,
 }
 
-/// One run.
+/// The state of one simulation run.
 pub(super) struct World<'a, T: ResourceType> {
     pub(super) plan: &'a Plan<T>,
     pub(super) now: u64,
@@ -129,28 +131,29 @@ pub(super) struct World<'a, T: ResourceType> {
     pub(super) fairness: Fairness,
     pub(super) report: Report<T::Credit>,
     pub(super) groups: Vec<(&'static str, Group)>,
-    /// What links draw from.
+    /// The random number generator for links.
     network: Random,
-    /// What clients draw from.
+    /// The random number generator for clients.
     pub(super) choices: Random,
-    /// What the root had to lend, in all epochs so far.
+    /// The total credit that the root has issued in all epochs so far.
     pub(super) issued: T::Credit,
-    /// What of it was used up, or left behind in an epoch.
+    /// The part of `issued` that was consumed, or discarded at the end of an epoch.
     pub(super) gone: T::Credit,
     epoch: u32,
-    /// Clients that wait or hold.
+    /// Number of clients that are waiting or holding.
     pub(super) engaged: u32,
-    /// Who asked last, if nobody else was there.
+    /// The client that made the most recent request, if that request was uncontended.
     pub(super) alone: Option<u32>,
-    /// Outcomes so far.
+    /// Number of request outcomes so far.
     outcomes: u64,
-    /// Messages with a value so far.
+    /// Number of messages so far that carried a value.
     values_sent: u64,
-    /// The number of the last write of the value.
+    /// The sequence number of the most recent write to the value.
     pub(super) written: Option<u64>,
-    /// The links that this event used, by their debtors.
+    /// The links that the current event used, identified by their debtors.
     pub(super) used: Vec<u32>,
-    /// After which event the whole was last summed up, and last looked at while all was quiet.
+    /// The event numbers of the last global credit sum and, in `looked_at`, of the last
+    /// quiescent-state check.
     pub(super) summed_at: u64,
     pub(super) looked_at: u64,
     trace_from: u64,
@@ -196,7 +199,7 @@ impl<'a, T: ResourceType> World<'a, T> {
                 notices: 0,
                 history: Vec::new(),
             },
-            // What no client did.
+            // Group 0 collects the activity that no client caused.
             groups: vec![("deadlines", Group::default())],
             network,
             choices,
@@ -222,7 +225,8 @@ impl<'a, T: ResourceType> World<'a, T> {
         world
     }
 
-    /// Puts the clients in their places: those of one node in a row, as their tokens count from its first.
+    /// Creates the clients and schedules their first rounds. The clients of each node are
+    /// consecutive, because their tokens are indexed from the node's first client.
     fn settle_clients(&mut self) {
         let plan = self.plan;
         for (node, place) in self.nodes.iter_mut().enumerate() {
@@ -262,7 +266,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         }
     }
 
-    /// Lets everything happen, in order, until nothing more will.
+    /// Runs all events in order until the queue is empty, and then checks the final state.
     pub(super) fn run(&mut self) -> Result<(), Fault> {
         while let Some(Scheduled { at, event, .. }) = self.agenda.pop() {
             self.now = at;
@@ -301,7 +305,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         });
     }
 
-    /// A client will do something, unless it does something else first.
+    /// Schedules a client action. The action is ignored if the client changes phase first.
     pub(super) fn schedule_client(&mut self, client: usize, after: u64, act: Act) {
         let event = Event::Client {
             client: client as u32,
@@ -353,7 +357,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         Ok(to)
     }
 
-    /// One input to the owner of a node, and all that it wants done.
+    /// Applies one input to a node's owner, and processes the resulting effects.
     pub(super) fn input<R>(
         &mut self,
         node: usize,
@@ -474,10 +478,11 @@ impl<'a, T: ResourceType> World<'a, T> {
         Ok(())
     }
 
-    /// A root whose numbers or credit run out enters the next epoch.
+    /// Starts the next epoch if the root is running out of fencing numbers or credit.
     fn enter_epoch(&mut self, node: usize) -> Result<(), Fault> {
         let place = &self.nodes[node];
-        // The question is a walk over all debtors: one with many is asked it now and then.
+        // `needs_epoch` scans all debtors, so it is only called periodically for an owner with many
+        // debtors.
         let is_due = self.event.is_multiple_of(1 + u64::from(place.debtors) / 64);
         let owner = place.owner.as_ref().filter(|_| is_due);
         let Some(owner) = owner.filter(|owner| owner.needs_epoch()) else {
@@ -496,7 +501,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         self.input(node, cause, |owner, now, fx| owner.on_epoch(now, epoch, fx))
     }
 
-    /// Credit leaves the world, where a type says so of what a hold gives up.
+    /// Records `credit` as consumed if the type's credit is consumable.
     pub(super) fn use_up(&mut self, credit: &T::Credit) -> Result<(), Fault> {
         if T::LENDING == Lending::UsedUp {
             self.gone = both(&self.gone, credit)?;
@@ -504,13 +509,13 @@ impl<'a, T: ResourceType> World<'a, T> {
         Ok(())
     }
 
-    /// The order of a request made now.
+    /// Returns the order for a client's new request.
     pub(super) fn order(&mut self, client: usize, class: Class, round: u32) -> Order {
         let node = self.clients[client].node as usize;
         self.order_at(node, class, u64::from(round) << 32 | client as u64)
     }
 
-    /// The order of something that happens now at a node.
+    /// Returns the order for an operation that starts now at `node`.
     pub(super) fn order_at(&mut self, node: usize, class: Class, seq: u64) -> Order {
         let place = &mut self.nodes[node];
         let clock = Time::from_nanos(self.now.saturating_add(place.skew));
@@ -525,7 +530,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         }
     }
 
-    /// Returns whether no message is under way.
+    /// Returns `true` if no message is in flight.
     pub(super) fn is_quiet(&self) -> bool {
         self.mail.is_empty()
     }
@@ -534,7 +539,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         format!("client {client} at node {}", self.clients[client].node)
     }
 
-    /// Puts down what happens, if this event is one of those that are wanted in words.
+    /// Appends a line to the trace if the current event is being traced.
     pub(super) fn note(&mut self, what: impl FnOnce(&Self) -> String) {
         if self.event >= self.trace_from {
             let text = what(self);

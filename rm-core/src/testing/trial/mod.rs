@@ -1,42 +1,51 @@
-//! A trial of your own code: what happens between taking a lock and giving it back, on nodes that fail.
+//! Fault injection for your own code. A trial tests what happens when a node fails between
+//! acquiring and releasing a lock.
 //!
-//! The other tools of this kit test a resource type. This one tests a program that *uses* one. You describe a scenario: a
-//! few nodes, and the tasks that run on them. The trial runs it again and again, in simulated time and in one thread:
+//! The other tools in this kit test a resource type. This one tests a program that *uses* a
+//! resource type. You describe a scenario with a few nodes and the tasks that run on them. The
+//! trial runs the scenario repeatedly, in simulated time on a single thread:
 //!
-//! 1. Without a fault, in an order of steps that the seed draws.
-//! 2. In that same order up to a point, and there one node [fails](Fault). Once for each point, each node and each fault.
-//! 3. The same with the next seed.
+//! 1. It runs once without faults, with a schedule determined by the seed.
+//! 2. It replays that schedule up to some point and then makes one node [fail](Fault). It does this
+//!    for every point, node and fault.
+//! 3. It repeats both steps with the next seed.
 //!
-//! So a lock is lost at every point of your code at which anything else can happen. The locks are the real ones:
-//! each node is a [`Domain`] of its own, which borrows from a server that does not fail.
+//! Your code therefore loses its locks at every point at which it can be interleaved with other
+//! events. The locks are the production implementation. Each node has its own [`Domain`], which
+//! borrows from a server that never fails.
 //!
-//! A run fails where your code panics, where a check that you left for the [end](Stage::finally) does, and where tasks wait
-//! for ever although nothing is wrong any more, as those do that take two locks in two orders.
+//! A run fails if your code panics, if a [final check](Stage::finally) panics, or if tasks wait
+//! forever after the fault has ended. For example, tasks that acquire two locks in opposite orders
+//! can wait forever.
 //!
 //! # Points
 //!
-//! Other tasks run, and nodes fail, where a future of yours is pending: where it waits for a lock, in [`Node::step`] and
-//! in [`Node::sleep`]. **Put a [`step`](Node::step) wherever your program would really wait**: a fake of your store awaits one
-//! before and after each access. Where there is no point, nothing is tried.
+//! A *point* is a place where one of your futures is pending: while it waits for a lock, in
+//! [`Node::step`], or in [`Node::sleep`]. Other tasks run and nodes fail only at points. **Add a
+//! [`step`](Node::step) wherever your real program would wait.** For example, a fake of your store
+//! should await a step before and after each access. No faults are injected between points.
 //!
-//! # What your code must be like
+//! # Requirements for your code
 //!
-//! It takes its locks as handles (`RwLock` and the like, which do not know on which kind of node they are), and its store
-//! by a trait or a generic parameter. What needs no runtime works here, such as `futures` and the channels of
-//! `tokio::sync`; sockets, files, threads and the timers of a runtime do not: use [`Node::sleep`]. It must do the same
-//! whenever it sees the same, so it draws its random numbers from a seed of its own. Its tasks must come to an end.
+//! - It must receive its locks as handles such as `RwLock`, which work on any kind of node. It must
+//!   access its store through a trait or a generic parameter.
+//! - It must not depend on an async runtime. `futures` and the channels in `tokio::sync` work, but
+//!   sockets, files, threads and runtime timers do not. Use [`Node::sleep`] instead of a timer.
+//! - It must be deterministic, so any random numbers must come from its own fixed seed.
+//! - Its tasks must terminate.
 //!
-//! # What this shows, and what not
+//! # Limitations
 //!
-//! One fault in each run, and as many orders as there are seeds. It shows that your code stands the loss of a lock at
-//! each of its points; it is no proof of all orders, nor of two faults at once. That the locks themselves
-//! keep their promises is for the [explorer](super::explore) and the [simulator](super::simulate) to show.
+//! Each run injects one fault, and each seed yields one schedule. A passing trial shows that your
+//! code tolerates losing a lock at each of its points. It does not cover all schedules or two
+//! concurrent faults. The correctness of the locks themselves is tested by the
+//! [explorer](super::explore) and the [simulator](super::simulate).
 //!
 //! # Examples
 //!
-//! Two services add one to a number in a store. Each is suspended at some point past its lease, wakes up, and goes on.
-//! Where the store compares tokens, before the number is read and when it is written, it refuses who comes late. Where it
-//! does not, an update is lost, and the trial says how:
+//! Two services each increment a number in a store. The trial pauses each service beyond its lease
+//! at some point, and then resumes it. If the store checks fencing tokens on both the read and the
+//! write, it rejects the stale service. Otherwise an update is lost, and the trial reports how:
 //!
 //! ```
 //! use std::{cell::Cell, rc::Rc};
@@ -110,29 +119,33 @@ use super::simulate::seeds;
 use crate::resource::ResourceType;
 use crate::runtime::Domain;
 
-/// The most points of a scenario without faults: every one of them is a run for each node and each fault.
+/// Maximum number of points in a fault-free run. Each point adds one run per node and fault.
 pub const POINTS_MAX: usize = 1_000;
 
-/// How many orders are drawn, unless set otherwise.
+/// Default number of schedules.
 const SEEDS: u64 = 8;
 
 type Register = Arc<dyn Fn(Domain) -> Domain>;
 
-/// A fault of a node. Each ends its session, so all that it held is lost; they differ in when it finds out.
+/// A node failure. Every fault ends the node's session, so the node loses all its locks. The faults
+/// differ in when the node finds out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Fault {
-    /// It stands still at this point for longer than its lease, and goes on as if nothing had been: others had its locks
-    /// meanwhile. What it writes then only a fencing token stops, unless it asks its guard first.
+    /// The node is paused for longer than its lease, and then resumes unaware. Other nodes may have
+    /// held its locks in the meantime. Unless it checks its guard first, only a fencing token can
+    /// stop its writes.
     Pause,
-    /// It is cut off, and its lease ends at this point, while it goes on. Its guards say so at once.
+    /// The node is partitioned and its lease expires, but it keeps running. Its guards report the
+    /// loss immediately.
     Loss,
-    /// It dies at this point: nothing of it runs any more. Its destructors run after all is judged.
+    /// The node crashes, and none of its tasks run again. Its destructors run after the final
+    /// checks.
     Crash,
 }
 
 impl Fault {
-    /// All of them.
+    /// All faults.
     pub const ALL: [Self; 3] = [Self::Pause, Self::Loss, Self::Crash];
 }
 
@@ -146,7 +159,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A trial: what is tried on a scenario.
+/// The configuration of a fault injection test. See the module documentation for an example.
 #[derive(Clone)]
 pub struct Trial {
     types: Vec<Register>,
@@ -155,7 +168,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// A trial of code that uses resources of this type: eight orders, every fault.
+    /// Creates a trial for code that uses resources of the given type. By default, it tests eight
+    /// schedules and all faults.
     #[must_use]
     pub fn new<T: ResourceType>(resource_type: T) -> Self {
         let trial = Self {
@@ -166,7 +180,7 @@ impl Trial {
         trial.with_type(resource_type)
     }
 
-    /// And of this type.
+    /// Registers an additional resource type.
     #[must_use]
     pub fn with_type<T: ResourceType>(mut self, resource_type: T) -> Self {
         let register = move |domain: Domain| domain.with_type(resource_type.clone());
@@ -174,28 +188,34 @@ impl Trial {
         self
     }
 
-    /// In how many orders: each is drawn from a seed of its own. Where `RM_SEED` is set, only in that one.
+    /// Sets the number of schedules, each generated from its own seed. If `RM_SEED` is set, only
+    /// that seed is used.
     #[must_use]
     pub const fn seeds(mut self, count: u64) -> Self {
         self.seeds = count;
         self
     }
 
-    /// Limits the trial to these faults; without any, nodes do not fail.
+    /// Limits the trial to these faults. If the list is empty, no node fails.
     #[must_use]
     pub fn faults(mut self, faults: impl IntoIterator<Item = Fault>) -> Self {
         self.faults = faults.into_iter().collect();
         self
     }
 
-    /// Runs the scenario in each order, without a fault and with each fault at each point. `scenario` is called afresh for
-    /// each run: it makes the nodes, the store and the tasks, and leaves its checks for the end.
+    /// Runs the scenario with each schedule, first without faults and then with each fault at each
+    /// point.
+    ///
+    /// `scenario` is called once per run. It must create the nodes, the store and the tasks, and
+    /// register the final checks.
     ///
     /// # Errors
-    /// The first run that failed, and how to repeat it.
+    ///
+    /// Returns the first failing run, with the command that replays it.
     ///
     /// # Panics
-    /// If `RM_SEED` is set and is no number.
+    ///
+    /// Panics if `RM_SEED` is set but is not a number.
     pub fn run(&self, scenario: impl Fn(&Stage)) -> Result<Passed, Failure> {
         let mut passed = Passed::default();
         for seed in seeds(self.seeds) {
@@ -231,16 +251,16 @@ impl fmt::Debug for Trial {
     }
 }
 
-/// The extent of a trial that found nothing.
+/// Statistics of a trial that passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Passed {
-    /// Orders of steps: one run each without a fault.
+    /// The number of schedules. Each has one fault-free run.
     pub orders: u64,
-    /// Runs with a fault.
+    /// The number of runs with a fault.
     pub faults: u64,
-    /// Those of them in which the node held something when it failed. If there are none, the trial has shown little: the code
-    /// has no [point](Node::step) at which it holds.
+    /// The number of runs in which the failing node held a lock. If this is zero, the trial has
+    /// tested little, because the code has no [point](Node::step) at which it holds a lock.
     pub losses: u64,
 }
 
@@ -258,22 +278,22 @@ impl fmt::Display for Passed {
     }
 }
 
-/// A run that failed. It prints the same with `{}` and `{:?}`, so that a test may simply return it.
+/// A failed run. `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[error(
     "{what}\nin the order of seed {seed}, {fault}; all that happened:\n{trace}repeat it: {replay}"
 )]
 pub struct Failure {
-    /// The violation, in words.
+    /// A description of the failure.
     pub what: String,
-    /// From what the order was drawn.
+    /// The seed of the schedule.
     pub seed: u64,
-    /// The node that failed, how and where, in words.
+    /// A description of the injected fault, including the node and the point.
     pub fault: String,
-    /// The events of the run, one line each.
+    /// The events of the run, one per line.
     pub trace: String,
-    /// The command that repeats it.
+    /// The command that replays the run.
     pub replay: String,
 }
 

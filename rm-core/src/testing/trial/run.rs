@@ -1,6 +1,7 @@
-//! One run of a trial: the scenario is set up, its steps are taken in the order that the seed draws, and it is judged.
+//! A single run of a trial. It sets up the scenario, executes steps in the order that the seed
+//! determines, and runs the final checks.
 //!
-//! User code is called while nothing of the world is borrowed, and its panics are caught.
+//! User code is only called while the `World` is not borrowed, and its panics are caught.
 
 use core::task::{Context, Poll};
 use std::cell::RefCell;
@@ -13,13 +14,13 @@ use super::{Fault, POINTS_MAX, Register};
 use crate::testing::panic_text;
 use crate::testing::random::Random;
 
-/// More turns than any scenario takes that comes to an end.
+/// Maximum number of steps in a run. A terminating scenario needs far fewer.
 const TURNS_MAX: usize = 100_000;
 
-/// One of so many times, a node that stands still wakes up before time passes for the others.
+/// A paused node resumes before time advances with a probability of one in this number.
 const WAKES_EARLY: u64 = 2;
 
-/// An incident: which node fails how, and at which point.
+/// A fault to inject, with the node and the point.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Incident {
     pub(super) fault: Fault,
@@ -27,7 +28,7 @@ pub(super) struct Incident {
     pub(super) point: usize,
 }
 
-/// A run that was as it should be.
+/// Statistics of a successful run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ran {
     pub(super) nodes: usize,
@@ -35,7 +36,7 @@ pub(super) struct Ran {
     pub(super) has_struck_a_holder: bool,
 }
 
-/// A run that was not.
+/// The details of a failed run.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
     pub(super) what: String,
@@ -78,7 +79,7 @@ pub(super) fn once(
             trace: std::mem::take(&mut world.trace),
         }
     });
-    // Tasks refer to the world, and checks may refer to tasks.
+    // Break the reference cycles: tasks refer to the world, and checks may refer to tasks.
     let (tasks, checks) = {
         let mut world = world.borrow_mut();
         (world.take_tasks(), std::mem::take(&mut world.checks))
@@ -87,7 +88,7 @@ pub(super) fn once(
     outcome
 }
 
-/// Takes steps until nothing can happen any more.
+/// Executes steps until none is enabled.
 fn play(
     world: &Rc<RefCell<World>>,
     seed: u64,
@@ -121,7 +122,8 @@ fn play(
     ))
 }
 
-/// Wakes somebody up, or lets time pass, where nothing can happen at this time. Returns whether neither can be.
+/// Resumes a paused node or advances time when no step is enabled. Returns `true` if neither is
+/// possible.
 fn is_over(world: &mut World, random: &mut Random) -> bool {
     match (world.standing(), world.next_time()) {
         (None, None) => return true,
@@ -148,7 +150,7 @@ fn rest(world: &World, points: usize, has_struck_a_holder: bool) -> Result<Ran, 
     ))
 }
 
-/// Lets a task go on to its next point.
+/// Polls a task, which runs until its next point.
 fn poll(world: &Rc<RefCell<World>>, index: usize) -> Result<(), String> {
     let lifted = world.borrow_mut().lift(index);
     let Some((mut task, waker)) = lifted else {

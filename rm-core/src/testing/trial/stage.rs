@@ -1,4 +1,5 @@
-//! The parts of a scenario, as its author sees it: a stage, nodes, and the points at which others go on.
+//! The API for writing scenarios: the stage, its nodes, and the points at which other tasks can
+//! run.
 
 use core::fmt;
 use core::future::{Future, poll_fn};
@@ -11,7 +12,7 @@ use super::world::World;
 use crate::runtime::Domain;
 use crate::time::Time;
 
-/// One run of a scenario, while it is being set up.
+/// A handle for setting up one run of a scenario.
 pub struct Stage {
     world: Rc<RefCell<World>>,
 }
@@ -21,7 +22,8 @@ impl Stage {
         Self { world }
     }
 
-    /// A process called `name`, in session with the server. It fails by itself, with all its tasks.
+    /// Adds a process named `name` that has a session with the server. Each node fails
+    /// independently, together with all its tasks.
     #[must_use]
     pub fn node(&self, name: &str) -> Node {
         let (index, domain) = self.world.borrow_mut().add_node(name);
@@ -33,7 +35,8 @@ impl Stage {
         }
     }
 
-    /// Judges the run when all tasks have ended, but for those of a node that died: it panics where something is wrong.
+    /// Registers a final check, which should panic to report a failure. It runs after all tasks
+    /// have ended, except for the tasks of a crashed node.
     pub fn finally(&self, check: impl FnOnce() + 'static) {
         self.world.borrow_mut().checks.push(Box::new(check));
     }
@@ -45,7 +48,7 @@ impl fmt::Debug for Stage {
     }
 }
 
-/// A process of a scenario. Cheap to clone.
+/// A simulated process in a scenario. Cloning is cheap.
 #[derive(Clone)]
 pub struct Node {
     world: Rc<RefCell<World>>,
@@ -55,32 +58,33 @@ pub struct Node {
 }
 
 impl Node {
-    /// The node's name.
+    /// Returns the node's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The node's resources: where handles to locks come from.
+    /// Returns the node's domain, from which you create lock handles.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain
     }
 
-    /// Starts a task on it. It must come to an end by itself, unless its node dies.
+    /// Spawns a task on this node. The task must terminate unless the node crashes.
     pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         self.world.borrow_mut().add_task(self.index, Box::pin(task));
     }
 
-    /// The time since the run began.
+    /// Returns the simulated time since the start of the run.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.world.borrow().now().since(Time::ZERO)
     }
 
-    /// A point: other tasks run in between, messages arrive, and the node may fail here.
+    /// Yields to the scheduler, which creates a point. Other tasks may run, messages may arrive,
+    /// and this node may fail here.
     ///
-    /// Cancel safe.
+    /// This method is cancel safe.
     pub async fn step(&self) {
         let mut is_first = true;
         poll_fn(|cx| {
@@ -94,9 +98,9 @@ impl Node {
         .await;
     }
 
-    /// Lets simulated time pass, which takes none. It is a point, too.
+    /// Waits for `span` of simulated time without taking real time. This also creates a point.
     ///
-    /// Cancel safe.
+    /// This method is cancel safe.
     pub async fn sleep(&self, span: Duration) {
         let end = self.world.borrow().now().after(span);
         poll_fn(|cx| {

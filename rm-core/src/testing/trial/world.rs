@@ -1,13 +1,15 @@
-//! The world of one run: a server and its debtors, their mail, their leases and their tasks.
+//! The state of one run: a server and its debtors, with their messages, leases and tasks.
 //!
-//! Nothing in it happens by itself: [`World::choices`] says what could happen next, and [`World::act`] lets one of them
-//! happen. Tasks are the exception, since user code runs while nothing here is borrowed: [`World::lift`] and
-//! [`World::put_back`]. Time passes only where nothing else can happen, or a node fails.
+//! The caller drives all progress. [`World::choices`] lists the enabled steps, and [`World::act`]
+//! executes one of them. Tasks are the exception, because user code must run while the world is not
+//! borrowed. The caller polls a task between [`World::lift`] and [`World::put_back`]. Time advances
+//! only when no step is enabled or when a node fails.
 //!
-//! **Leases.** All have one clock. A session that is whole is renewed whenever time passes. One that a fault has cut has lost
-//! its mail in both directions. Time then passes to the end of its lease. From there on the server takes its credit back at
-//! some step ([`Choice::TakeBack`]), and the node finds out at some step ([`Choice::Notice`]), in either order. A guard
-//! compares the clock with the lease, so it tells the truth before either.
+//! **Leases.** All nodes share one clock. A healthy session is renewed whenever time advances. When
+//! a fault cuts a session, its messages in both directions are dropped, and time advances to the
+//! end of its lease. After that, the server reclaims the credit ([`Choice::TakeBack`]) and the node
+//! detects the loss ([`Choice::Notice`]), in either order. A guard compares the clock with the
+//! lease, so it reports the loss before either step.
 
 use core::fmt;
 use core::future::Future;
@@ -28,23 +30,23 @@ use crate::runtime::{Domain, DomainSettings, Host, LeaseDeadline, Role};
 use crate::testing::render;
 use crate::time::Time;
 
-/// How long a lease is.
+/// The lease duration.
 const LEASE: Duration = Duration::from_secs(15);
 
-/// What the server calls itself among nodes, in traces.
+/// The server's name in traces.
 const SERVER: &str = "the server";
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Clock and mail. A node goes by its index, the server by `None`.
+/// The simulated clock and network. A node is addressed by its index, and the server by `None`.
 type Post = FakeNetwork<Option<usize>>;
 
-/// A flag that says whether a task is to be polled.
+/// A flag that is set when a task needs to be polled.
 struct Woken(AtomicBool);
 
 impl Wake for Woken {
     fn wake(self: Arc<Self>) {
-        // Relaxed: one thread.
+        // `Relaxed` is sufficient because the trial is single-threaded.
         self.0.store(true, Ordering::Relaxed);
     }
 }
@@ -64,34 +66,34 @@ enum State {
 }
 
 struct Session {
-    /// The server, as the node calls it.
+    /// The server's peer ID at the node.
     up: PeerId,
-    /// The node, as the server calls it.
+    /// The node's peer ID at the server.
     down: PeerId,
     lease: Arc<LeaseDeadline>,
-    /// A fault has cut it.
+    /// Whether a fault has cut the session.
     is_cut: bool,
-    /// The server has taken back what was lent over it.
+    /// Whether the server has reclaimed the credit lent over this session.
     is_taken_back: bool,
 }
 
 struct Running {
     node: usize,
     woken: Arc<Woken>,
-    /// `None` when it has ended, and while it is polled.
+    /// The task's future. `None` while the task is being polled and after it has ended.
     task: Option<Task>,
 }
 
-/// A choice of what can happen next.
+/// An enabled step.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Choice {
-    /// A task goes on to its next point.
+    /// A task runs until its next point.
     Poll(usize),
-    /// The oldest message to a peer arrives.
+    /// The oldest message to a peer is delivered.
     Deliver(PeerId),
-    /// The server takes back what it lent over a session whose lease is over.
+    /// The server reclaims the credit of a session whose lease has expired.
     TakeBack(usize),
-    /// A node finds that its session is over, and opens the next one.
+    /// A node detects that its session has ended, and opens a new one.
     Notice(usize),
 }
 
@@ -161,7 +163,7 @@ impl World {
         self.timers.insert((time, self.timers_made), waker);
     }
 
-    /// All that can happen next, in an order that only depends on what happened before.
+    /// Returns all enabled steps in a deterministic order.
     pub(super) fn choices(&self) -> Vec<Choice> {
         let mut choices = Vec::new();
         for (index, running) in self.tasks.iter().enumerate() {
@@ -171,7 +173,8 @@ impl World {
                 choices.push(Choice::Poll(index));
             }
         }
-        // The mail of a node that does not run went with its session.
+        // A paused or crashed node has no messages, because they were dropped when its session was
+        // cut.
         choices.extend(self.post.busy().into_iter().map(Choice::Deliver));
         for (index, process) in self.nodes.iter().enumerate() {
             let session = &process.session;
@@ -185,7 +188,7 @@ impl World {
         choices
     }
 
-    /// Lets it happen, unless it is for a task to do.
+    /// Executes a step. For `Choice::Poll` this does nothing, because the caller polls the task.
     pub(super) fn act(&mut self, choice: Choice) {
         match choice {
             Choice::Poll(_) => {}
@@ -195,7 +198,7 @@ impl World {
         }
     }
 
-    /// The task, to be polled, and its waker.
+    /// Takes a task out of the world for polling, and returns it with its waker.
     pub(super) fn lift(&mut self, index: usize) -> Option<(Task, Waker)> {
         let running = &mut self.tasks[index];
         running.woken.0.store(false, Ordering::Relaxed);
@@ -219,12 +222,13 @@ impl World {
         self.note(&line);
     }
 
-    /// Returns whether the node holds anything at this moment.
+    /// Returns `true` if the node currently holds any lock.
     pub(super) fn holds(&self, node: usize) -> bool {
         self.nodes[node].domain.totals().holds > 0
     }
 
-    /// A node fails, if it is whole. All other nodes live through the time that it takes until its lease is over.
+    /// Injects a fault at a node, unless its session is already cut. Then advances time on all
+    /// nodes until the failed node's lease has expired.
     pub(super) fn fail(&mut self, fault: Fault, node: usize) {
         let process = &mut self.nodes[node];
         if process.session.is_cut {
@@ -242,28 +246,29 @@ impl World {
         self.pass_until(self.now().after(LEASE));
     }
 
-    /// The next time at which something happens, where nothing can at this time.
+    /// Returns the time of the next timer or deadline. Used when no step is currently enabled.
     pub(super) fn next_time(&self) -> Option<Time> {
         let domains = self.nodes.iter().filter(|it| it.state == State::Runs);
         let domains = domains.map(|process| &process.domain).chain([&self.server]);
-        // Leases do not count: a trial renews them whenever time passes.
+        // Ignore leases, because a trial renews them whenever time advances.
         let deadlines = domains.filter_map(Domain::next_timer);
         let timers = self.timers.keys().next().map(|(time, _)| *time);
         let next = deadlines.chain(timers).min()?;
-        // An entry may be early; time moves on nevertheless.
+        // A timer entry may be early, so always advance by at least one nanosecond.
         Some(next.max(self.now().after(Duration::from_nanos(1))))
     }
 
-    /// Time passes, and with it the deadlines of requests. Sessions that are whole are renewed.
+    /// Advances the clock to `time`, renews healthy sessions, and fires expired deadlines and
+    /// timers.
     pub(super) fn pass_until(&mut self, time: Time) {
         for process in &self.nodes {
             if !process.session.is_cut {
                 let is_good = process.session.lease.extend(time.after(LEASE));
-                assert!(is_good, "a session that is whole was renewed in time");
+                assert!(is_good, "a healthy session is renewed before it expires");
             }
         }
         self.post.clock.set(time);
-        // A trial delivers none, so they would pile up.
+        // A trial never delivers deadlock probes, so drop them before they accumulate.
         self.post.lose_looks();
         self.note(&format!("it is {time}"));
         self.server.on_deadline(time);
@@ -275,19 +280,19 @@ impl World {
         }
     }
 
-    /// A node that stands still.
+    /// Returns a paused node, if any.
     pub(super) fn standing(&self) -> Option<usize> {
         self.nodes.iter().position(|it| it.state == State::Stands)
     }
 
-    /// Wakes a node up: it goes on where it stood, and has noticed nothing.
+    /// Resumes a paused node. The node continues where it stopped, unaware of the pause.
     pub(super) fn wake_up(&mut self, node: usize) {
         self.nodes[node].state = State::Runs;
         let line = format!("{} wakes up", self.nodes[node].name);
         self.note(&line);
     }
 
-    /// The names of the tasks that have not ended, but for those of the dead.
+    /// Returns the names of all unfinished tasks, except those of crashed nodes.
     pub(super) fn unfinished(&self) -> Vec<String> {
         let tasks = self.tasks.iter().enumerate();
         let waiting = tasks.filter(|(_, running)| {
@@ -303,13 +308,14 @@ impl World {
         waiting.map(name).collect()
     }
 
-    /// All tasks, to be dropped where nothing is borrowed: they refer to this world.
+    /// Removes all tasks. They refer to this world, so the caller must drop them while it is not
+    /// borrowed.
     pub(super) fn take_tasks(&mut self) -> Vec<Task> {
         let tasks = self.tasks.iter_mut();
         tasks.filter_map(|running| running.task.take()).collect()
     }
 
-    /// Says who fails how, in words.
+    /// Returns a description of the injected fault.
     pub(super) fn describe(&self, incident: Option<(Fault, usize, usize)>) -> String {
         match incident {
             Some((fault, node, point)) => {
@@ -339,7 +345,7 @@ impl World {
         let line = format!("{name} hears of {}: {said}", item.key);
         let done = domain.deliver(from, item);
         self.note(&line);
-        done.expect("nodes of one version keep the rules");
+        done.expect("nodes of the same version follow the protocol");
     }
 
     fn take_back(&mut self, node: usize) {
@@ -352,7 +358,7 @@ impl World {
 
     fn notice(&mut self, node: usize) {
         if !self.nodes[node].session.is_taken_back {
-            // The next session of the same run ends the former.
+            // A new session from the same incarnation ends the previous session.
             self.take_back(node);
         }
         let now = self.now();

@@ -1,8 +1,8 @@
-//! Simulated clusters whose clients ask for the samples: more nodes, more clients and odder delays than an exploration
-//! can have, for a while instead of exhaustively.
+//! Simulated clusters whose clients request the sample amounts. Simulation covers more nodes, more
+//! clients and more varied delays than an exploration can, but it is not exhaustive.
 //!
-//! Each run has a seed of its own, and its history is checked as well. Where credit is used up, a root that
-//! runs low enters its next epoch, and nobody converts.
+//! Each run has its own seed, and its history is also checked. With consumable credit, a root that
+//! runs low starts its next epoch, and clients do not convert.
 
 use core::fmt;
 use core::ops::AddAssign;
@@ -17,17 +17,17 @@ use crate::testing::simulate::{Clients, Report, Simulation, Span, Tree, seeds};
 
 const MS: Duration = Duration::from_millis(1);
 
-/// The extent of the simulations.
+/// Statistics of the simulations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Simulated {
-    /// Runs: seeds, trees and policies.
+    /// The number of runs, one for each combination of seed, tree and policy.
     pub runs: u64,
-    /// Things that happened in them.
+    /// The total number of simulated events.
     pub events: u64,
-    /// Requests that were granted, conversions included.
+    /// The number of granted requests, including conversions.
     pub acquires: u64,
-    /// The time that it took.
+    /// The total wall-clock duration.
     pub elapsed: Duration,
 }
 
@@ -55,7 +55,7 @@ impl fmt::Display for Simulated {
     }
 }
 
-/// Returns where clients live.
+/// Returns the simulated topologies with their names.
 fn trees() -> [(&'static str, Tree); 4] {
     [
         ("a root and 6 leaves", Tree::star(6)),
@@ -65,7 +65,7 @@ fn trees() -> [(&'static str, Tree); 4] {
     ]
 }
 
-/// Runs every tree under every policy, from as many seeds as the budget has.
+/// Simulates every tree under every policy, with the number of seeds that the budget allows.
 pub(super) fn simulate<T: ResourceType>(
     resource_type: &T,
     asks: &[Ask<T::Credit>],
@@ -97,7 +97,7 @@ pub(super) fn simulate<T: ResourceType>(
     Ok(simulated)
 }
 
-/// Every other seed has messages that take very long now and then.
+/// Returns the message delay distribution for a seed. Odd seeds get occasional very long delays.
 fn delay(seed: u64) -> Span {
     if seed.is_multiple_of(2) {
         Span::between(MS / 2, 2 * MS)
@@ -106,7 +106,7 @@ fn delay(seed: u64) -> Span {
     }
 }
 
-/// Two at each node, who do a bit of everything.
+/// Returns a mixed workload with two clients at each node.
 fn clients<T: ResourceType>(asks: &[Ask<T::Credit>]) -> Clients<T> {
     let levels: Vec<T::Level> = asks.iter().map(Ask::level::<T>).collect();
     let any = move |random: &mut Random| levels[random.below(levels.len() as u64) as usize].clone();

@@ -1,28 +1,32 @@
-//! The check of a resource type: everything that can be tried on it, in one call.
+//! Complete verification of a resource type in a single call.
 //!
-//! [`verify`] takes a type and a few samples of what is asked for, one of each kind: a read and a write, one unit and
-//! all units. It checks, cheapest first:
+//! [`verify`] takes a type and a few sample requests, one of each kind, such as a read and a write,
+//! or one unit and all units. It runs these checks, cheapest first:
 //!
-//! 1. the laws of the credit and of its levels, and what the type says of them ([`laws`]), on the samples and on all that joining,
-//!    meeting and subtracting makes of them;
-//! 2. small worlds made from the samples ([`explore`]): every interleaving of clients that ask for
-//!    them, beside and against each other, with `try`, cancellation, growing and shrinking holds and voluntary
-//!    returns, at two leaves, at three, and in a tree with a middle owner, under every policy;
-//! 3. simulated clusters of up to 40 nodes ([`simulate`](super::simulate)), in which two clients at each node ask for
-//!    any of the samples, with `try`, deadlines, cancellation, conversions and voluntary returns, over links that
-//!    stall, under every policy. What their clients saw must be a good [history](super::history).
+//! 1. **Laws** ([`laws`]). It tests the laws of the credit, the levels and the type on the samples,
+//!    and on amounts derived from them by joining, meeting and subtracting.
+//! 2. **Exploration** ([`explore`]). It visits every interleaving of small scenarios built from the
+//!    samples. The scenarios cover compatible and conflicting requests, `try`, cancellation,
+//!    upgrades, downgrades and voluntary returns. They run under every policy on two leaves, on
+//!    three leaves, and in a tree with a relay.
+//! 3. **Simulation** ([`simulate`](super::simulate)). It simulates clusters of up to 40 nodes with
+//!    stalling links, under every policy. Two clients at each node request random samples, with
+//!    `try`, deadlines, cancellation, conversions and voluntary returns. The recorded
+//!    [history](super::history) must be valid.
 //!
-//! Where the type has [colours](ResourceType::coloured), the samples are asked for in two of them as well.
+//! If the type has [compatibility classes](ResourceType::coloured), the samples are also requested
+//! in two of those classes.
 //!
-//! What fails comes back with the law and the smallest amounts that break it, with the scenario and a shortest run, or
-//! with the seed of the cluster and the command that runs it again.
+//! A law failure reports the law and the smallest counterexample. An exploration failure reports
+//! the scenario and a shortest trace. A simulation failure reports the seed and the replay command.
 //!
-//! Give it a *small* type, with the same rules and a capital of three or four units: the number of states grows with
-//! it, and what goes wrong with many units mostly goes wrong with few.
+//! Use a *small* instance of your type, with the same rules but a capital of three or four units.
+//! The number of states grows with the capital, and most bugs that occur with many units also occur
+//! with few.
 //!
 //! # Examples
 //!
-//! A semaphore of three units, asked for one, two, or all of them:
+//! Verify a semaphore with three units, whose clients request either one unit or all of them:
 //!
 //! ```no_run
 //! use rm_core::credit::Units;
@@ -62,30 +66,31 @@ use crate::credit::Credit;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 
-/// The most samples: every pair of them makes scenarios.
+/// Maximum number of samples. Every pair of samples generates scenarios.
 pub const SAMPLES_MAX: usize = 6;
 
-/// The most amounts on which the laws are tried, of those that are part of the capital.
+/// Maximum number of amounts within the capital on which the laws are tested.
 const AMOUNTS_MAX: usize = 64;
 
-/// And of those that are more than the capital.
+/// Maximum number of amounts above the capital on which the laws are tested.
 const AMOUNTS_BEYOND_MAX: usize = 4;
 
-/// The effort of a check: how much is tried.
+/// The thoroughness of a verification.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Budget {
-    /// Worlds of two or three clients, and clusters from a few seeds. Seconds, with optimisation, for a type with a
-    /// small capital.
+    /// Explores scenarios with two or three clients, and simulates a few seeds. In an optimized
+    /// build, this takes seconds for a type with a small capital.
     #[default]
     Quick,
-    /// Also four clients, more orders of their requests, three levels of owners, fencing numbers as part of the
-    /// state, registers that are merged while they queue, and many seeds. Minutes.
+    /// Adds scenarios with four clients or three levels of owners, more request orders, fencing
+    /// numbers in the state, merged registers, and many seeds. This takes minutes.
     Thorough,
 }
 
 impl Budget {
-    /// The most states of one run. Beyond it the type has too much capital for exploration.
+    /// Returns the maximum number of states per run. A type that exceeds it has too large a capital
+    /// for exploration.
     const fn states_max(self) -> usize {
         match self {
             Self::Quick => 1_000_000,
@@ -93,7 +98,7 @@ impl Budget {
         }
     }
 
-    /// From how many seeds clusters are simulated.
+    /// Returns the number of seeds to simulate.
     const fn seeds(self) -> u64 {
         match self {
             Self::Quick => 4,
@@ -101,7 +106,7 @@ impl Budget {
         }
     }
 
-    /// Returns how many samples each law is tried on.
+    /// Returns the number of test cases per law.
     const fn law_cases(self) -> u32 {
         match self {
             Self::Quick => 512,
@@ -110,7 +115,7 @@ impl Budget {
     }
 }
 
-/// Samples of what clients of a type ask for.
+/// Sample amounts that the clients of a type request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Samples<C> {
     asks: Vec<C>,
@@ -118,7 +123,8 @@ pub struct Samples<C> {
 }
 
 impl<C: Credit> Samples<C> {
-    /// One of each kind of request, such as a read and a write; at most [`SAMPLES_MAX`].
+    /// Creates samples from one amount for each kind of request, such as a read and a write.
+    /// [`verify`] accepts at most [`SAMPLES_MAX`] samples.
     #[must_use]
     pub fn new(asks: impl IntoIterator<Item = C>) -> Self {
         Self {
@@ -127,14 +133,14 @@ impl<C: Credit> Samples<C> {
         }
     }
 
-    /// Sets the budget. [`Budget::Quick`] unless set.
+    /// Sets the budget. Defaults to [`Budget::Quick`].
     #[must_use]
     pub fn with_budget(mut self, budget: Budget) -> Self {
         self.budget = budget;
         self
     }
 
-    /// Returns what makes the samples useless, if anything.
+    /// Validates the samples and returns a description of the first problem, if any.
     fn fault(&self, capital: &C) -> Option<String> {
         let Self { asks, .. } = self;
         if asks.is_empty() {
@@ -156,8 +162,9 @@ impl<C: Credit> Samples<C> {
         })
     }
 
-    /// The samples, and what joining, meeting and subtracting makes of them and of the capital. Most are part of the
-    /// capital: laws about conflicts say little of what is more.
+    /// Returns the samples and the amounts derived from them and the capital by joining, meeting
+    /// and subtracting. Most amounts are within the capital, because the conflict laws hold
+    /// trivially above it.
     fn amounts(&self, capital: &C) -> Vec<C> {
         let mut amounts = vec![C::empty(), capital.clone()];
         amounts.extend(self.asks.iter().cloned());
@@ -190,19 +197,19 @@ impl<C: Credit> Samples<C> {
     }
 }
 
-/// The extent of a check that found nothing wrong.
+/// Statistics of a successful verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verified {
-    /// The number of amounts that the laws were tried on, in threes.
+    /// The number of amounts from which the triples for the law checks were drawn.
     pub amounts: usize,
-    /// The number of such threes for each law.
+    /// The number of triples tested for each law.
     pub law_cases: u32,
-    /// The number of small worlds.
+    /// The number of explored scenarios.
     pub scenarios: usize,
-    /// The extent of their exploration, under all policies.
+    /// The exploration statistics, summed over all policies.
     pub explored: explore::Report,
-    /// The extent of the simulations, under all policies.
+    /// The simulation statistics, summed over all policies.
     pub simulated: Simulated,
 }
 
@@ -228,36 +235,36 @@ impl fmt::Display for Verified {
     }
 }
 
-/// A fault of a resource type.
+/// An error returned by [`verify`].
 ///
-/// It prints the same with `{}` and `{:?}`, so that a test may simply return it.
+/// `{}` and `{:?}` produce the same output, so a test can simply return this error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failed {
-    /// The samples are no samples of it.
+    /// The samples are not valid for the type.
     #[error("the samples cannot be used: {0}")]
     Samples(String),
-    /// Its algebra is not one.
+    /// The type violates an algebraic law.
     #[error("{0}")]
     Law(#[from] BrokenLaw),
-    /// A small world breaks a rule.
+    /// An explored scenario violates an invariant.
     #[error("{scenario}, {policy:?}: {violation}")]
     Violation {
         /// The description of the scenario.
         scenario: String,
-        /// The policy under which it does.
+        /// The policy under which the violation occurred.
         policy: Policy,
-        /// The violation, with a shortest run.
+        /// The violation, with a shortest trace.
         violation: Violation,
     },
-    /// A simulated cluster breaks a rule.
+    /// A simulated cluster violates an invariant.
     #[error("simulated, {tree}, {policy:?}: {failure}")]
     Simulation {
-        /// The tree in which the clients live.
+        /// The name of the simulated topology.
         tree: &'static str,
         /// The policy of all nodes.
         policy: Policy,
-        /// The failure, with the seed, and how to replay it.
+        /// The failure, with its seed and replay command.
         failure: Box<Failure>,
     },
 }
@@ -268,13 +275,15 @@ impl fmt::Debug for Failed {
     }
 }
 
-/// Tries everything there is on a type whose requests ask for what the samples say. See the module's words.
+/// Runs all checks on a resource type, using `samples` as the requested amounts. See the module
+/// documentation for details and an example.
 ///
-/// Laws and clusters start where `RM_SEED` says, if that is set; the clusters then run from that seed alone. The small
-/// worlds are the same every time.
+/// If `RM_SEED` is set, it seeds the law checks, and the simulations run with only that seed. The
+/// explored scenarios are always the same.
 ///
 /// # Errors
-/// The first thing that is wrong.
+///
+/// Returns the first failure.
 pub fn verify<T: ResourceType>(
     resource_type: &T,
     samples: &Samples<T::Credit>,
@@ -313,7 +322,8 @@ pub fn verify<T: ResourceType>(
     })
 }
 
-/// A slice of a quarter: of a small capital a sixteenth is nothing.
+/// Returns the policies to test. Slices are a quarter of the capital, because a sixteenth of a
+/// small capital would be empty.
 fn policies() -> [Policy; 4] {
     [
         Policy::Exact,
@@ -353,7 +363,7 @@ fn explore<T: ResourceType>(
     }
 }
 
-/// Makes a panic of the type's algebra a fault.
+/// Runs `act` and converts a panic in the type's credit methods into an error.
 fn without_panic<R>(act: impl FnOnce() -> Result<R, String>) -> Result<R, String> {
     quietly(|| catch_unwind(AssertUnwindSafe(act)))
         .unwrap_or_else(|_| Err("a method of the credit panicked over them".into()))

@@ -1,8 +1,9 @@
-//! Small worlds made from samples of what is asked for.
+//! Small exploration scenarios generated from the sample requests.
 //!
-//! Every pair of samples meets at two leaves, in each way in which two requests can: side by side, as a `try`, with
-//! a cancellation, with a voluntary return, as a hold that grows or shrinks. The pair that matters most, what conflicts
-//! most against what conflicts least, meets in larger trees.
+//! Every pair of samples is explored at two leaves in each way that two requests can interact: as
+//! plain requests, as `try` requests, with cancellation, with voluntary returns, and as an upgrade
+//! or downgrade. The most important pair, which is the most conflicting sample and the least
+//! conflicting one, is also explored in larger trees.
 
 use core::fmt;
 
@@ -13,15 +14,16 @@ use crate::testing::compatibility::{differ, level};
 use crate::testing::explore::{Client, Orders, Tree};
 use crate::testing::laws::compatibility::of_requests;
 
-/// The most colours that are tried: two that exclude each other show what there is to see.
+/// Maximum number of compatibility classes to test. Two conflicting classes exercise all the
+/// relevant behavior.
 const COLOURS_MAX: usize = 2;
 
-/// A request of a client: so much, perhaps in a colour.
+/// A client's request: an amount of credit and an optional compatibility class.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Ask<C> {
     credit: C,
     colour: Option<Colour>,
-    /// What people call it.
+    /// The human-readable name of the mode.
     mode: &'static str,
 }
 
@@ -32,7 +34,7 @@ impl<C: Credit> fmt::Debug for Ask<C> {
 }
 
 impl<C: Credit> Ask<C> {
-    /// The same as a level.
+    /// Returns the request as a level.
     pub(super) fn level<T: ResourceType<Credit = C>>(&self) -> T::Level {
         level::<T>(&self.credit, self.colour)
     }
@@ -41,7 +43,7 @@ impl<C: Credit> Ask<C> {
         self.credit.conflicts(&other.credit, capital) || differ(self.colour, other.colour)
     }
 
-    /// Says that what a client has asked for last is to be of its colour.
+    /// Applies this request's compatibility class to the client's most recent step.
     fn tint(&self, client: Client<C>) -> Client<C> {
         match self.colour {
             Some(colour) => client.in_colour(colour),
@@ -50,7 +52,8 @@ impl<C: Credit> Ask<C> {
     }
 }
 
-/// The samples, and those that others can share in each of the type's colours too.
+/// Returns a request for each sample. Samples that can be held concurrently also get one request
+/// per tested compatibility class.
 pub(super) fn asks<T: ResourceType>(
     samples: &[T::Credit],
     capital: &T::Credit,
@@ -72,7 +75,7 @@ pub(super) fn asks<T: ResourceType>(
     asks
 }
 
-/// A few clients in one world.
+/// An exploration scenario, consisting of a tree and a few clients.
 #[derive(Clone, Debug)]
 pub(super) struct Scenario<C> {
     pub(super) name: String,
@@ -81,10 +84,10 @@ pub(super) struct Scenario<C> {
     pub(super) orders: Orders,
 }
 
-/// The most requests of which all orders are tried.
+/// Maximum number of requests for which all orders are explored.
 const ALL_ORDERS_OF: usize = 3;
 
-// Nodes of the trees.
+// Node numbers in the trees.
 const ROOT: usize = 0;
 const MIDDLE: usize = 1;
 
@@ -114,7 +117,7 @@ fn shrinks<C: Credit>(node: usize, from: &Ask<C>, to: &Ask<C>) -> Client<C> {
     asks_for(node, from).reduce(to.credit.clone()).release()
 }
 
-/// All scenarios of a type.
+/// Returns all scenarios for a type.
 pub(super) fn all<T: ResourceType>(
     asks: &[Ask<T::Credit>],
     capital: &T::Credit,
@@ -173,7 +176,7 @@ impl<C: Credit> Maker<C> {
         });
     }
 
-    /// Two requests at two leaves.
+    /// Adds scenarios in which two requests are made at two leaves.
     fn meet(&mut self, a: &Ask<C>, b: &Ask<C>) {
         let two = &Tree::star(2);
         let name = |what: &str| format!("{what}, {a:?} against {b:?} at two leaves");
@@ -183,7 +186,7 @@ impl<C: Credit> Maker<C> {
             [takes(1, a), takes(2, b), takes(ROOT, b)],
         );
         self.add(
-            name("requests, and one beside the first"),
+            name("requests, and another at the first leaf"),
             two,
             [takes(1, a), takes(1, b), takes(2, b)],
         );
@@ -204,7 +207,7 @@ impl<C: Credit> Maker<C> {
         );
     }
 
-    /// Holds that become larger or smaller.
+    /// Adds scenarios with upgrades and downgrades.
     fn change(&mut self, less: &Ask<C>, more: &Ask<C>) {
         if less == more || !more.credit.covers(&less.credit) {
             return;
@@ -228,7 +231,7 @@ impl<C: Credit> Maker<C> {
         );
     }
 
-    /// More owners.
+    /// Adds scenarios with more owners.
     fn spread(&mut self, light: &Ask<C>, heavy: &Ask<C>) {
         let (three, tree) = (&Tree::star(3), &middle_tree());
         let name = |what: &str| format!("{what}, {light:?} and {heavy:?}");
@@ -248,7 +251,7 @@ impl<C: Credit> Maker<C> {
             [takes(1, light), tries(2, heavy), takes(3, heavy)],
         );
         self.add(
-            name("a tree, above and below and beside"),
+            name("a tree, with requests below, at and outside the relay"),
             tree,
             [takes(2, light), takes(MIDDLE, light), takes(4, heavy)],
         );
@@ -264,7 +267,7 @@ impl<C: Credit> Maker<C> {
         );
     }
 
-    /// More clients, and more levels.
+    /// Adds scenarios with more clients and deeper trees.
     fn crowd(&mut self, light: &Ask<C>, heavy: &Ask<C>) {
         let (two, three, tree, deep) =
             (&Tree::star(2), &Tree::star(3), &middle_tree(), &deep_tree());
@@ -307,7 +310,7 @@ impl<C: Credit> Maker<C> {
     }
 }
 
-/// A middle owner with two leaves below it, and a leaf beside it.
+/// Returns a tree in which the root lends to one leaf and to a relay with two leaves.
 fn middle_tree() -> Tree {
     Tree::root()
         .with("M", ROOT)
@@ -316,7 +319,7 @@ fn middle_tree() -> Tree {
         .with("L3", ROOT)
 }
 
-/// Two middle owners in a chain, with two leaves below them.
+/// Returns a chain of two relays with two leaves at the bottom.
 fn deep_tree() -> Tree {
     Tree::root()
         .with("M", ROOT)

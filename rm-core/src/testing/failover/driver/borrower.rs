@@ -1,4 +1,4 @@
-//! The driver of a borrower: a session with each member of the view.
+//! The driver of a borrower, which keeps a session with each member of the view.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -17,13 +17,14 @@ use crate::session::{
 use crate::time::Time;
 use crate::view::{RootId, View};
 
-/// After a lease ran out the next session waits so long: what a lost holder set in motion has time to stop.
+/// Minimum delay before a new session after a lease expires. It gives the operations started by a
+/// lost holder time to stop.
 const AFTERMATH: Duration = Duration::from_millis(250);
-/// A connection that broke is made anew after so long; each time in a row after twice as long, up to
+/// Initial delay before reconnecting. The delay doubles after each consecutive failure, up to
 /// [`AGAIN_MAX`].
 const AGAIN: Duration = Duration::from_millis(50);
 const AGAIN_MAX: Duration = Duration::from_millis(1_600);
-/// How long a session waits for its first answers.
+/// How long a new session waits for its first responses.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A session with a member.
@@ -33,13 +34,13 @@ struct Upward {
     session: DebtorSession,
     trust: Option<Arc<LeaseDeadline>>,
     line: Option<Line>,
-    /// When there is to be another connection.
+    /// When to reconnect.
     connect_at: Time,
-    /// It was welcomed over this connection.
+    /// Whether the member has accepted the session on the current connection.
     is_welcome: bool,
 }
 
-/// One run of a process as a borrower.
+/// The borrower of one process incarnation.
 #[derive(Debug)]
 pub(in crate::testing::failover) struct Borrower {
     pub(in crate::testing::failover) domain: Domain,
@@ -47,11 +48,11 @@ pub(in crate::testing::failover) struct Borrower {
     pub(in crate::testing::failover) party: Party,
     name: Vec<u8>,
     windows: Windows,
-    /// So many sessions there were with each member.
+    /// Number of sessions opened so far with each member.
     numbers: BTreeMap<RootId, u64>,
-    /// When the next may begin.
+    /// The earliest time for the next session with each member.
     not_before: BTreeMap<RootId, Time>,
-    /// How long to wait before the next attempt.
+    /// The current reconnection backoff for each member.
     pauses: BTreeMap<RootId, Duration>,
     upward: BTreeMap<RootId, Upward>,
     peers: u64,
@@ -79,7 +80,8 @@ impl Borrower {
         }
     }
 
-    /// A view was heard of. Every session tells it on; those with who left are over, and nothing rests on them.
+    /// Adopts a view and forwards it on every session. Sessions with departed members are dropped,
+    /// since no credit depends on them any longer.
     pub(in crate::testing::failover) fn adopt(&mut self, view: &Arc<View>, out: &mut Outbox) {
         if self.domain.adopt(view).is_none() {
             return;
@@ -100,7 +102,7 @@ impl Borrower {
         });
     }
 
-    /// Something came over one of its connections. Returns a view, if it was one.
+    /// Handles a packet received on one of the borrower's connections.
     pub(in crate::testing::failover) fn on_packet(
         &mut self,
         now: Time,
@@ -119,7 +121,7 @@ impl Borrower {
         self.work_off(now, root, fx, out)
     }
 
-    /// A connection is over.
+    /// Handles a broken connection.
     pub(in crate::testing::failover) fn on_broken(
         &mut self,
         now: Time,
@@ -140,14 +142,14 @@ impl Borrower {
         self.work_off(now, root, fx, out)
     }
 
-    /// The member that a connection is with.
+    /// Returns the member at the other end of a connection.
     pub(in crate::testing::failover) fn whose(&self, id: ConnectionId) -> Option<RootId> {
         let is_it = |upward: &Upward| upward.line.is_some_and(|line| line.id == id);
         let found = self.upward.iter().find(|(_, upward)| is_it(upward));
         found.map(|(&root, _)| root)
     }
 
-    /// Does what is due by now.
+    /// Handles all expired timers.
     pub(in crate::testing::failover) fn on_time(
         &mut self,
         now: Time,
@@ -169,7 +171,7 @@ impl Borrower {
         self.connect(now, out)
     }
 
-    /// A session that cannot go on is of use only as long as something is held.
+    /// Ends a session that cannot be resumed, once no hold depends on it.
     fn end_useless(&mut self, now: Time, root: RootId, out: &mut Outbox) -> Result<(), Fault> {
         let Some(upward) = self.upward.get_mut(&root) else {
             return Ok(());
@@ -182,7 +184,7 @@ impl Borrower {
         self.work_off(now, root, fx, out)
     }
 
-    /// A session with each member, and a connection for each session.
+    /// Opens a session with each member that lacks one, and reconnects disconnected sessions.
     fn connect(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
         let Some(view) = self.domain.view() else {
             return Ok(());
@@ -231,7 +233,7 @@ impl Borrower {
         self.upward.insert(root, upward);
     }
 
-    /// The time to wait before the next attempt.
+    /// Returns the delay before the next connection attempt, and doubles the backoff.
     fn pause(&mut self, root: RootId) -> Duration {
         let next = self.pauses.entry(root).or_insert(AGAIN);
         let pause = *next;
@@ -239,7 +241,7 @@ impl Borrower {
         pause
     }
 
-    /// Works off what happened to a session, and then what followed from that.
+    /// Processes a session's effects, including any further effects that they cause.
     fn work_off(
         &mut self,
         now: Time,
@@ -286,7 +288,8 @@ impl Borrower {
                     self.domain.on_root_up(root, upward.peer, trust);
                 }
                 Some(trust) if trust.extend(deadline) => {}
-                // Resources have let go of this session, and would wait for ever for another one.
+                // The resources have already abandoned this session, and would wait forever for a
+                // new one.
                 Some(_) => upward.session.lapse(fx),
             },
             SessionEffect::Disconnected(why) => {
@@ -302,7 +305,7 @@ impl Borrower {
             }
             SessionEffect::Ended(why) => check_reason(root, &why)?,
             SessionEffect::Void(why) => {
-                out.note(|| format!("  its session with {root} is void: {why}"));
+                out.note(|| format!("  its session with {root} is terminated: {why}"));
                 if let VoidReason::Ended(why) = &why {
                     check_reason(root, why)?;
                 }
@@ -323,7 +326,7 @@ impl Borrower {
         Ok(())
     }
 
-    /// Puts what the domain wants said into the sessions.
+    /// Moves the domain's outgoing messages into the sessions.
     pub(in crate::testing::failover) fn hand_over(
         &mut self,
         now: Time,
@@ -350,7 +353,7 @@ impl Borrower {
         Ok(())
     }
 
-    /// Writes what the sessions have to say, and closes connections of which nothing more is to come.
+    /// Sends the sessions' pending packets, and closes the connections of disconnected sessions.
     pub(in crate::testing::failover) fn transmit(&mut self, now: Time, out: &mut Outbox) {
         let view = self.domain.view();
         let stamp = self.domain.stamps().highest();
@@ -374,7 +377,8 @@ impl Borrower {
         });
     }
 
-    /// Returns whether it hears of all members: if not, it asks others for the view.
+    /// Returns `true` if the borrower has an open session with every member. Otherwise it queries
+    /// other nodes for the view.
     pub(in crate::testing::failover) fn is_settled(&self) -> bool {
         let is_well = |upward: &Upward| upward.is_welcome && upward.session.is_open();
         !self.upward.is_empty() && self.upward.values().all(is_well)
@@ -400,7 +404,7 @@ impl Borrower {
         next
     }
 
-    /// Says goodbye to every root, so that the borrower goes in good order.
+    /// Disconnects gracefully from every root.
     pub(in crate::testing::failover) fn bye(&mut self, out: &mut Outbox) -> Result<(), Fault> {
         let now = self.fake_host.now();
         let roots: Vec<_> = self.upward.keys().copied().collect();
@@ -416,7 +420,7 @@ impl Borrower {
     }
 }
 
-/// Nobody here breaks the rules.
+/// Fails if a session ended because of a protocol violation. All simulated peers are well-behaved.
 fn check_reason(root: RootId, why: &EndReason) -> Result<(), Fault> {
     match why {
         EndReason::Misbehaved(_) | EndReason::Wronged { .. } => {

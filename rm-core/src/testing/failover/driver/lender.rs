@@ -1,4 +1,5 @@
-//! The driver of a member's lender: it accepts connections and sessions, and tells its machine what the others report.
+//! The driver of a member's lender. It accepts connections and sessions, and passes other members'
+//! reports to the lender state machine.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use crate::session::{
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
-/// More sessions than there are processes and runs of them.
+/// The session limit, which exceeds the number of process incarnations in any simulation.
 const SESSIONS_MAX: usize = 1_000;
 
 /// A session with a debtor.
@@ -37,14 +38,14 @@ impl Downward {
         })
     }
 
-    /// The connection, if the debtor is that member and can be told something.
+    /// Returns the connection if the debtor is `member` and the session is open.
     fn line_to(&mut self, member: RootId) -> Option<&mut Line> {
         let is_its = self.session.party().node == member.node && self.session.is_open();
         self.line.as_mut().filter(|_| is_its)
     }
 }
 
-/// One registration of a member.
+/// The lender of one member registration.
 #[derive(Debug)]
 pub(in crate::testing::failover) struct Lending {
     pub(in crate::testing::failover) domain: Domain,
@@ -54,23 +55,24 @@ pub(in crate::testing::failover) struct Lending {
     batch: crate::session::Window,
     sessions: CreditorSessions,
     downward: BTreeMap<PeerId, Downward>,
-    /// Connections over which nobody has a session yet.
+    /// Connections that have no session yet.
     pending: BTreeMap<ConnectionId, Line>,
-    /// What was said over them by those who wait for their entry in the list of borrowers.
+    /// The `Hello`s of pending connections that are waiting for their entry in the borrower list.
     hellos: BTreeMap<ConnectionId, Hello>,
-    /// Members whose report could not be acknowledged for want of a connection, and the epoch of that report.
+    /// Members whose report could not be acknowledged because there was no connection, with the
+    /// epoch of that report.
     unanswered: BTreeMap<RootId, u32>,
-    /// Nobody in this process borrows.
+    /// Whether this process borrows nothing itself.
     uses_nothing: bool,
     jump: JumpWatch,
     peers: u64,
-    /// What a server alone has on its disk.
+    /// The borrower list that a standalone server keeps on disk.
     pub(in crate::testing::failover) borrowers: Borrowers,
     settled: u64,
 }
 
 impl Lending {
-    /// The lease under which it lends.
+    /// Returns the duration of the leases that this lender grants.
     pub(in crate::testing::failover) const fn lease(&self) -> Duration {
         self.config.terms.length()
     }
@@ -111,7 +113,8 @@ impl Lending {
         }
     }
 
-    /// A server alone knows who may have something of its former life.
+    /// Restores a standalone server's list of the borrowers that may still have credit from its
+    /// previous incarnation.
     pub(in crate::testing::failover) fn come_after(&mut self, borrowers: Option<BTreeSet<Party>>) {
         self.borrowers = Borrowers::after(borrowers.clone());
         if let Some(borrowers) = borrowers {
@@ -119,18 +122,19 @@ impl Lending {
         }
     }
 
-    /// Nobody in this process borrows, so nobody waits for it when it is gone.
+    /// Declares that this process borrows nothing, so other nodes need not wait for it after it
+    /// exits.
     pub(in crate::testing::failover) const fn use_nothing(&mut self) {
         self.uses_nothing = true;
     }
 
-    /// Returns whether that is this very process: its holds end with it.
+    /// Returns `true` if `party` is this process, whose holds end when the process does.
     fn is_own(&self, party: Party) -> bool {
         party.boot == self.config.boot
     }
 
-    /// A view was heard of: it is told to every session first, so no answer of an older one follows. Returns whether this
-    /// registration is over.
+    /// Adopts a view. The view is first sent on every session, so no response from an older view
+    /// can follow it. Returns `true` if this registration was evicted.
     pub(in crate::testing::failover) fn adopt(
         &mut self,
         now: Time,
@@ -175,7 +179,7 @@ impl Lending {
         Some(saved)
     }
 
-    /// Somebody connects. Before it is in a view, it answers nobody.
+    /// Accepts a connection. The lender closes all new connections until it has joined a view.
     pub(in crate::testing::failover) fn on_connect(&mut self, id: ConnectionId, out: &mut Outbox) {
         let mut line = Line::new(Side::Creditor, id);
         let stamp = self.domain.stamps().highest();
@@ -216,7 +220,8 @@ impl Lending {
         self.work_off(peer, fx, out)
     }
 
-    /// Another member tells of a view: over the session in which that one is the creditor, so it is its own word.
+    /// Handles another member's report on a view. The report arrives on the session in which that
+    /// member is the creditor, so it is known to come from that member.
     pub(in crate::testing::failover) fn on_report(
         &mut self,
         now: Time,
@@ -232,8 +237,8 @@ impl Lending {
         Ok(())
     }
 
-    /// Says something to another member, over the sessions in which this one is the creditor. Where there is none, it is
-    /// said again.
+    /// Sends a message to another member on the sessions in which this member is the creditor. If
+    /// there is no such session, the message is resent later.
     fn tell(&mut self, to: RootId, body: &Body, out: &mut Outbox) {
         let stamp = self.domain.stamps().highest();
         let view = self.lender.view();
@@ -249,7 +254,7 @@ impl Lending {
         }
     }
 
-    /// Checks that no member with a connection has to repeat its report to get an answer. To be called after
+    /// Checks that no connected member has to repeat its report to get a response. Call this after
     /// [`transmit`](Self::transmit).
     pub(in crate::testing::failover) fn check_answered(&mut self) -> Result<(), Fault> {
         let present = self.lender.view().map(|view| view.epoch());
@@ -265,7 +270,7 @@ impl Lending {
         Ok(())
     }
 
-    /// There is a connection with a debtor: perhaps with another member's borrower.
+    /// Handles a new connection with a debtor, which may be another member's borrower.
     fn on_connected(&mut self, node: NodeId) {
         let view = self.lender.view().cloned();
         let members = view.iter().flat_map(|view| view.members());
@@ -291,12 +296,13 @@ impl Lending {
         self.admit(now, line, hello, out)
     }
 
-    /// Returns whether the list of borrowers has no need of that run: it uses nothing, and is gone with this process.
+    /// Returns `true` if this incarnation needs no entry in the borrower list, because it borrows
+    /// nothing and exits with this process.
     fn is_listed_always(&self, party: Party) -> bool {
         self.uses_nothing && self.is_own(party)
     }
 
-    /// Gives sessions to the runs whose entry in the list of borrowers has been acknowledged.
+    /// Admits the incarnations whose entry in the borrower list has been acknowledged.
     fn admit_listed(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
         let is_listed = |hello: &Hello| self.lender.is_listed(party_of(hello));
         let listed = self.hellos.iter().filter(|(_, hello)| is_listed(hello));
@@ -409,7 +415,7 @@ impl Lending {
         self.work_off(peer, fx, out)
     }
 
-    /// Returns whether that connection is one of its own.
+    /// Returns `true` if the connection belongs to this lender.
     pub(in crate::testing::failover) fn has(&self, id: ConnectionId) -> bool {
         self.pending.contains_key(&id) || self.whose(id).is_some()
     }
@@ -420,7 +426,8 @@ impl Lending {
         found.map(|(&peer, _)| peer)
     }
 
-    /// Returns whether its clock jumped: then it reads what has come before it does what is due.
+    /// Checks whether the clock has jumped. After a jump, the lender reads pending input before it
+    /// handles expired timers.
     pub(in crate::testing::failover) fn look(&mut self, now: Time) -> ClockLook {
         self.jump.look(now)
     }
@@ -476,7 +483,7 @@ impl Lending {
                 }
                 SessionEffect::Silent => self.domain.on_debtor_silent(peer),
                 SessionEffect::Void(why) => {
-                    out.note(|| format!("  {} takes back from {peer}: {why}", self.lender.id()));
+                    out.note(|| format!("  {} reclaims from {peer}: {why}", self.lender.id()));
                     self.domain.on_debtor_down(peer);
                     if let Some(downward) = self.downward.get(&peer) {
                         let party = downward.session.party();
@@ -500,7 +507,7 @@ impl Lending {
         Ok(())
     }
 
-    /// Puts what the domain wants said into the sessions.
+    /// Moves the domain's outgoing messages into the sessions.
     pub(in crate::testing::failover) fn hand_over(
         &mut self,
         out: &mut Outbox,
@@ -519,7 +526,7 @@ impl Lending {
         Ok(())
     }
 
-    /// Writes what there is to say: first what other members are to be told.
+    /// Sends all pending packets, starting with the reports for other members.
     pub(in crate::testing::failover) fn transmit(&mut self, now: Time, out: &mut Outbox) {
         let view = self.lender.view().cloned();
         for member in view.iter().flat_map(|view| view.members()) {
@@ -563,7 +570,7 @@ impl Lending {
         ticks.chain(own).min().unwrap_or(Time::MAX)
     }
 
-    /// Ends the connections of a lender that is over.
+    /// Closes all connections of a terminated lender.
     pub(in crate::testing::failover) fn hang_up(&mut self, out: &mut Outbox) {
         let lines = self.downward.values().filter_map(|it| it.line);
         for line in lines.chain(self.pending.values().copied()) {
@@ -571,12 +578,12 @@ impl Lending {
         }
     }
 
-    /// With so many debtors there is a session.
+    /// Returns the number of debtors that have a session.
     pub(in crate::testing::failover) fn debtors(&self) -> usize {
         self.downward.len()
     }
 
-    /// The view that it has adopted.
+    /// Returns the lender's current view.
     pub(in crate::testing::failover) fn view(&self) -> Option<&Arc<View>> {
         self.lender.view()
     }

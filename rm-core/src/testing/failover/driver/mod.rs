@@ -1,14 +1,19 @@
-//! The driver of a simulated node: it carries bytes, clock and timers between the production's machines, and decides nothing.
+//! The driver of a simulated node. It passes packets, clock readings and timer events between the
+//! production state machines, and makes no decisions itself.
 //!
-//! It reads like the specification of one. A process has a *borrower*, and a member beside it a *lender*; each has a
-//! domain, and speaks over the connections of its sessions. Rules of both:
+//! This module also serves as a specification for real drivers. Every process has a *borrower*, and
+//! a cluster member also has a *lender*. Each has its own domain and communicates over the
+//! connections of its sessions. Both follow these rules:
 //!
-//! * **Heads.** Every packet says in which view its sender is. Before the first packet of a view goes over a connection, the
-//!   view itself does ([`Line::say`]), so that a reader never meets a view that it has not adopted.
-//! * **Order.** What a domain wants said goes into the sessions before anything else happens; what the sessions want said
-//!   goes out when their effects are worked off.
-//! * **Views.** A process adopts each view that it hears of, from whomever, in both parts.
-//! * **Connections.** They come and go, and sessions go on over the next one.
+//! * **Headers.** Every packet identifies its sender's view. The view itself is sent on a
+//!   connection before the first packet of that view ([`Line::say`]), so a receiver never sees a
+//!   view that it has not adopted.
+//! * **Ordering.** A domain's outgoing messages are moved into the sessions before anything else
+//!   happens. The sessions' packets are sent after their effects have been processed.
+//! * **Views.** A process adopts every view that it learns of, from any source, in both the
+//!   borrower and the lender.
+//! * **Connections.** Connections can break at any time. A session continues on the next
+//!   connection.
 
 mod borrower;
 mod lender;
@@ -24,11 +29,11 @@ use crate::session::Window;
 use crate::session::packet::{Body, Item, Packet};
 use crate::view::{RootId, View};
 
-/// A violation, in words: what must not happen and did.
+/// A human-readable description of a violation.
 #[derive(Debug)]
 pub(super) struct Fault(pub(super) String);
 
-/// An operation of a process on the network.
+/// A network operation requested by a process.
 #[derive(Debug)]
 pub(super) enum Out {
     Connect(ConnectionId, RootId),
@@ -36,15 +41,16 @@ pub(super) enum Out {
     Packet(super::network::Side, ConnectionId, Box<Packet>),
 }
 
-/// The common outbox of all processes, and what is noted of it.
+/// The outbox shared by all processes, with the trace and counters.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pub(super) list: Vec<Out>,
     pub(super) connections: u64,
-    /// What happened, in words, if anybody wants to know.
+    /// The human-readable trace, if tracing is enabled.
     pub(super) trace: Option<Vec<String>>,
     pub(super) counts: super::report::Counts,
-    /// Of which resources a process has credit from another root now, since it began to work.
+    /// The resources whose credit the current process has carried over to a different root during
+    /// this step.
     pub(super) carried: Vec<ResourceKey>,
 }
 
@@ -55,7 +61,7 @@ impl Outbox {
         }
     }
 
-    /// A root answers.
+    /// Updates the counters for a message received from a root.
     fn on_answer(&mut self, item: &Item) {
         self.counts.on_answer(&item.message);
         if let Message::Claimed(claimed) = &item.message
@@ -73,14 +79,14 @@ impl Outbox {
     }
 }
 
-/// The send windows of a schedule's sessions.
+/// The send window sizes for the sessions of a schedule.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Windows {
     pub(super) window: Window,
     pub(super) batch: Window,
 }
 
-/// One end of a connection, and which view was told over it.
+/// One end of a connection, with the epoch of the last view sent on it.
 #[derive(Clone, Copy, Debug)]
 struct Line {
     side: super::network::Side,
@@ -88,7 +94,7 @@ struct Line {
     told: u32,
 }
 
-/// The head of a packet: in whose name something is said.
+/// The sender's view and timestamp, which go into a packet's header.
 #[derive(Clone, Copy, Debug)]
 struct Voice<'a> {
     view: Option<&'a Arc<View>>,
@@ -100,7 +106,7 @@ impl Line {
         Self { side, id, told: 0 }
     }
 
-    /// Tells the view, if it was not told yet.
+    /// Sends the current view unless it has already been sent on this connection.
     fn tell(&mut self, voice: Voice<'_>, out: &mut Outbox) {
         if let Some(view) = voice.view
             && view.epoch() > self.told
