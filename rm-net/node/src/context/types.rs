@@ -16,6 +16,7 @@ use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, IdRangeType, SemaphoreType, SequenceType};
 
 /// The type ID that represents objects in access rules.
+#[cfg(feature = "txn")]
 pub(crate) const OBJECT_TYPE: TypeId = TypeId(7);
 /// The type name that represents objects in access rules.
 pub const OBJECT_TYPE_NAME: &str = "object";

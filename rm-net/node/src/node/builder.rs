@@ -2,6 +2,7 @@
 //! cluster member or a relay.
 
 use std::path::PathBuf;
+#[cfg(feature = "objects")]
 use std::sync::Arc;
 use std::time::Duration;
 

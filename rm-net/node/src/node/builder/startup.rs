@@ -25,9 +25,9 @@ use crate::node::{Node, TRY_LIMIT};
 #[cfg(feature = "objects")]
 use crate::objects::server::ObjectHome;
 use crate::peer::WINDOW;
+use crate::server::{Server, TreePosition};
 #[cfg(feature = "etcd")]
-use crate::server::accept;
-use crate::server::{Server, ServerLimits, TreePosition};
+use crate::server::{ServerLimits, accept};
 use crate::sys::executor::Executor;
 use crate::sys::process_identity::host_name;
 use crate::transport::{Address, Listeners, SOCKET_MODE_DEFAULT};

@@ -142,33 +142,35 @@ impl ClientHandler {
             SessionEffect::JeopardyCleared => {
                 tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the lease is no longer in jeopardy");
             }
-            SessionEffect::Void(why) => {
-                let lost = if why == VoidReason::Expired {
-                    self.outcome = SessionOutcome::Expired;
-                    LostReason::LeaseExpired
-                } else {
-                    LostReason::SessionEnded
-                };
-                self.withhold_renewals();
-                domain.on_creditor_down(self.peer.id, lost);
-                tracing::debug!(
-                    target: LOG_TARGET,
-                    endpoint = self.endpoint,
-                    why = why.to_string(),
-                    "the session is over"
-                );
-                self.refused = self.refusal(&why).or(self.refused.take());
-                // A permanent refusal is reported only after the other endpoints have been tried
-                // too.
-                let refused = self.refused.clone().filter(ConnectError::may_pass);
-                self.set(ClientPhase::Connecting {
-                    last: self.reason(&why),
-                    refused,
-                });
-            }
+            SessionEffect::Void(why) => self.on_void(domain, &why),
             SessionEffect::ClaimsSaid { .. } | SessionEffect::Heard | SessionEffect::Silent => {}
         }
         Ok(())
+    }
+
+    /// Handles the termination of the session, which loses everything borrowed through it.
+    fn on_void(&mut self, domain: &Domain, why: &VoidReason) {
+        let lost = if *why == VoidReason::Expired {
+            self.outcome = SessionOutcome::Expired;
+            LostReason::LeaseExpired
+        } else {
+            LostReason::SessionEnded
+        };
+        self.withhold_renewals();
+        domain.on_creditor_down(self.peer.id, lost);
+        tracing::debug!(
+            target: LOG_TARGET,
+            endpoint = self.endpoint,
+            why = why.to_string(),
+            "the session is over"
+        );
+        self.refused = self.refusal(why).or(self.refused.take());
+        // A permanent refusal is reported only after the other endpoints have been tried too.
+        let refused = self.refused.clone().filter(ConnectError::may_pass);
+        self.set(ClientPhase::Connecting {
+            last: self.reason(why),
+            refused,
+        });
     }
 
     /// Stops renewing the leases of a relay's clients if they may hold credit from this session.
