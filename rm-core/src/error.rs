@@ -39,7 +39,7 @@ pub enum Denied {
         circle: Arc<Circle>,
     },
     /// The request was granted, but the hold was lost before the caller observed the grant.
-    #[error("lost again before it could be used: {0}")]
+    #[error("granted but lost before it could be used: {0}")]
     Lost(LostReason),
     /// An access rule of the creditor, or of an upstream creditor, forbids the request.
     #[error("not allowed")]

@@ -60,7 +60,7 @@ To see the details of one lock, use 'rmctl show'.";
 #[derive(Args, Debug)]
 pub(crate) struct WatchArgs {
     /// Polling interval. Changes that are undone between two polls are not shown
-    #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = parse_interval)]
     pub(crate) interval: Duration,
     /// Exit with status 0 as soon as the lock is in this state
     #[arg(long, value_enum)]
@@ -91,7 +91,7 @@ pub(crate) struct WaitArgs {
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 1)]
     pub(crate) conflict_exit_code: u8,
     /// Polling interval
-    #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = parse_interval)]
     pub(crate) interval: Duration,
     /// Name of the lock or other resource
     #[arg(value_parser = OsStringValueParser::new().try_map(name_of))]
@@ -113,7 +113,7 @@ pub(crate) struct TopArgs {
     #[arg(long)]
     pub(crate) once: bool,
     /// Polling interval, over which rates are computed
-    #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = parse_interval)]
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_interval)]
     pub(crate) interval: Duration,
     /// Sort order of the locks
     #[arg(long, value_enum, default_value_t = Sort::Moves)]

@@ -317,7 +317,7 @@ pub(crate) struct DrainArgs {
     #[arg(value_name = "NODE")]
     pub(crate) node: String,
     /// How long the server waits for holders, and this command waits for the server
-    #[arg(long, value_name = "SPAN", default_value = "30s", value_parser = parse_span)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_span)]
     pub(crate) timeout: Duration,
     /// Reason to record in the server's audit log
     #[arg(long, value_name = "TEXT", default_value = "drain", value_parser = parse_reason)]
@@ -327,7 +327,7 @@ pub(crate) struct DrainArgs {
 #[derive(Args, Debug)]
 pub(crate) struct DoctorArgs {
     /// How long to measure the difference between clock rates
-    #[arg(long, value_name = "SPAN", default_value = "3s", value_parser = parse_span)]
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = parse_span)]
     pub(crate) watch: Duration,
 }
 

@@ -79,10 +79,10 @@ pub(crate) struct Rmd {
     )]
     pub(crate) homes: Vec<(String, String)>,
     /// How long an unresponsive client keeps its locks
-    #[arg(long, env = "RM_LEASE", value_name = "SPAN", default_value = "15s", value_parser = parse_span)]
+    #[arg(long, env = "RM_LEASE", value_name = "DURATION", default_value = "15s", value_parser = parse_span)]
     pub(crate) lease: Duration,
     /// How long to wait at shutdown for clients to return their locks. 0 disables the wait
-    #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "SPAN", default_value = "5s", value_parser = parse_span)]
+    #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = parse_span)]
     pub(crate) drain_timeout: Duration,
     /// Sleep after each request instead of polling for 100 µs. This saves CPU time but increases
     /// latency

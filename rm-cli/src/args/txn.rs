@@ -102,7 +102,7 @@ pub(crate) struct SettleArgs {
     /// ID of the transaction
     pub(crate) id: TransactionId,
     /// Participant whose disk is lost. The transaction coordinator stops waiting for it
-    #[arg(long, value_name = "HOME", conflicts_with_all = ["commit", "abort"])]
+    #[arg(long, value_name = "SERVER", conflicts_with_all = ["commit", "abort"])]
     pub(crate) gone: Option<String>,
     /// Commit the transaction if no server knows its outcome
     #[arg(long, requires = "force")]
