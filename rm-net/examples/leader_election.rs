@@ -1,16 +1,21 @@
-//! An example of leader election: several candidates, one leader at a time. Run it with `cargo run -p rm-net --example
-//! leader_election`.
+//! Leader election with several candidates and one leader at a time.
 //!
-//! To copy from here is [`candidate`]. A candidate asks for the write lock, and leads while its guard is valid:
+//! Run it with `cargo run -p rm-net --example leader_election`.
 //!
-//! - **The fencing token is the term.** It rises from leader to leader. Whatever a leader commands carries its term, and
-//!   who receives it refuses smaller ones; so a leader that was replaced while it slept commands nobody.
-//! - **Those who wait are the followers.** They wait in a row, and are told by nobody: the next one is simply granted.
-//! - **A leader that steps down** drops its guard, and the next one leads at once. One that dies is replaced when its
-//!   lease is over; one that is cut off or suspended hears that it has lost (`lost`) and asks again.
+//! The part to copy is [`candidate`]. A candidate requests the write lock and is the leader while
+//! its guard is valid:
 //!
-//! The rest plays it through with three processes: the first leader is killed, the second suspended past its lease, the
-//! third asked to end.
+//! - **The fencing token is the term.** It increases with each leader. Every command from a leader
+//!   carries its term, and receivers reject lower terms. A leader that was replaced while it was
+//!   suspended therefore has no effect.
+//! - **The waiters are the followers.** They wait in a queue and need no notification, because the
+//!   next one is simply granted the lock.
+//! - **A leader steps down by dropping its guard,** and the next one takes over immediately. A
+//!   leader that dies is replaced when its lease expires. A leader that is cut off or suspended
+//!   learns of the loss through `lost` and requests the lock again.
+//!
+//! The rest of the file runs a scenario with three processes. The first leader is killed, the
+//! second is suspended past its lease, and the third is asked to exit.
 
 mod children;
 
@@ -23,10 +28,11 @@ use rustix::process::Signal;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// As short as can be: so long nobody leads after a leader died. Longer leases bear longer pauses.
+/// The shortest possible lease. After a leader dies, there is no leader for up to this time. A
+/// longer lease tolerates longer pauses.
 const LEASE: Duration = Duration::from_secs(1);
 
-/// Stands for election until it is asked to end.
+/// Runs as a candidate until the process is asked to exit.
 async fn candidate(name: &str, address: &str) -> Result<(), Failure> {
     let client = Client::builder().name(name).endpoint(address);
     let client = client.connect().await?;
@@ -42,12 +48,12 @@ async fn candidate(name: &str, address: &str) -> Result<(), Failure> {
         tokio::select! {
             () = lead(leader.fence()) => {}
             why = leader.lost() => {
-                println!("{name} leads no more: {why}");
+                println!("{name} is no longer the leader: {why}");
                 continue; // it may be elected again
             }
             () = &mut end => {
                 println!("{name} steps down");
-                break; // the guard is dropped: the next one leads at once
+                break; // dropping the guard elects the next leader
             }
         }
     }
@@ -55,7 +61,7 @@ async fn candidate(name: &str, address: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Does what only the leader does, for as long as it leads. Each command carries the term.
+/// Performs the leader's work. Each command that it sends should carry the term.
 async fn lead(_term: u64) {
     std::future::pending().await
 }
@@ -73,7 +79,10 @@ async fn election() -> Result<(), Failure> {
     let dir = tempfile::tempdir()?;
     let server = Node::builder().listen("127.0.0.1:0").lease(LEASE);
     let server = server.data_dir(dir.path()).start().await?;
-    let address = server.local_addr().ok_or("it listens")?.to_string();
+    let address = server
+        .local_addr()
+        .ok_or("the server is not listening")?
+        .to_string();
     tokio::task::spawn_blocking(move || play(&address)).await??;
     server.stop().await;
     Ok(())
@@ -93,11 +102,11 @@ fn play(address: &str) -> Result<(), Failure> {
     candidates.signal(&second, Signal::STOP)?;
 
     let (third, third_term) = elected(&candidates)?;
-    println!("-- {second} goes on");
+    println!("-- {second} resumes");
     candidates.signal(&second, Signal::CONT)?;
-    candidates.next(&format!("{second} leads no more"))?;
+    candidates.next(&format!("{second} is no longer the leader"))?;
 
-    println!("-- {third} is asked to end");
+    println!("-- {third} is asked to exit");
     candidates.ask_to_end(&third);
     let (last, last_term) = elected(&candidates)?;
     candidates.join()?;
@@ -105,13 +114,15 @@ fn play(address: &str) -> Result<(), Failure> {
     if !terms.is_sorted_by(|one, next| one < next) || last != second || first == second {
         return Err(format!("terms {terms:?} of {first}, {second}, {third}, {last}").into());
     }
-    println!("four leaders, one after the other, and their terms rose");
+    println!("four leaders were elected in succession, and their terms rose");
     Ok(())
 }
 
-/// Returns who leads next, and its term.
+/// Waits for the next election and returns the leader's name and term.
 fn elected(candidates: &Children) -> Result<(String, u64), Failure> {
     let line = candidates.next(" leads, term ")?;
-    let (name, term) = line.split_once(" leads, term ").ok_or("it says so")?;
+    let (name, term) = line
+        .split_once(" leads, term ")
+        .ok_or("malformed leader line")?;
     Ok((name.into(), term.parse()?))
 }

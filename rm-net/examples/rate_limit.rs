@@ -1,17 +1,21 @@
-//! An example of rate limits: two limits on the calls to a service of somebody else, over all instances of yours. Run it with
-//! `cargo run -p rm-net --example rate_limit`.
+//! Two limits on calls to an external service, enforced across all instances of your service.
 //!
-//! To copy from here is [`Limits`]:
+//! Run it with `cargo run -p rm-net --example rate_limit`.
 //!
-//! - **So many at once**: a semaphore. A permit is held while the call lasts, and given back when it is dropped. If an instance
-//!   dies, its permits come back when its lease is over.
-//! - **So many in any window of time**: units are *consumed* before a call, and refilled one window after it. So a unit is
-//!   used once in a window, whoever uses it, and no more than all units are: over all instances, at any moment. Where
-//!   an instance dies, its units come back when its lease is over: let the lease be longer than the window.
+//! The part to copy is [`Limits`]:
 //!
-//! Units stay where they were used last, so an instance that calls all the time mostly asks nobody.
+//! - **A concurrency limit** is a semaphore. Each call holds a permit and releases it when it
+//!   finishes. If an instance dies, its permits are reclaimed when its lease expires.
+//! - **A rate limit** *consumes* a unit before each call and refills it one window after the call.
+//!   Each unit is therefore used at most once per window, which limits the calls of all instances
+//!   in any window. If an instance dies, its units are reclaimed when its lease expires, so choose
+//!   a lease that is longer than the window.
 //!
-//! The rest plays it through: three instances make forty calls each as fast as they may, and the service watches.
+//! Units stay cached at the instance that used them last, so a busy instance rarely contacts the
+//! server.
+//!
+//! The rest of the file runs a scenario. Three instances each make forty calls as fast as they can,
+//! and the service checks the limits.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,7 +32,7 @@ const AT_ONCE: u64 = 4;
 const IN_WINDOW: u64 = 30;
 const WINDOW: Duration = Duration::from_millis(250);
 
-/// The limits, as one instance has them.
+/// One instance's handles to the shared limits.
 #[derive(Clone)]
 struct Limits {
     at_once: Semaphore,
@@ -37,14 +41,14 @@ struct Limits {
 
 impl Limits {
     fn new(client: &Client) -> Self {
-        // All who share a limit say the same number: it is part of the name.
+        // All instances must use the same number of units, because it is part of the name.
         Self {
             at_once: client.semaphore("payments/calls", AT_ONCE),
             in_window: client.semaphore("payments/rate", IN_WINDOW),
         }
     }
 
-    /// Makes a call as soon as both limits allow it.
+    /// Runs `call` as soon as both limits allow it.
     async fn call<R>(&self, call: impl Future<Output = R>) -> Result<R, AcquireError> {
         let patience = Duration::from_secs(30);
         let permit = self.at_once.acquire(1).timeout(patience).await?;
@@ -54,14 +58,15 @@ impl Limits {
         let in_window = self.in_window.clone();
         tokio::spawn(async move {
             tokio::time::sleep(WINDOW).await;
-            // Where this instance was cut off meanwhile, its units went back by themselves.
+            // If this instance was cut off in the meantime, the server has already reclaimed its
+            // units.
             let _ = in_window.refill(1);
         });
         Ok(result)
     }
 }
 
-/// The service of somebody else: it notes each call.
+/// The external service, which records each call.
 #[derive(Default)]
 struct Payments {
     calls: Mutex<Vec<Instant>>,
@@ -88,7 +93,10 @@ pub(crate) async fn main() -> Result<(), Failure> {
     let dir = tempfile::tempdir()?;
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
     let server = server.start().await?;
-    let address = server.local_addr().ok_or("it listens")?.to_string();
+    let address = server
+        .local_addr()
+        .ok_or("the server is not listening")?
+        .to_string();
 
     let payments = Arc::new(Payments::default());
     let mut calls = JoinSet::new();
@@ -115,23 +123,23 @@ pub(crate) async fn main() -> Result<(), Failure> {
     let mut calls = std::mem::take(&mut *payments.calls());
     calls.sort_unstable();
     let most = payments.most.load(Ordering::SeqCst);
-    // From a call to the one that uses the same unit again at the earliest.
+    // Compare each call with the first later call that must have reused a unit.
     let pairs = calls.iter().zip(calls.iter().skip(IN_WINDOW as usize));
     let shortest = pairs
         .map(|(one, next)| *next - *one)
         .min()
         .unwrap_or_default();
     println!(
-        "{} calls of three instances in {took:.1?}: at most {most} at once,",
+        "{} calls of three instances in {took:.1?}: at most {most} concurrently,",
         calls.len()
     );
     println!(
-        "and any {} of them took {shortest:.1?} at least",
+        "and any {} of them took at least {shortest:.1?}",
         IN_WINDOW + 1
     );
     if calls.len() == 120 && most <= AT_ONCE as usize && shortest >= WINDOW {
         Ok(())
     } else {
-        Err("a limit was broken".into())
+        Err("a limit was exceeded".into())
     }
 }

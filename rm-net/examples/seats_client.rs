@@ -1,5 +1,5 @@
-//! An example of a client, which books seats of a train at the server whose address is the first argument: `seats_client
-//! 127.0.0.1:7600`.
+//! A client that reserves train seats. Pass the server's address as the first argument, as in
+//! `seats_client 127.0.0.1:7600`.
 
 mod seats;
 

@@ -1,4 +1,4 @@
-//! An example of a server: `rmd` that knows one more resource type.
+//! A server with a custom resource type: `rmd` plus train seats.
 
 mod seats;
 

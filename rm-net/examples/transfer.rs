@@ -1,7 +1,10 @@
-//! An example of transactions of locks: several processes move money between accounts that they lock in any order. Deadlocks end
-//! by themselves, their victims try again, and no money is lost. Then the same with accounts locked in order.
+//! Lock transactions and deadlock detection. Several processes transfer money between accounts,
+//! which they lock in arbitrary order. Deadlocks are resolved automatically, the victims retry, and
+//! no money is lost. The example then repeats the workload with the accounts locked in sorted
+//! order.
 //!
-//! The balance of an account is the value of its lock, so nothing else is needed: `cargo run -p rm-net --example transfer`.
+//! Each account's balance is stored as the value of its lock, so no database is needed. Run it with
+//! `cargo run -p rm-net --example transfer`.
 
 use std::error::Error;
 use std::process::{Command, Stdio};
@@ -27,12 +30,15 @@ async fn main() -> Result<()> {
     }
 }
 
-/// The first process: a server, and the others.
+/// Runs the main process, which starts the server and the workers.
 async fn lead() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
     let server = server.start().await?;
-    let address = server.local_addr().ok_or("it listens")?.to_string();
+    let address = server
+        .local_addr()
+        .ok_or("the server is not listening")?
+        .to_string();
     for account in 0..ACCOUNTS {
         set_balance(&account_of(&server.rw_lock(name(account))).await?, OPENING)?;
     }
@@ -58,7 +64,7 @@ async fn lead() -> Result<()> {
         }
         let rate = transfers as f64 / TIME.as_secs_f64();
         println!(
-            "{what}: {transfers} transfers, {rate:.0} a second, {denied} denied and tried again"
+            "{what}: {transfers} transfers, {rate:.0} per second, {denied} denied and retried"
         );
     }
     let mut sum = 0;
@@ -66,13 +72,13 @@ async fn lead() -> Result<()> {
         sum += balance(&account_of(&server.rw_lock(name(account))).await?)?;
     }
     if sum != OPENING * ACCOUNTS as i64 {
-        return Err(format!("{sum} is left of the money").into());
+        return Err(format!("the total balance is wrong: {sum}").into());
     }
     println!("the money is all there: {sum}");
     Ok(())
 }
 
-/// One of the other processes.
+/// Runs one worker process.
 async fn work(server: &str, is_ordered: bool, number: u64) -> Result<()> {
     let client = Client::builder().endpoint(server).connect().await?;
     let until = Instant::now() + TIME;
@@ -91,7 +97,7 @@ async fn work(server: &str, is_ordered: bool, number: u64) -> Result<()> {
     Ok(())
 }
 
-/// Transfers until the time is over. Returns how many there were, and how often one was denied.
+/// Makes transfers until the deadline. Returns the number of transfers and of denied attempts.
 async fn transfer_until(
     client: Client,
     is_ordered: bool,
@@ -100,7 +106,7 @@ async fn transfer_until(
 ) -> Result<(u64, u64)> {
     let (mut transfers, mut denied) = (0, 0);
     while Instant::now() < until {
-        // Any two accounts: a generator of numbers that needs no crate.
+        // Pick two random accounts, using a simple generator to avoid a dependency.
         random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
@@ -116,7 +122,8 @@ async fn transfer_until(
                 Err(AcquireError::WouldDeadlock { .. }) => denied += 1,
                 guards => break guards?,
             }
-            // Its guards are dropped. The next attempt is as old as this one, and so wins in the end.
+            // The guards have been dropped. A retry keeps the transaction's age, so it eventually
+            // wins.
             transaction = transaction.retry();
         };
         for (guard, (_, change)) in guards.iter().zip(locks) {
@@ -147,7 +154,7 @@ fn name(account: u64) -> String {
 }
 
 fn balance(account: &OwnedWriteGuard) -> Result<i64> {
-    let value = account.value()?.ok_or("an account without a balance")?;
+    let value = account.value()?.ok_or("the account has no balance")?;
     Ok(i64::from_le_bytes(value.bytes[..].try_into()?))
 }
 

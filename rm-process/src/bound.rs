@@ -11,6 +11,17 @@ use crate::Process;
 ///
 /// Use it for a value whose destructor takes a mutex or acts on a file that the parent shares.
 /// Dereferencing it does not check the process.
+///
+/// # Examples
+///
+/// ```
+/// use rm_process::ProcessBound;
+///
+/// let mut buffer = ProcessBound::new(vec![1, 2]);
+/// buffer.push(3);
+/// assert!(!ProcessBound::is_inherited(&buffer));
+/// assert_eq!(*buffer, [1, 2, 3]);
+/// ```
 #[derive(Clone)]
 pub struct ProcessBound<T> {
     /// `None` only while the wrapper is being consumed.

@@ -12,6 +12,16 @@ use crate::Process;
 ///
 /// It works like [`LazyLock`](std::sync::LazyLock), except that a forked child never sees its
 /// parent's value, even if the parent was initializing it at the time. No value is ever dropped.
+///
+/// # Examples
+///
+/// ```
+/// use rm_process::ProcessLocal;
+///
+/// static PID: ProcessLocal<u32> = ProcessLocal::new(std::process::id);
+///
+/// assert_eq!(*PID, std::process::id());
+/// ```
 pub struct ProcessLocal<T> {
     /// Null, or a leaked box.
     instance: AtomicPtr<ProcessInstance<T>>,

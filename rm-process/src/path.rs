@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Maximum length of a path in bytes, less room for a suffix such as `.wait`.
+/// Maximum length of a path in bytes, leaving space for a suffix such as `.wait`.
 const PATH_BYTES_MAX: usize = 4_000;
 
 /// A path that is resolved against the working directory once, when it is created.
@@ -15,6 +15,18 @@ const PATH_BYTES_MAX: usize = 4_000;
 /// directory is then kept open and reached through `/proc/self/fd`.
 ///
 /// Two values are equal if their paths were written the same way. Clones are cheap.
+///
+/// # Examples
+///
+/// ```
+/// use std::path::Path;
+///
+/// use rm_process::FixedPath;
+///
+/// let path = FixedPath::new("locks/job");
+/// assert_eq!(path.given(), Path::new("locks/job"));
+/// assert!(path.resolved().is_absolute());
+/// ```
 #[derive(Clone)]
 pub struct FixedPath(Arc<PathForms>);
 

@@ -19,7 +19,8 @@ static CURRENT: AtomicU64 = AtomicU64::new(Process::NUMBER_MIN);
 pub struct Process(u64);
 
 impl Process {
-    /// The lowest [`number`](Self::number). A word can hold either a process or a smaller value.
+    /// The lowest [`number`](Self::number). One word can therefore hold either a process number or
+    /// an unrelated smaller value.
     pub const NUMBER_MIN: u64 = 1 << 63;
 
     /// Returns the calling process, and starts to detect forks if this is the first call.

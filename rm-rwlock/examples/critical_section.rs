@@ -1,9 +1,13 @@
-//! An example of a trial: a critical section of yours, tested as it loses its lock at every point. Run it with `cargo run -p
-//! rm-rwlock --example critical_section`; in a project of yours it is a test.
+//! Fault-injection testing of a critical section, which is run with the lock being lost at every
+//! possible point.
 //!
-//! To copy from here is the shape. The code under test ([`add_one`]) knows a lock and a trait for its store, and nothing of
-//! tests. In production the store is a database. In the trial it is a fake that lets others go on before each access.
-//! `rm_core::testing::trial` (feature `testing` of `rm-core`) does the rest.
+//! Run it with `cargo run -p rm-rwlock --example critical_section`. In your own project, this would
+//! be a test.
+//!
+//! The part to copy is the structure. The code under test ([`add_one`]) depends only on a lock and
+//! on a trait for its store. In production, the store is a database. In the test, it is a fake that
+//! yields to other nodes before each access. `rm_core::testing::trial` (feature `testing` of
+//! `rm-core`) does the rest.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -13,11 +17,11 @@ use rm_core::testing::trial::{Failure, Node, Passed, Trial};
 use rm_rwlock::fencing::{Mark, Refused};
 use rm_rwlock::{RwLock, RwLockType};
 
-/// A number in a store that compares tokens.
+/// A number in a store that checks fencing tokens.
 trait Number {
-    /// The number. From here on the store refuses smaller tokens than this one.
+    /// Reads the number. From now on, the store rejects tokens lower than `token`.
     async fn open(&self, token: u64) -> Result<u64, Refused>;
-    /// Writes it.
+    /// Writes the number, unless the store has seen a higher token.
     async fn write(&self, token: u64, number: u64) -> Result<(), Refused>;
 }
 
@@ -29,7 +33,8 @@ async fn add_one(lock: &RwLock, number: &impl Number) -> Result<(), Box<dyn Erro
     Ok(())
 }
 
-/// Code that looks right: it asks its guard before it writes. It was suspended between the two.
+/// A plausible but wrong version. It checks its guard before writing, but it can be suspended
+/// between the check and the write.
 async fn add_one_wrongly(lock: &RwLock, number: &FakeAt) -> Result<(), Box<dyn Error>> {
     let writer = lock.write().await?;
     let old = number.fake.number.get();
@@ -41,14 +46,14 @@ async fn add_one_wrongly(lock: &RwLock, number: &FakeAt) -> Result<(), Box<dyn E
     Err("the lock was lost".into())
 }
 
-/// A store that several nodes reach.
+/// A fake store shared by several nodes.
 #[derive(Default)]
 struct Fake {
     number: Cell<u64>,
     mark: Cell<Mark>,
 }
 
-/// The store, as one node reaches it.
+/// One node's connection to the fake store.
 struct FakeAt {
     fake: Rc<Fake>,
     node: Node,
@@ -56,7 +61,7 @@ struct FakeAt {
 
 impl Number for FakeAt {
     async fn open(&self, token: u64) -> Result<u64, Refused> {
-        self.node.step().await; // on its way: anything may happen
+        self.node.step().await; // the request is in flight, so faults can occur here
         self.fake.mark.set(self.fake.mark.get().admit_write(token)?);
         Ok(self.fake.number.get())
     }
@@ -69,7 +74,7 @@ impl Number for FakeAt {
     }
 }
 
-/// Two services that each add one, with this code. What was confirmed must be there in the end.
+/// Runs `code` in two services that each add one, and checks that no acknowledged update is lost.
 fn try_code(
     code: impl AsyncFn(&RwLock, &FakeAt) -> bool + Copy + 'static,
 ) -> Result<Passed, Failure> {
@@ -96,10 +101,10 @@ fn try_code(
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let passed = try_code(async |lock, store| add_one(lock, store).await.is_ok())?;
-    println!("with the token, it stands: {passed}");
+    println!("with the fencing token, the test passes: {passed}");
     match try_code(async |lock, store| add_one_wrongly(lock, store).await.is_ok()) {
-        Err(failure) => println!("without it, it does not: {failure}"),
-        Ok(passed) => return Err(format!("a late write was not seen: {passed}").into()),
+        Err(failure) => println!("without it, the test fails: {failure}"),
+        Ok(passed) => return Err(format!("the test missed a stale write: {passed}").into()),
     }
     Ok(())
 }

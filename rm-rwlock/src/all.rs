@@ -1,12 +1,14 @@
-//! Several locks at once: all or none.
+//! All-or-nothing acquisition of several locks.
 //!
-//! **Order.** The names are sorted, and each lock is taken once, in the strongest mode that was asked of it. Whoever
-//! takes several locks this way waits for nobody in a circle. A task that holds one already and asks for more has
-//! left that order.
+//! **Ordering.** The names are sorted, and each lock is acquired once, in the strongest mode
+//! requested for it. Tasks that acquire their locks this way cannot deadlock with each other. This
+//! guarantee does not cover a task that already holds a lock when it requests more.
 //!
-//! **Fairness.** Each lock is asked for when the one before it is held, and is waited for in its own order.
+//! **Fairness.** Each lock is requested once the previous one is held, and the request waits in
+//! that lock's queue like any other.
 //!
-//! **Cancellation.** Dropping the future releases what was taken so far and withdraws the request that waits.
+//! **Cancellation.** Dropping the future releases the locks acquired so far and withdraws the
+//! pending request.
 
 use core::cmp::Reverse;
 use core::fmt;
@@ -29,19 +31,19 @@ use crate::mode::{LockMode, Mode, Read, Upgradable, Write};
 use crate::nesting::Site;
 use crate::request::Request;
 
-/// The most locks that one call takes.
+/// Maximum number of locks that one call can acquire.
 pub const LOCKS_MAX: usize = 1_024;
 
-/// The name of a lock and the mode in which it is to be had.
+/// A lock name and the mode in which to acquire it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Named {
     name: Vec<u8>,
-    // The stronger one comes first.
+    // Reversed, so that the strongest mode sorts first.
     mode: Reverse<LockMode>,
 }
 
 impl Named {
-    /// The lock called `name` in that mode. A bad name shows when the locks are taken.
+    /// Names a lock to acquire in `mode`. An invalid name is reported when the locks are acquired.
     pub fn new(name: impl AsRef<[u8]>, mode: LockMode) -> Self {
         Self {
             name: name.as_ref().to_vec(),
@@ -49,37 +51,41 @@ impl Named {
         }
     }
 
-    /// To be read.
+    /// Names a lock to acquire for reading.
     pub fn read(name: impl AsRef<[u8]>) -> Self {
         Self::new(name, LockMode::Read)
     }
 
-    /// To be read, and perhaps written later.
+    /// Names a lock to acquire for an upgradable read.
     pub fn upgradable(name: impl AsRef<[u8]>) -> Self {
         Self::new(name, LockMode::Upgradable)
     }
 
-    /// To be written.
+    /// Names a lock to acquire for writing.
     pub fn write(name: impl AsRef<[u8]>) -> Self {
         Self::new(name, LockMode::Write)
     }
 
-    /// The name.
+    /// Returns the lock name.
     #[must_use]
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
-    /// The mode.
+    /// Returns the requested mode.
     #[must_use]
     pub const fn mode(&self) -> LockMode {
         self.mode.0
     }
 }
 
-/// Asks for several locks of a domain: all, or none of them. They are taken in the order of their names, each once.
+/// Acquires several locks of a domain, either all of them or none. The locks are acquired in name
+/// order, and duplicate names are merged.
 ///
-/// Cancel safe: dropping the future releases what it had, and withdraws the request that waits.
+/// The request is cancel safe. Dropping it releases the locks acquired so far and withdraws the
+/// pending request.
+///
+/// # Examples
 ///
 /// ```
 /// # use rm_rwlock::doc::{block_on, domain};
@@ -98,33 +104,41 @@ impl Named {
 /// ```
 ///
 /// # Errors
-/// [`LockAllError`], from the awaited request: it names the lock that was not had, or was lost before the last one was. None
-/// is held then.
+///
+/// The request fails with a [`LockAllError`] that names the lock that could not be acquired, or
+/// that was lost before the last lock was acquired. No lock is held after a failure.
 ///
 /// # Panics
-/// If the domain has no RW locks registered.
+///
+/// Panics if the read-write lock type is not registered with the domain.
 #[track_caller]
 pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> LockAll {
     LockAll::new(domain, names, WaitLimit::Forever)
 }
 
-/// Asks for several locks of a domain, if all can be had without waiting for holders or older requests. As
-/// [`lock_all`]; it may ask the cluster once for each lock.
+/// Tries to acquire several locks without waiting for holders or older requests. It may query the
+/// cluster once for each lock. Otherwise it behaves like [`lock_all`].
 ///
 /// # Errors
-/// [`LockAllError`] with [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+///
+/// The request fails with a [`LockAllError`] that contains [`AcquireError::Busy`] if a holder or an
+/// older request blocks one of the locks. It can also fail for the same reasons as [`lock_all`].
 ///
 /// # Panics
-/// If the domain has no RW locks registered.
+///
+/// Panics if the read-write lock type is not registered with the domain.
 #[track_caller]
 pub fn try_lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> LockAll {
     LockAll::new(domain, names, WaitLimit::Never)
 }
 
-/// A request for several locks: set what it needs, then await it, or block a thread on it. It is made at the first poll; what
-/// is set after that changes nothing. A timeout is for all locks together.
+/// A request for several locks. Configure it, then await it or call [`blocking`](Self::blocking).
 ///
-/// Cancel safe: dropping it releases what it had, and withdraws the request that waits.
+/// The request starts at the first poll, and options set after that have no effect. A timeout
+/// applies to all the locks together.
+///
+/// The request is cancel safe. Dropping it releases the locks acquired so far and withdraws the
+/// pending request.
 #[derive(Debug)]
 #[must_use = "a request does nothing unless awaited"]
 pub struct LockAll {
@@ -135,12 +149,12 @@ pub struct LockAll {
     site: Site,
     taken: Vec<(Vec<u8>, AnyGuard)>,
     asking: Option<(Vec<u8>, AnyRequest)>,
-    /// In the order in which they are taken.
+    /// The locks not yet requested, in acquisition order.
     left: vec::IntoIter<Named>,
     stage: AllState,
 }
 
-/// The future of a [`LockAll`], which is the request itself.
+/// An alias for [`LockAll`], which is its own future.
 pub type LockingAll = LockAll;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,25 +189,29 @@ impl LockAll {
 
     rm_core::wait_methods!();
 
-    /// Sets what the request is for, shown to people who ask who holds or waits for any of the locks. At most 128 bytes are kept.
+    /// Sets a label that describes the request. Tools show it when they list the holders and
+    /// waiters of any of the locks. It is truncated to 128 bytes.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into());
         self
     }
 
-    /// Sets where the requests belong in a distributed trace: as [`Request::trace`].
+    /// Sets the distributed tracing context of the requests. See [`Request::trace`].
     pub const fn trace(mut self, trace: TraceContext) -> Self {
         self.trace = Some(trace);
         self
     }
 
-    /// Takes the locks, and parks this thread until that is decided: as [`Request::blocking`].
+    /// Acquires the locks, blocking the current thread until the request completes. See
+    /// [`Request::blocking`].
     ///
     /// # Errors
-    /// As the awaited request.
+    ///
+    /// Returns the same errors as awaiting the request.
     ///
     /// # Panics
-    /// In a task of `tokio`, as [`Request::blocking`].
+    ///
+    /// Panics in an async task under the same conditions as [`Request::blocking`].
     #[track_caller]
     pub fn blocking(self) -> Result<AllGuards, LockAllError> {
         self.domain.assert_may_block();
@@ -204,7 +222,7 @@ impl LockAll {
         Some(&mut self.wait)
     }
 
-    /// The first poll: its time begins to run.
+    /// On the first poll, validates the request and converts its timeout into a deadline.
     fn start(&mut self) -> Result<(), LockAllError> {
         if core::mem::replace(&mut self.stage, AllState::Asked) != AllState::New {
             return Ok(());
@@ -214,7 +232,7 @@ impl LockAll {
             return Err(LockAllError::TooMany { names });
         }
         if let WaitLimit::Within(timeout) = self.wait {
-            // A moment that no clock reaches is none.
+            // A deadline that overflows the clock means no deadline.
             let deadline = Instant::now().checked_add(timeout);
             self.wait = deadline.map_or(WaitLimit::Forever, WaitLimit::Until);
         }
@@ -256,7 +274,7 @@ impl LockAll {
                 continue;
             };
             let outcome = ready!(asking.poll(cx));
-            let (name, _) = self.asking.take().expect("it was there above");
+            let (name, _) = self.asking.take().expect("checked above");
             match outcome {
                 Ok(guard) => self.taken.push((name, guard)),
                 Err(why) => return Poll::Ready(Err(LockAllError::Lock { name, why })),
@@ -264,8 +282,8 @@ impl LockAll {
         }
     }
 
-    /// All have been granted. One that was granted early may have been lost while the others were waited for: then others
-    /// may have it.
+    /// Collects the guards after all locks were granted. Fails if an earlier lock was lost during
+    /// the wait for a later one, because another node may now hold it.
     fn all(&mut self) -> Result<AllGuards, LockAllError> {
         let guards = core::mem::take(&mut self.taken);
         let lost = guards.iter().find_map(|(name, guard)| {
@@ -287,7 +305,7 @@ impl Future for LockAll {
         );
         let outcome = ready!(self.poll_all(cx));
         self.stage = AllState::Done;
-        // All or none: nothing is held after a failure, however long the future is kept.
+        // Release everything after a failure, even if the caller keeps the future.
         self.taken.clear();
         Poll::Ready(outcome)
     }
@@ -310,20 +328,20 @@ impl AnyRequest {
     }
 }
 
-/// A guard of any mode.
+/// An owned guard in any mode.
 #[derive(Debug)]
 #[expect(clippy::exhaustive_enums, reason = "the modes of a read-write lock")]
 #[must_use = "dropping the guard releases the lock"]
 pub enum AnyGuard {
-    /// The right to read.
+    /// A read guard.
     Read(OwnedReadGuard),
-    /// The right to read, and to ask to write.
+    /// An upgradable read guard.
     Upgradable(OwnedUpgradableGuard),
-    /// The right to write.
+    /// A write guard.
     Write(OwnedWriteGuard),
 }
 
-/// Does the same with the guard, whatever its mode.
+/// Evaluates an expression with the inner guard, whatever its mode.
 macro_rules! with_guard {
     ($any:expr, $guard:ident => $body:expr) => {
         match $any {
@@ -341,7 +359,7 @@ impl rm_core::runtime::Fenced for AnyGuard {
 }
 
 impl AnyGuard {
-    /// The mode in which the lock is held.
+    /// Returns the mode in which the lock is held.
     #[must_use]
     pub const fn mode(&self) -> LockMode {
         match self {
@@ -351,7 +369,7 @@ impl AnyGuard {
         }
     }
 
-    /// The writer, if it is one.
+    /// Returns the write guard, or `None` if the lock is held in another mode.
     #[must_use]
     pub const fn as_write(&self) -> Option<&OwnedWriteGuard> {
         match self {
@@ -360,25 +378,27 @@ impl AnyGuard {
         }
     }
 
-    /// The fencing token: see [`Guard::fence`](crate::Guard::fence).
+    /// Returns the fencing token. See [`Guard::fence`](crate::Guard::fence).
     #[must_use]
     pub const fn fence(&self) -> u64 {
         with_guard!(self, guard => guard.fence())
     }
 
-    /// Returns whether the guard may still be used: see [`Guard::is_valid`](crate::Guard::is_valid).
+    /// Returns `true` if the guard is still valid. See [`Guard::is_valid`](crate::Guard::is_valid).
     #[must_use]
     pub fn is_valid(&self) -> bool {
         with_guard!(self, guard => guard.is_valid())
     }
 
-    /// The time for which it may still be used: see [`Guard::valid_for`](crate::Guard::valid_for).
+    /// Returns how much longer the guard is valid. See
+    /// [`Guard::valid_for`](crate::Guard::valid_for).
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         with_guard!(self, guard => guard.valid_for())
     }
 
-    /// Returns whether the guard is lost; if not, the task is woken when it is. The future is one of [`AllGuards::lost`].
+    /// Returns a future that completes when the guard is lost. [`AllGuards::lost`] polls one per
+    /// guard.
     fn watch(&self) -> crate::guard::Loss<'_, Handle<RwLockType>> {
         with_guard!(self, guard => guard.loss())
     }
@@ -392,7 +412,7 @@ impl AnyGuard {
     }
 }
 
-/// Several locks that are held, in the order of their names. Dropping it releases them all.
+/// The guards of several locks, sorted by name. Dropping this value releases all the locks.
 #[derive(Debug)]
 #[must_use = "dropping the guards releases the locks"]
 pub struct AllGuards {
@@ -400,7 +420,7 @@ pub struct AllGuards {
 }
 
 impl AllGuards {
-    /// The guard of the lock called `name`, if it is among them.
+    /// Returns the guard of the lock called `name`, if it is in the set.
     #[must_use]
     pub fn get(&self, name: impl AsRef<[u8]>) -> Option<&AnyGuard> {
         let find = |(one, _): &(Vec<u8>, AnyGuard)| one.as_slice().cmp(name.as_ref());
@@ -408,42 +428,43 @@ impl AllGuards {
         self.guards.get(index).map(|(_, guard)| guard)
     }
 
-    /// Each name with its guard, in the order of the names.
+    /// Returns an iterator over the names and guards, in name order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &AnyGuard)> {
         let guards = self.guards.iter();
         guards.map(|(name, guard)| (name.as_slice(), guard))
     }
 
-    /// The number of locks: names that were asked for twice count once.
+    /// Returns the number of locks. Duplicate names count once.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.guards.len()
     }
 
-    /// Returns whether there is none, since none was asked for.
+    /// Returns `true` if no locks were requested.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.guards.is_empty()
     }
 
-    /// Returns whether all of them may still be used, by this node's clock at this moment. Once they may not, they never may
-    /// again.
+    /// Returns `true` if all guards are still valid according to this node's clock. Once this
+    /// returns `false`, it never returns `true` again.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.guards.iter().all(|(_, guard)| guard.is_valid())
     }
 
-    /// The time for which all of them may still be used if their leases are not extended; zero once one was lost; `None` where no
-    /// lease bounds any.
+    /// Returns how much longer all guards are valid if their leases are not renewed. Returns zero
+    /// once a lock is lost, and `None` if no lease limits any of them.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         let guards = self.guards.iter();
         guards.filter_map(|(_, guard)| guard.valid_for()).min()
     }
 
-    /// Waits until one of them is lost, and says which and why. Never ends while all are valid.
+    /// Waits until any of the locks is lost, and returns its name and the reason. The future stays
+    /// pending while all guards are valid.
     ///
-    /// Cancel safe: dropping the future changes nothing.
+    /// This method is cancel safe. Dropping the future has no effect on the locks.
     pub async fn lost(&self) -> LostLock {
         let guards = self.guards.iter();
         let mut losses: Vec<_> = guards.map(|(_, guard)| guard.watch()).collect();
@@ -459,14 +480,16 @@ impl AllGuards {
         .await
     }
 
-    /// Releases all locks, and says whether each was valid to the end. Where one was not, others may have had it while
-    /// the work still went on.
+    /// Releases all locks and reports whether they were all still valid. If one was not, another
+    /// node may have held it while your work was still running.
     ///
-    /// It never waits. Cancel safe: dropping the future releases the locks too, and nobody hears the answer.
+    /// This method never waits. If the future is dropped, the locks are still released, but the
+    /// result is discarded.
     ///
     /// # Errors
-    /// The first that was lost, if one was. All are released nevertheless.
-    #[expect(clippy::unused_async, reason = "as the release of one guard")]
+    ///
+    /// Returns the first lock that was lost, in name order. All locks are released regardless.
+    #[expect(clippy::unused_async, reason = "matches `Guard::release`")]
     pub async fn release(self) -> Result<(), LostLock> {
         let mut first = Ok(());
         for (name, guard) in self.guards {
@@ -481,46 +504,48 @@ impl IntoIterator for AllGuards {
     type Item = (Vec<u8>, AnyGuard);
     type IntoIter = vec::IntoIter<Self::Item>;
 
-    /// Each name with its guard: from then on each is released by itself.
+    /// Returns an iterator over the names and guards. Each guard then releases its lock
+    /// independently.
     fn into_iter(self) -> Self::IntoIter {
         self.guards.into_iter()
     }
 }
 
-/// One of several locks was lost.
+/// The error returned when one of several locks is lost.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("lock '{}' was lost: {why}", Readable(name))]
-#[expect(clippy::exhaustive_structs, reason = "to be taken apart")]
+#[expect(clippy::exhaustive_structs, reason = "callers destructure it")]
 pub struct LostLock {
-    /// Its name.
+    /// The name of the lock.
     pub name: Vec<u8>,
-    /// The reason.
+    /// The reason why the lock was lost.
     pub why: LostReason,
 }
 
-/// Several locks were not had. None is held.
+/// The error returned when several locks cannot be acquired together. No lock is held afterward.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LockAllError {
-    /// One of them was not had.
+    /// One of the locks could not be acquired.
     #[error("lock '{}': {why}", Readable(name))]
     Lock {
-        /// Its name.
+        /// The name of the lock.
         name: Vec<u8>,
-        /// The reason.
+        /// The reason for the failure.
         why: AcquireError,
     },
-    /// More than [`LOCKS_MAX`] were asked for.
+    /// More than [`LOCKS_MAX`] locks were requested.
     #[error(
-        "{names} locks at once: at most {LOCKS_MAX} can be taken; take one that stands for many"
+        "cannot acquire {names} locks together: the limit is {LOCKS_MAX}; use one lock that \
+         covers several resources"
     )]
     TooMany {
-        /// The number of locks, where names that were asked for twice count once.
+        /// The number of distinct locks requested.
         names: usize,
     },
 }
 
-/// A name for people; what was asked for can be of any length.
+/// Displays a lock name, escaped and truncated, because an invalid name can be arbitrarily long.
 struct Readable<'a>(&'a [u8]);
 
 impl fmt::Display for Readable<'_> {

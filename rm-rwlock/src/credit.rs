@@ -1,17 +1,19 @@
-//! The credit of an RW lock: shares, and one intent to write.
+//! The credit of a read-write lock, which consists of shares and a single write intent.
 //!
-//! | mode | asks for |
+//! | mode | required credit |
 //! |---|---|
 //! | read | 1 share |
 //! | upgradable | 1 share and the intent |
 //! | write | every share and the intent |
 //!
-//! **Invariants.** There are as many shares as the capital has, and one intent. A writer has all the shares, so
-//! nobody else has any. Whoever may become a writer without letting go has the intent, so there is at
-//! most one, and its upgrade waits only for readers that come to an end: it cannot deadlock.
+//! **Invariants.** The capital contains a fixed number of shares and one intent. A writer has all
+//! the shares, so no other holder has any. A holder that can upgrade to a writer has the intent, so
+//! there is at most one such holder. Its upgrade waits only for plain readers, which eventually
+//! finish, so upgrades cannot deadlock with each other.
 //!
-//! The number of shares is how many readers there can be at once in the whole cluster. It is the same on
-//! every node and never changes; a small one is for exploration, where it keeps the states few.
+//! The number of shares is the maximum number of concurrent readers in the whole cluster. It must
+//! be the same on every node and never changes. Small values are useful for model checking, where
+//! they reduce the state space.
 
 use core::fmt;
 
@@ -22,29 +24,26 @@ use rm_core::number;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::Domain;
 
-/// The number of shares of a lock, unless its type says otherwise: the most readers at once.
+/// The default number of shares of a lock, which is the maximum number of concurrent readers.
 pub const SHARES: u64 = 1 << 32;
 
-/// An amount of an RW lock's credit.
+/// An amount of a read-write lock's credit.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-#[expect(
-    clippy::exhaustive_structs,
-    reason = "a pair of counts, and nothing else"
-)]
+#[expect(clippy::exhaustive_structs, reason = "this is a plain pair of counts")]
 pub struct RwCredit {
-    /// The number of shares: one for a reader, all for a writer.
+    /// The number of shares. A reader needs one, and a writer needs all of them.
     pub shares: u64,
-    /// The intent to write: one in the world.
+    /// The write intent, 0 or 1. Each lock has exactly one intent in the whole cluster.
     pub intent: u64,
 }
 
 impl RwCredit {
-    /// The credit that a reader asks for.
+    /// The credit that a reader requests.
     pub const READ: Self = Self {
         shares: 1,
         intent: 0,
     };
-    /// The credit that a reader asks for that may become a writer.
+    /// The credit that an upgradable reader requests.
     pub const UPGRADABLE: Self = Self {
         shares: 1,
         intent: 1,
@@ -52,7 +51,8 @@ impl RwCredit {
 }
 
 impl fmt::Debug for RwCredit {
-    /// `(shares, intent)`: traces are full of them.
+    /// Formats the credit as `(shares, intent)`. The format is short because traces contain many
+    /// credits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "({}, {})", self.shares, self.intent)
     }
@@ -113,14 +113,15 @@ impl Credit for RwCredit {
         }
     }
 
-    /// A writer conflicts with whoever has a share, a holder of the intent with another one.
+    /// A writer conflicts with any holder of a share, and two holders of the intent conflict with
+    /// each other.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
         let writes = |a: &Self, b: &Self| a.shares >= capital.shares && b.shares > 0;
         let both_have_the_intent = self.intent > 0 && other.intent > 0;
         writes(self, other) || writes(other, self) || both_have_the_intent
     }
 
-    /// Shares only: the intent cannot be divided.
+    /// Divides only the shares, because the intent is indivisible.
     fn slice(&self, parts: u32) -> Self {
         Self {
             shares: self.shares / u64::from(parts.max(1)),
@@ -128,7 +129,7 @@ impl Credit for RwCredit {
         }
     }
 
-    /// Two numbers in LEB128: shares, then intent.
+    /// Encodes the shares and then the intent as LEB128 numbers.
     fn encode(&self, out: &mut Vec<u8>) {
         number::encode(self.shares, out);
         number::encode(self.intent, out);
@@ -145,14 +146,15 @@ impl Credit for RwCredit {
     }
 }
 
-/// The type of RW locks.
+/// The resource type of read-write locks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RwLockType {
     shares: u64,
 }
 
 impl RwLockType {
-    /// Locks with so many shares; 0 counts as 1. Every node must say the same.
+    /// Creates a type whose locks have `shares` shares. A value of 0 is treated as 1. All nodes
+    /// must use the same number.
     #[must_use]
     pub const fn with_shares(shares: u64) -> Self {
         Self {
@@ -160,7 +162,7 @@ impl RwLockType {
         }
     }
 
-    /// The credit that a writer asks for: all there is.
+    /// Returns the credit that a writer requests, which is the whole capital.
     #[must_use]
     pub const fn write(&self) -> RwCredit {
         RwCredit {
@@ -171,17 +173,17 @@ impl RwLockType {
 }
 
 impl Default for RwLockType {
-    /// Locks with [`SHARES`] shares.
+    /// Returns the type whose locks have [`SHARES`] shares.
     fn default() -> Self {
         Self::with_shares(SHARES)
     }
 }
 
 impl RwLockType {
-    /// Registers the default of this type with a domain.
+    /// Registers the default configuration of this resource type with a domain.
     ///
-    /// Not generic, so that the whole engine for this type is compiled once, here, and not again by each crate that
-    /// registers it.
+    /// This function is not generic, so the engine for this type is compiled once in this crate
+    /// instead of in every crate that registers it.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -200,12 +202,12 @@ impl ResourceType for RwLockType {
         self.write()
     }
 
-    /// A debtor that has the intent or every share can have served a writer or an upgradable reader.
+    /// A debtor that has the intent or all shares may have served a writer or an upgradable reader.
     fn may_tick(loan: &RwCredit, capital: &RwCredit) -> bool {
         loan.intent > 0 || loan.shares >= capital.shares
     }
 
-    /// Readers at one node may share a share.
+    /// Readers on the same node can share a single share.
     fn shared(_: &RwCredit) -> Option<RwCredit> {
         Some(RwCredit::READ)
     }
@@ -214,7 +216,8 @@ impl ResourceType for RwLockType {
         Some(*capital)
     }
 
-    /// The access that a request needs by the rules: who has the intent may become a writer.
+    /// Returns the permission that a request needs under the access rules. The intent requires
+    /// exclusive access, because its holder can become a writer.
     fn access(ask: &RwCredit, capital: &RwCredit) -> Access {
         if Self::may_tick(ask, capital) {
             Access::Exclusive
@@ -250,20 +253,19 @@ mod tests {
     }
 
     #[test]
-    fn the_credit_keeps_the_laws_within_a_small_capital() -> Result<(), BrokenLaw> {
+    fn credit_obeys_the_laws_with_a_small_capital() -> Result<(), BrokenLaw> {
         let capital = RwLockType::with_shares(4).write();
         check_credit(credits(4), &capital, LawSettings::default())
     }
 
     #[test]
-    fn the_credit_keeps_the_laws_for_any_counts_even_where_they_overflow() -> Result<(), BrokenLaw>
-    {
+    fn credit_obeys_the_laws_for_any_counts_including_overflow() -> Result<(), BrokenLaw> {
         let capital = RwLockType::default().write();
         check_credit(any_credits(), &capital, LawSettings::default())
     }
 
     #[test]
-    fn the_type_keeps_the_laws() -> Result<(), BrokenLaw> {
+    fn type_obeys_the_laws() -> Result<(), BrokenLaw> {
         check_type(
             &RwLockType::with_shares(4),
             credits(4),
@@ -272,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_share_one_may_intend_to_write_and_a_writer_is_alone() {
+    fn readers_share_while_intent_and_writes_are_exclusive() {
         let capital = RwLockType::default().write();
         let (read, upgradable, write) = (RwCredit::READ, RwCredit::UPGRADABLE, capital);
         assert!(!read.conflicts(&read, &capital));
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_hold_or_loan_with_the_intent_or_every_share_moves_the_clock() {
+    fn only_the_intent_or_all_shares_advance_the_fencing_counter() {
         let capital = RwLockType::with_shares(4).write();
         assert!(!RwLockType::ticks(&RwCredit::READ, &capital));
         assert!(RwLockType::ticks(&RwCredit::UPGRADABLE, &capital));
@@ -314,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_have_the_names_users_know() {
+    fn modes_have_the_expected_names() {
         let capital = RwLockType::default().write();
         let name = |ask| RwLockType::mode_name(&ask, &capital);
         assert_eq!(name(RwCredit::READ), "read");
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_is_of_shares_only() {
+    fn slice_contains_only_shares() {
         let credit = RwCredit {
             shares: 10,
             intent: 1,
@@ -345,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_takes_two_bytes_and_a_writer_six() {
+    fn read_credit_encodes_to_two_bytes_and_write_credit_to_six() {
         let bytes = |credit: RwCredit| {
             let mut out = Vec::new();
             credit.encode(&mut out);
@@ -359,13 +361,13 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_encode_no_credit_are_refused() {
+    fn malformed_encodings_are_rejected() {
         let max = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
         let refused = |bytes: &[u8]| RwCredit::decode(bytes) == Err(Malformed);
         assert!(refused(&[]), "nothing");
         assert!(refused(&[1]), "one number");
         assert!(refused(&[1, 0x80]), "half a number");
-        assert!(refused(&[1, 0, 0]), "something after it");
+        assert!(refused(&[1, 0, 0]), "trailing bytes");
         assert!(refused(&[0x81, 0, 0]), "an overlong number");
         assert!(
             refused(&[&[0xff; 9][..], &[0x02, 0]].concat()),
@@ -373,7 +375,7 @@ mod tests {
         );
         assert!(
             refused(&[&[0x80; 40][..], &[0x01, 0]].concat()),
-            "a number without end"
+            "an unterminated number"
         );
         let largest = RwCredit {
             shares: u64::MAX,
@@ -384,7 +386,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_credit_has_one_encoding(bytes in prop::collection::vec(any::<u8>(), 0..24)) {
+        fn encoding_is_canonical(bytes in prop::collection::vec(any::<u8>(), 0..24)) {
             if let Ok(credit) = RwCredit::decode(&bytes) {
                 let mut again = Vec::new();
                 credit.encode(&mut again);

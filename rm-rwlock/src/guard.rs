@@ -1,4 +1,4 @@
-//! Guards: the right to read or write, until dropped or lost.
+//! Guards, which represent a held lock until they are dropped or the lock is lost.
 
 use core::fmt;
 use core::future::Future;
@@ -15,31 +15,60 @@ use crate::credit::RwLockType;
 use crate::mode::{Mode, Read, SharedMode, Upgradable, Write};
 use crate::nesting::Reader;
 
-/// The right to use the lock in mode `M`; `R` is how it refers to the lock.
+/// An RAII guard for a lock held in mode `M`.
 ///
-/// Dropping it gives the right back: synchronously, without fail, without a runtime. The credit stays cached.
+/// `R` determines whether the guard borrows the lock's handle or owns one. You will usually name
+/// this type through an alias such as [`ReadGuard`] or [`OwnedWriteGuard`].
+///
+/// A guard can be *lost*, for example when the node's lease expires. Check
+/// [`is_valid`](Self::is_valid) or wait for [`lost`](Self::lost), and pass [`fence`](Self::fence)
+/// to the storage that you write to.
+///
+/// # Examples
+///
+/// ```
+/// # use rm_rwlock::doc::{block_on, domain};
+/// use rm_rwlock::RwLock;
+///
+/// # block_on(async {
+/// # let domain = domain();
+/// let lock = RwLock::new(&domain, "volumes/42");
+/// let guard = lock.write().await?;
+/// assert!(guard.is_valid());
+/// println!("fencing token: {}", guard.fence());
+///
+/// drop(guard); // releases the lock
+/// assert!(lock.try_read().await.is_ok());
+/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # }).unwrap();
+/// ```
+///
+/// # Releasing the lock
+///
+/// Dropping the guard releases the lock. This is synchronous, cannot fail and needs no runtime. The
+/// credit stays cached on this node.
 #[must_use = "dropping the guard releases the lock"]
 pub struct Guard<M: Mode, R: ResourceRef<RwLockType>> {
-    /// First: the lock is no longer read when it is free.
+    /// Declared first, so that the read is unregistered before the lock is released.
     reader: Reader,
     held: Held<RwLockType, R>,
     mode: PhantomData<M>,
 }
 
-/// The future of a guard's loss.
+/// A future that completes when a guard is lost.
 pub(crate) type Loss<'a, R> = Lost<'a, RwLockType, R>;
 
-/// The right to read, borrowing the lock's handle.
+/// A read guard that borrows the lock's handle.
 pub type ReadGuard<'a> = Guard<Read, &'a Resource<RwLockType>>;
-/// The right to read, and to ask to write, borrowing the lock's handle.
+/// An upgradable read guard that borrows the lock's handle.
 pub type UpgradableGuard<'a> = Guard<Upgradable, &'a Resource<RwLockType>>;
-/// The right to write, borrowing the lock's handle.
+/// A write guard that borrows the lock's handle.
 pub type WriteGuard<'a> = Guard<Write, &'a Resource<RwLockType>>;
-/// The right to read, with a handle of its own.
+/// A read guard that owns a handle to the lock.
 pub type OwnedReadGuard = Guard<Read, Handle<RwLockType>>;
-/// The right to read, and to ask to write, with a handle of its own.
+/// An upgradable read guard that owns a handle to the lock.
 pub type OwnedUpgradableGuard = Guard<Upgradable, Handle<RwLockType>>;
-/// The right to write, with a handle of its own.
+/// A write guard that owns a handle to the lock.
 pub type OwnedWriteGuard = Guard<Write, Handle<RwLockType>>;
 
 impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
@@ -48,7 +77,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         Self::of_reader(held, Reader::NONE)
     }
 
-    /// A guard whose task is to be remembered as a reader, if it is one.
+    /// Creates a guard that keeps `reader` registered for the nested-read check.
     #[inline]
     pub(crate) const fn of_reader(held: Held<RwLockType, R>, reader: Reader) -> Self {
         Self {
@@ -66,9 +95,9 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         self.why_lost().map_or(Ok(()), Err)
     }
 
-    /// The reason why it was lost, if it was.
+    /// Returns the reason if the guard has been lost.
     pub(crate) fn why_lost(&self) -> Option<LostReason> {
-        // Nearly always, and it leaves the gate open.
+        // This is the common case, and unlike polling for the loss, it keeps the fast path enabled.
         if self.is_valid() {
             return None;
         }
@@ -79,7 +108,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         }
     }
 
-    /// The future of its loss.
+    /// Returns a future that completes when the guard is lost.
     pub(crate) const fn loss(&self) -> Loss<'_, R> {
         self.held.lost()
     }
@@ -88,12 +117,16 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         self.held.resource()
     }
 
-    /// The fencing token, never zero: larger than that of every conflicting hold that ended before this one
-    /// began. A writer's is odd, a reader's even. That of an upgradable guard is odd too, as there is one at a time, though
-    /// it only reads; the writer that it becomes has a larger one.
+    /// Returns the fencing token of this hold.
     ///
-    /// Pass it to the store that the lock guards. The store keeps the highest token that *wrote*, and refuses a smaller
-    /// one; reads leave that mark as it is. [`fencing`](crate::fencing) has this rule, and checkers for several stores.
+    /// The token is never zero, and is higher than the token of every conflicting hold that ended
+    /// before this one began. A writer's token is odd, and a reader's is even. An upgradable guard
+    /// only reads, but its token is also odd, because only one such guard exists at a time.
+    /// Upgrading it yields a higher token.
+    ///
+    /// Pass the token to the store that the lock protects. The store keeps the highest token that
+    /// has *written* and rejects lower ones. Reads do not change that high-water mark. See
+    /// [`fencing`](crate::fencing) for the full rule and for ready-made implementations.
     #[must_use]
     pub const fn fence(&self) -> u64 {
         self.held.fence()
@@ -101,10 +134,12 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
 
     rm_core::guard_methods!();
 
-    /// The lock's value, as the last writer left it; `None`: none was written. It came with the right to hold, so
-    /// reading it sends nothing and waits for nobody.
+    /// Returns the value that the last writer stored in the lock, or `None` if no value was
+    /// written. The value arrives with the grant, so this sends no message and never waits.
     ///
-    /// Where a writer was lost, or the server started anew, the value is doubtful, and says so:
+    /// If a writer was lost or the server restarted, the value is flagged as possibly stale.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -118,28 +153,34 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     /// let reader = lock.read().await.unwrap();
     /// match reader.value().unwrap() {
     ///     Some(value) if !value.is_doubtful() => assert_eq!(&*value.bytes, b"size=10"),
-    ///     Some(_) | None => println!("ask the volume itself"),
+    ///     Some(_) | None => println!("read the size from the volume instead"),
     /// }
     /// # })
     /// ```
     ///
     /// # Errors
-    /// Why the guard was lost, if it was: others may have written since.
+    ///
+    /// Returns the reason if the guard has been lost, because another writer may have changed the
+    /// value since.
     pub fn value(&self) -> Result<Option<Arc<Value>>, LostReason> {
         self.held.value()
     }
 
-    /// The words of the operator who last took this lock away from this node by force: who, and why. `None` where nobody did, or
-    /// it was long ago. Of interest when [`lost`](Self::lost) says [`LostReason::Revoked`].
+    /// Returns the operator's name and reason from the most recent forced release of this lock on
+    /// this node. Returns `None` if there was no recent forced release. Call this when
+    /// [`lost`](Self::lost) returns [`LostReason::Revoked`].
     #[must_use]
     pub fn release_reason(&self) -> Option<Arc<str>> {
         self.held.release_reason()
     }
 
-    /// Releases the lock, and says whether the guard was valid to the end. Where it was not, others may have had
-    /// the lock while the work still went on.
+    /// Releases the lock and reports whether the guard was still valid. If it was not, another node
+    /// may have held the lock while your work was still running.
     ///
-    /// It never waits. Cancel safe: dropping the future releases the lock too, and nobody hears the answer.
+    /// This method never waits. If the future is dropped, the lock is still released, but the
+    /// result is discarded.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -148,17 +189,18 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     /// # let lock = RwLock::new(&domain(), "volumes/42");
     /// let writer = lock.write().await.unwrap();
     /// match writer.release().await {
-    ///     Ok(()) => println!("nobody else was here"),
-    ///     Err(why) => println!("look at what was written: {why}"),
+    ///     Ok(()) => println!("the lock was held throughout"),
+    ///     Err(why) => println!("verify what was written: {why}"),
     /// }
     /// # })
     /// ```
     ///
     /// # Errors
-    /// Why the guard was lost, if it was.
+    ///
+    /// Returns the reason if the guard has been lost.
     #[expect(
         clippy::unused_async,
-        reason = "so that an answer of the cluster can be waited for without a change of this"
+        reason = "leaves room to await a response from the cluster without a breaking change"
     )]
     pub async fn release(self) -> Result<(), LostReason> {
         self.release_now()
@@ -166,13 +208,17 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
 }
 
 impl<M: SharedMode, R: ResourceRef<RwLockType> + Clone> Guard<M, R> {
-    /// Another guard that reads, by sharing this one's hold: no credit moves and nothing is waited for, so a waiting
-    /// writer is not in its way. For code that reads again further in, where a plain
-    /// [`read`](crate::RwLock::read) would wait for the writer, and the writer for this guard.
+    /// Returns another read guard that shares this guard's hold. This needs no additional credit
+    /// and never waits, even if a writer is queued.
     ///
-    /// The hold ends with the last of its guards, whichever that is. They have one fencing token, and are lost
-    /// together. While others share it, an upgradable guard is not upgraded: that fails with
+    /// Use it for nested reads. A second [`read`](crate::RwLock::read) would queue behind a waiting
+    /// writer, which in turn waits for this guard, causing a deadlock.
+    ///
+    /// The hold ends when the last of its guards is dropped. The guards have the same fencing token
+    /// and are lost together. While its hold is shared, upgrading an upgradable guard fails with
     /// [`BadRequest`](rm_core::runtime::AcquireError::BadRequest).
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -188,7 +234,7 @@ impl<M: SharedMode, R: ResourceRef<RwLockType> + Clone> Guard<M, R> {
     /// # })
     /// ```
     ///
-    /// A writer has it alone, and shares it with nobody:
+    /// A write guard cannot share its hold:
     ///
     /// ```compile_fail,E0599
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -205,15 +251,17 @@ impl<M: SharedMode, R: ResourceRef<RwLockType> + Clone> Guard<M, R> {
 }
 
 impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
-    /// Writes the lock's value: every guard that comes after this one reads it. At most 1,024 bytes, unless the nodes
-    /// are set otherwise.
+    /// Sets the lock's value, which all later guards can read. The size limit is 1,024 bytes,
+    /// unless the nodes are configured otherwise.
     ///
-    /// It sends nothing: the value goes where the credit goes. If the guard or its node is lost before that, others
-    /// find the value that was there before, and doubtful. The server keeps it in memory, and keeps the lock for
-    /// it; an empty value lets it go.
+    /// This sends no message, because the value is transferred together with the credit. If the
+    /// guard or its node is lost before that transfer, other nodes see the previous value, flagged
+    /// as possibly stale. The server keeps the value in memory and does not evict a lock that has
+    /// one. Set an empty value to allow eviction again.
     ///
     /// # Errors
-    /// [`WriteError`]: nothing was written.
+    ///
+    /// Returns a [`WriteError`] if the value cannot be set. The previous value is then unchanged.
     pub fn set_value(&self, bytes: impl AsRef<[u8]>) -> Result<(), WriteError> {
         self.held.set_value(bytes)
     }

@@ -1,12 +1,17 @@
 //! A distributed async read-write lock.
 //!
-//! Any number of readers, or one writer, over the whole cluster. A reader takes one share of the lock's credit, a
-//! writer all of it. Credit stays cached where it was used, so taking the same lock again costs no packet;
-//! when somebody else needs it, it is recalled. Requests are served in one order: readers that come
-//! after a waiting writer wait behind it, and a writer waits for no reader that came after it.
+//! An [`RwLock`] allows any number of readers or one writer across the whole cluster. The right to
+//! use a lock is called *credit*. A reader needs one share of the credit, and a writer needs all of
+//! it. Credit stays cached on the node that used it last, so reacquiring a lock sends no message
+//! until another node needs the credit and it is recalled.
 //!
-//! A lock comes from a node or a client of the network crate, or from any [`Domain`] that has
-//! the type registered:
+//! The lock is fair. Readers that arrive after a waiting writer queue behind it, so writers cannot
+//! starve.
+//!
+//! # Examples
+//!
+//! You normally get a lock from a `Client` or `Node` of the `rm-net` crate. You can also create one
+//! from any [`Domain`] with which the lock type is registered:
 //!
 //! ```
 //! # use rm_rwlock::doc::{block_on, domain};
@@ -27,24 +32,36 @@
 //! # }).unwrap();
 //! ```
 //!
-//! **Modes.** [`RwLock::read`] shares, [`RwLock::write`] is alone. [`RwLock::upgradable_read`] shares with readers and can
-//! become a writer without letting go ([`Guard::upgrade`]), since there is one of its kind at a
-//! time; a plain reader cannot. A guard that holds more than it needs gives up the rest at once, and nobody writes
-//! in between (`downgrade`). [`all::lock_all`] takes several locks, all or none.
+//! # Modes
 //!
-//! **Requests** are builders: set a [`timeout`](Request::timeout), a [`deadline`](Request::deadline) or a
-//! [`label`](Request::label), then await them, or [park a thread](Request::blocking). Dropping the future withdraws the
-//! request; one that asks again has a new place in the order. Each future says what becomes of it when dropped.
+//! [`RwLock::read`] is shared, and [`RwLock::write`] is exclusive. [`RwLock::upgradable_read`]
+//! coexists with readers and can become a writer without releasing the lock ([`Guard::upgrade`]).
+//! This is possible because only one upgradable reader exists at a time. A plain reader cannot
+//! upgrade. `downgrade` atomically converts a guard to a weaker mode, so no writer can intervene.
+//! [`all::lock_all`] acquires several locks, either all or none.
 //!
-//! **Guards** are `Send`. Dropping one is synchronous, cannot fail and needs no runtime. A guard over a
-//! network can be *lost*, when the lease of its node's session runs out: [`Guard::is_valid`] tells, and
-//! [`Guard::lost`] waits for it. What is lost stays lost. Give [`Guard::fence`] to the store that you
-//! write to, and let it refuse smaller numbers: that holds even where a process slept past its lease. [`fencing`] has the
-//! rule, and checkers for databases and key-value stores.
+//! # Requests
 //!
-//! **A value** of a few bytes may go with a lock: a writer sets it ([`Guard::set_value`]), whoever holds reads it
-//! ([`Guard::value`]) without a message. **Data** of this process that a lock is to guard goes into a
-//! [`guarded::Guarded`].
+//! Requests are builders. Optionally set a [`timeout`](Request::timeout), a
+//! [`deadline`](Request::deadline) or a [`label`](Request::label), then await the request or [block
+//! the thread](Request::blocking) on it. Dropping the future withdraws the request and loses its
+//! place in the queue. Each future documents its cancellation behavior.
+//!
+//! # Guards and fencing
+//!
+//! Guards are `Send`. Dropping one is synchronous, cannot fail and needs no runtime.
+//!
+//! A guard can be *lost* if its node's lease expires. [`Guard::is_valid`] checks for this, and
+//! [`Guard::lost`] waits for it. A lost guard never becomes valid again. Pass the fencing token
+//! from [`Guard::fence`] to the store that you write to, and have the store reject lower tokens.
+//! This protects your data even if a process is suspended past its lease. See [`fencing`] for the
+//! rule, and for implementations for databases and key-value stores.
+//!
+//! # Values and guarded data
+//!
+//! A lock can carry a small value. A writer sets it with [`Guard::set_value`], and any holder reads
+//! it with [`Guard::value`] without sending a message. To protect process-local data with a lock,
+//! wrap the data in [`guarded::Guarded`].
 //!
 //! [`Domain`]: rm_core::runtime::Domain
 

@@ -1,7 +1,7 @@
-//! Locks of this process that no node knows: those that `Default` gives.
+//! Process-local locks, which `RwLock::default` creates without any node or server.
 //!
-//! They live in a domain of their own. One thread sees to time-outs, and to it that locks vanish which nobody uses any more. It
-//! starts with the first such lock.
+//! These locks have their own domain. A background thread handles timeouts and evicts unused locks.
+//! It starts when the first such lock is created.
 
 use core::pin::pin;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -21,19 +21,22 @@ use rm_process::{ProcessLocal, Unpoisoned as _};
 use crate::credit::RwLockType;
 use crate::lock::RwLock;
 
-/// Pause between two looks for what is no longer used.
+/// Interval between sweeps for unused locks.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// More steps than a task of `tokio` has in one turn: it has 128.
+/// A number of polls that exceeds tokio's cooperative budget, which is 128 per task turn.
 const TURN_MAX: u32 = 1_024;
 
-/// `None` where the system gives no thread.
+/// `None` if the background thread could not be started.
 static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start().ok());
 
-/// A lock of its own, which nobody else has a name for: it works within this process alone, as those of `tokio` do. For tests, and
-/// for what is not shared with other processes. As there, [`blocking`](crate::Request::blocking) panics in a task.
+/// Creates a new anonymous lock that works only within this process, like tokio's locks. Use it in
+/// tests and for data that other processes do not share. As with tokio's locks,
+/// [`blocking`](crate::Request::blocking) panics in an async task.
 ///
 /// A forked child cannot use the locks that it inherits, but it can create new ones.
+///
+/// # Examples
 ///
 /// ```
 /// use rm_rwlock::guarded::Guarded;
@@ -48,7 +51,7 @@ static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start().ok());
 impl Default for RwLock {
     fn default() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
-        // Relaxed: only that they differ counts.
+        // Relaxed is enough, because the numbers only need to be unique.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         match &*LOCAL {
             Some(domain) => Self::new(domain, number.to_string()),
@@ -78,7 +81,7 @@ fn start() -> std::io::Result<Domain> {
     Ok(domain)
 }
 
-/// The time of the process, and who waits for it to pass.
+/// The clock of the local domain, and the means to wake its timer thread.
 struct LocalClock {
     started: Instant,
     is_rearmed: Mutex<bool>,
@@ -86,7 +89,7 @@ struct LocalClock {
 }
 
 impl LocalClock {
-    /// Runs as long as the process.
+    /// Runs the timer loop for the lifetime of the process.
     fn keep(&self, domain: &Domain) {
         let mut sweep_at = self.now().after(SWEEP);
         loop {
@@ -126,13 +129,13 @@ impl Host for LocalClock {
     }
 
     fn poll_proceed(&self, cx: &mut Context<'_>) -> Poll<()> {
-        // It is free, so it waits for nothing but the task's turn.
+        // The lock is free, so this is pending only if the task has exhausted its tokio budget.
         let free = tokio::sync::RwLock::const_new(());
         pin!(free.read()).poll(cx).map(drop)
     }
 
     fn may_block(&self) -> bool {
-        // The turns of a task come to an end, those of another thread do not.
+        // Only a tokio task has a limited budget, so exhausting it shows that we are in a task.
         let mut cx = Context::from_waker(Waker::noop());
         (0..TURN_MAX).all(|_| self.poll_proceed(&mut cx).is_ready())
     }

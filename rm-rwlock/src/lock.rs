@@ -1,17 +1,18 @@
-//! The lock's handle: what can be asked of it, in which mode, and how.
+//! The lock handle and its acquisition methods.
 //!
-//! | | waits | asks the cluster, waits for no holder | sends nothing, never waits |
+//! | | waits | queries the cluster, but does not wait for holders | uses only the cache |
 //! |---|---|---|---|
 //! | shared | `read` | `try_read` | `try_read_cached` |
-//! | shared, may become exclusive | `upgradable_read` | `try_upgradable_read` | `try_upgradable_read_cached` |
+//! | shared, upgradable | `upgradable_read` | `try_upgradable_read` | `try_upgradable_read_cached` |
 //! | exclusive | `write` | `try_write` | `try_write_cached` |
 //!
-//! Each has a twin that ends in `_owned`: its guard keeps the lock's handle instead of borrowing it.
+//! Each method has an `_owned` variant, whose guard owns a handle to the lock instead of borrowing
+//! one.
 //!
-//! **Fairness.** Requests are served in one order over the whole cluster, readers and writers alike.
+//! **Fairness.** Read and write requests are served in a single order across the whole cluster.
 //!
-//! **Cancellation.** A request is its future: dropping it withdraws the request. What was granted meanwhile stays
-//! cached here. Asking again means a new place in the order.
+//! **Cancellation.** A request is its own future, and dropping it withdraws the request. Credit
+//! granted in the meantime stays cached on this node. A new request goes to the back of the queue.
 
 use rm_core::id::ResourceKey;
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, ResourceRef, WaitLimit};
@@ -24,21 +25,60 @@ use crate::guard::{
 use crate::mode::{Mode, Read, Upgradable, Write};
 use crate::request::Request;
 
-/// A handle to a lock, by its name. Cheap to clone; all handles of one name are the same lock.
+/// A handle to a named, distributed read-write lock.
+///
+/// The lock allows any number of readers or one writer across the cluster, and serves requests in
+/// order. Handles are cheap to clone, and all handles with the same name refer to the same lock.
+///
+/// Each mode can be acquired in three ways:
+///
+/// - [`read`](Self::read), [`upgradable_read`](Self::upgradable_read) and [`write`](Self::write)
+///   wait until the lock is available.
+/// - The `try_` methods may query the cluster, but do not wait for holders.
+/// - The `try_*_cached` methods use only this node's cache, and are synchronous.
+///
+/// Each method has an `_owned` variant, whose guard does not borrow the handle.
+///
+/// # Examples
+///
+/// ```
+/// # use rm_rwlock::doc::{block_on, domain};
+/// use std::time::Duration;
+///
+/// use rm_rwlock::RwLock;
+///
+/// # block_on(async {
+/// # let domain = domain();
+/// let lock = RwLock::new(&domain, "volumes/42");
+///
+/// // Any number of readers can hold the lock concurrently.
+/// let first = lock.read().await?;
+/// let second = lock.read().await?;
+/// assert!(lock.try_write().await.is_err());
+/// drop((first, second));
+///
+/// // A writer has exclusive access.
+/// let writer = lock.write().timeout(Duration::from_secs(5)).await?;
+/// assert!(lock.try_read().await.is_err());
+/// drop(writer);
+/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug)]
 pub struct RwLock {
-    // A name that is none shows at the first request: a handle itself cannot fail.
+    // Creating a handle cannot fail, so an error is stored and reported by each request.
     resource: Result<Handle<RwLockType>, Box<AcquireError>>,
 }
 
 impl RwLock {
-    /// The lock called `name`: 1 to 255 bytes, any bytes.
+    /// Returns a handle to the lock called `name`. A name consists of 1 to 255 arbitrary bytes.
     ///
-    /// A bad name shows at the first request, and so does a node that has as many resources as it may: then
-    /// the handle stays refused, and a new one may do better later.
+    /// If the name is invalid, or the node has reached its resource limit, every request on this
+    /// handle fails with that error. In the second case, a new handle may succeed later.
     ///
     /// # Panics
-    /// If the domain has no RW locks registered.
+    ///
+    /// Panics if the read-write lock type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
         let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         let resource = key.and_then(|key| domain.resource(&key));
@@ -47,185 +87,232 @@ impl RwLock {
         }
     }
 
-    /// A handle of which nothing can be had.
+    /// Returns a handle whose requests all fail with `why`.
     pub(crate) fn refused(why: AcquireError) -> Self {
         Self {
             resource: Err(Box::new(why)),
         }
     }
 
-    /// Asks to read.
+    /// Acquires the lock for shared read access.
     ///
-    /// Await it for a [`ReadGuard`], after setting a [`timeout`](Request::timeout), a
-    /// [`deadline`](Request::deadline) or a [`label`](Request::label) if wanted. Cancel safe: dropping the
-    /// future withdraws the request, and asking again means a new place in the order.
+    /// Awaiting the request yields a [`ReadGuard`]. You can first set a
+    /// [`timeout`](Request::timeout), a [`deadline`](Request::deadline) or a
+    /// [`label`](Request::label). The request is cancel safe. Dropping it withdraws it and loses
+    /// its place in the queue.
     ///
-    /// A task that already reads does not read again this way: a writer may wait in between, and each waits for the
-    /// other for ever. Debug builds warn of it.
+    /// Do not call this in a task that already holds a read guard for the lock. If a writer queues
+    /// between the two reads, the task and the writer deadlock. Use [`Guard::read_recursive`]
+    /// instead. Debug builds log a warning when they detect this deadlock.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[inline]
     #[track_caller]
     pub fn read(&self) -> Request<Read, &Resource<RwLockType>> {
         Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
-    /// Asks to read, with the option to write later. Readers may be beside it, but no other that has the option, so
-    /// its [`upgrade`](Guard::upgrade) waits only for readers that come to an end. As [`read`](Self::read).
+    /// Acquires the lock for read access that can later be upgraded to write access.
+    ///
+    /// The guard coexists with plain readers, but not with another upgradable reader. Its
+    /// [`upgrade`](Guard::upgrade) therefore waits only for plain readers to finish. See
+    /// [`read`](Self::read) for options and cancellation.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[inline]
     #[track_caller]
     pub fn upgradable_read(&self) -> Request<Upgradable, &Resource<RwLockType>> {
         Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
-    /// Asks to write. As [`read`](Self::read).
+    /// Acquires the lock for exclusive write access. See [`read`](Self::read) for options and
+    /// cancellation.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[inline]
     #[track_caller]
     pub fn write(&self) -> Request<Write, &Resource<RwLockType>> {
         Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
-    /// Asks to read if that can be had without waiting for a holder or an older request.
+    /// Tries to acquire the lock for reading, without waiting for a holder or an older request.
     ///
-    /// It may ask the cluster: for that it waits about one round trip, and at most two seconds for nodes that do
-    /// not answer. What `tokio` calls so is [`try_read_cached`](Self::try_read_cached). Cancel safe.
+    /// The request may query the cluster. That takes about one round trip, or at most two seconds
+    /// if a node is unresponsive. The equivalent of tokio's `try_read` is
+    /// [`try_read_cached`](Self::try_read_cached). The request is cancel safe.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[inline]
     #[track_caller]
     pub fn try_read(&self) -> Request<Read, &Resource<RwLockType>> {
         Request::new(self.borrowed(), WaitLimit::Never)
     }
 
-    /// Asks to read with the option to write, if that can be had without waiting. As [`try_read`](Self::try_read).
+    /// Tries to acquire the lock for an upgradable read, without waiting for a holder or an older
+    /// request. See [`try_read`](Self::try_read).
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[inline]
     #[track_caller]
     pub fn try_upgradable_read(&self) -> Request<Upgradable, &Resource<RwLockType>> {
         Request::new(self.borrowed(), WaitLimit::Never)
     }
 
-    /// Asks to write if that can be had without waiting. As [`try_read`](Self::try_read), it may ask the cluster: what `tokio`
-    /// calls so is [`try_write_cached`](Self::try_write_cached).
+    /// Tries to acquire the lock for writing, without waiting for a holder or an older request.
+    ///
+    /// Like [`try_read`](Self::try_read), it may query the cluster. The equivalent of tokio's
+    /// `try_write` is [`try_write_cached`](Self::try_write_cached).
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[inline]
     #[track_caller]
     pub fn try_write(&self) -> Request<Write, &Resource<RwLockType>> {
         Request::new(self.borrowed(), WaitLimit::Never)
     }
 
-    /// Reads if that needs no message and no wait.
+    /// Acquires the lock for reading if it is available from this node's cache. It never sends a
+    /// message or waits, so it can return `None` even if the lock is free.
     #[inline]
     #[must_use]
     pub fn try_read_cached(&self) -> Option<ReadGuard<'_>> {
         cached(self.resource.as_deref().ok()?)
     }
 
-    /// Reads with the option to write, if that needs no message and no wait.
+    /// Acquires the lock for an upgradable read if it is available from this node's cache. It never
+    /// sends a message or waits, so it can return `None` even if the lock is free.
     #[inline]
     #[must_use]
     pub fn try_upgradable_read_cached(&self) -> Option<UpgradableGuard<'_>> {
         cached(self.resource.as_deref().ok()?)
     }
 
-    /// Writes if that needs no message and no wait.
+    /// Acquires the lock for writing if it is available from this node's cache. It never sends a
+    /// message or waits, so it can return `None` even if the lock is free.
     #[inline]
     #[must_use]
     pub fn try_write_cached(&self) -> Option<WriteGuard<'_>> {
         cached(self.resource.as_deref().ok()?)
     }
 
-    /// As [`read`](Self::read); the guard keeps the lock's handle.
+    /// Like [`read`](Self::read), but the guard owns a handle to the lock instead of borrowing
+    /// `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn read_owned(&self) -> Request<Read, Handle<RwLockType>> {
         Request::new(self.owned(), WaitLimit::Forever)
     }
 
-    /// As [`upgradable_read`](Self::upgradable_read); the guard keeps the lock's handle.
+    /// Like [`upgradable_read`](Self::upgradable_read), but the guard owns a handle to the lock
+    /// instead of borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn upgradable_read_owned(&self) -> Request<Upgradable, Handle<RwLockType>> {
         Request::new(self.owned(), WaitLimit::Forever)
     }
 
-    /// As [`write`](Self::write); the guard keeps the lock's handle.
+    /// Like [`write`](Self::write), but the guard owns a handle to the lock instead of borrowing
+    /// `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn write_owned(&self) -> Request<Write, Handle<RwLockType>> {
         Request::new(self.owned(), WaitLimit::Forever)
     }
 
-    /// As [`try_read`](Self::try_read); the guard keeps the lock's handle.
+    /// Like [`try_read`](Self::try_read), but the guard owns a handle to the lock instead of
+    /// borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_read_owned(&self) -> Request<Read, Handle<RwLockType>> {
         Request::new(self.owned(), WaitLimit::Never)
     }
 
-    /// As [`try_upgradable_read`](Self::try_upgradable_read); the guard keeps the lock's handle.
+    /// Like [`try_upgradable_read`](Self::try_upgradable_read), but the guard owns a handle to the
+    /// lock instead of borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_upgradable_read_owned(&self) -> Request<Upgradable, Handle<RwLockType>> {
         Request::new(self.owned(), WaitLimit::Never)
     }
 
-    /// As [`try_write`](Self::try_write); the guard keeps the lock's handle.
+    /// Like [`try_write`](Self::try_write), but the guard owns a handle to the lock instead of
+    /// borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_write_owned(&self) -> Request<Write, Handle<RwLockType>> {
         Request::new(self.owned(), WaitLimit::Never)
     }
 
-    /// As [`try_read_cached`](Self::try_read_cached); the guard keeps the lock's handle.
+    /// Like [`try_read_cached`](Self::try_read_cached), but the guard owns a handle to the lock
+    /// instead of borrowing `self`.
     #[must_use]
     pub fn try_read_cached_owned(&self) -> Option<OwnedReadGuard> {
         cached(self.resource()?.clone())
     }
 
-    /// As [`try_upgradable_read_cached`](Self::try_upgradable_read_cached); the guard keeps the lock's handle.
+    /// Like [`try_upgradable_read_cached`](Self::try_upgradable_read_cached), but the guard owns a
+    /// handle to the lock instead of borrowing `self`.
     #[must_use]
     pub fn try_upgradable_read_cached_owned(&self) -> Option<OwnedUpgradableGuard> {
         cached(self.resource()?.clone())
     }
 
-    /// As [`try_write_cached`](Self::try_write_cached); the guard keeps the lock's handle.
+    /// Like [`try_write_cached`](Self::try_write_cached), but the guard owns a handle to the lock
+    /// instead of borrowing `self`.
     #[must_use]
     pub fn try_write_cached_owned(&self) -> Option<OwnedWriteGuard> {
         cached(self.resource()?.clone())
     }
 
-    /// The lock's name, if it is one.
+    /// Returns the lock's name, or `None` if the handle is invalid (see [`new`](Self::new)).
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
         self.resource().map(|resource| resource.key().as_bytes())
     }
 
-    /// The resource behind it, for those who look at books.
+    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
+    /// handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<RwLockType>> {
         self.resource.as_ref().ok()
@@ -252,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handle_is_small() {
+    fn handle_is_small() {
         assert!(size_of::<RwLock>() <= 64, "{}", size_of::<RwLock>());
     }
 }

@@ -1,4 +1,5 @@
-//! The modes of the lock: as types, which guards carry, and as values, for those who choose at run time.
+//! The lock modes, both as type parameters for guards and as values for choosing a mode at run
+//! time.
 
 mod opens;
 
@@ -9,19 +10,19 @@ use rm_core::runtime::FastPath;
 pub(crate) use self::opens::Opens;
 use crate::credit::RwCredit;
 
-/// A mode of the lock as a type: [`Read`], [`Upgradable`] or [`Write`].
+/// A lock mode as a type: [`Read`], [`Upgradable`] or [`Write`].
 pub trait Mode: sealed::Sealed + Opens + fmt::Debug + Send + Sync + Unpin + 'static {
     /// The mode as a value.
     const MODE: LockMode;
 
-    /// The fast path of its requests, if they have one.
+    /// The fast path that requests in this mode can take, if any.
     const FAST_PATH: Option<FastPath>;
 
-    /// The same as [`FAST_PATH`](Self::FAST_PATH).
+    /// An alias for [`FAST_PATH`](Self::FAST_PATH).
     #[doc(hidden)]
     const DOOR: Option<FastPath> = Self::FAST_PATH;
 
-    /// The credit that a request of this mode asks for, of a lock with that capital.
+    /// Returns the credit that this mode requires from a lock with the given capital.
     #[inline]
     #[must_use]
     fn ask(capital: &RwCredit) -> RwCredit {
@@ -29,20 +30,22 @@ pub trait Mode: sealed::Sealed + Opens + fmt::Debug + Send + Sync + Unpin + 'sta
     }
 }
 
-/// A mode of the lock as a value. The greater one can do all that the smaller can.
+/// A lock mode as a value. Modes are ordered by strength, and a stronger mode permits everything
+/// that a weaker one does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "the modes of a read-write lock")]
 pub enum LockMode {
-    /// Shared: any number at once, while there is no writer.
+    /// Shared access. Any number of readers can hold the lock while there is no writer.
     Read,
-    /// Shared with readers, one at a time, and it can become a writer.
+    /// Shared access that can be upgraded to write access. It coexists with readers, but only one
+    /// holder can have this mode at a time.
     Upgradable,
-    /// Exclusive: one at a time, and no reader beside it.
+    /// Exclusive access. No other reader or writer can hold the lock.
     Write,
 }
 
 impl LockMode {
-    /// The credit that a request of this mode asks for, of a lock with that capital.
+    /// Returns the credit that this mode requires from a lock with the given capital.
     #[inline]
     #[must_use]
     pub const fn ask(self, capital: &RwCredit) -> RwCredit {
@@ -53,7 +56,7 @@ impl LockMode {
         }
     }
 
-    /// The mode's name, as people see it where they ask who holds.
+    /// Returns the mode's name, as shown in lists of holders and waiters.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -70,31 +73,32 @@ impl fmt::Display for LockMode {
     }
 }
 
-/// Shared: any number at once, while there is no writer.
+/// Shared access. Any number of readers can hold the lock while there is no writer.
 #[derive(Debug)]
 #[expect(
     clippy::exhaustive_enums,
-    reason = "a name for a mode; there are no values"
+    reason = "this is an uninhabited marker type"
 )]
 pub enum Read {}
 
-/// Shared with readers, one at a time: it can become a writer without letting go.
+/// Shared access that can be upgraded to write access without releasing the lock. It coexists with
+/// readers, but only one holder can have this mode at a time.
 #[derive(Debug)]
 #[expect(
     clippy::exhaustive_enums,
-    reason = "a name for a mode; there are no values"
+    reason = "this is an uninhabited marker type"
 )]
 pub enum Upgradable {}
 
-/// Exclusive: one at a time, and no reader beside it.
+/// Exclusive access. No other reader or writer can hold the lock.
 #[derive(Debug)]
 #[expect(
     clippy::exhaustive_enums,
-    reason = "a name for a mode; there are no values"
+    reason = "this is an uninhabited marker type"
 )]
 pub enum Write {}
 
-/// A mode whose holder reads beside others: [`Read`] or [`Upgradable`].
+/// A mode that coexists with other readers: [`Read`] or [`Upgradable`].
 pub trait SharedMode: Mode {}
 
 impl SharedMode for Read {}
@@ -130,7 +134,7 @@ mod tests {
     use crate::RwLockType;
 
     #[test]
-    fn the_stronger_mode_is_greater_and_its_ask_covers_the_weaker() {
+    fn stronger_mode_is_greater_and_its_credit_covers_the_weaker() {
         let capital = RwLockType::default().write();
         let modes = [LockMode::Read, LockMode::Upgradable, LockMode::Write];
         for pair in modes.windows(2) {
@@ -141,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mode_is_called_what_its_type_calls_it() {
+    fn mode_names_match_the_resource_type() {
         let capital = RwLockType::default().write();
         for mode in [LockMode::Read, LockMode::Upgradable, LockMode::Write] {
             let name = RwLockType::mode_name(&mode.ask(&capital), &capital);

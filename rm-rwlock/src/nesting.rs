@@ -1,14 +1,17 @@
-//! A check of debug builds for a task that reads twice while a writer waits in between: each waits for the other for ever.
+//! Debug-build detection of a nested read that deadlocks with a waiting writer.
 //!
-//! A plain read goes behind a waiting writer, and the writer waits for the task's first read. The answer is
-//! [`Guard::read_recursive`](crate::Guard::read_recursive), which shares the first. What is logged names both places.
+//! A task's second plain read queues behind a waiting writer, and the writer waits for the task's
+//! first read. The fix is [`Guard::read_recursive`](crate::Guard::read_recursive), which shares the
+//! first hold. The warning includes the call sites of both reads.
 //!
-//! **Who is who.** A task is known by its waker: the pointer and the table in it, as numbers, so that nothing keeps the
-//! task alive. A thread that blocks is known by the waker of its own (`blocking`). A combinator that gives its parts
-//! wakers of their own hides the task; then nothing is said. A guard that outlives its task, whose place in memory
-//! another task then takes, can be taken for the other's: a warning too many, and no more than a warning.
+//! **Identifying tasks.** A task is identified by its waker's data and vtable pointers. They are
+//! stored as integers, so they do not keep the task alive. A thread that calls `blocking` is
+//! identified by its own waker. A combinator that gives its children separate wakers hides the
+//! task, and then no warning is logged. If a guard outlives its task and another task reuses that
+//! address, the guard can be attributed to the wrong task. The only consequence is a spurious
+//! warning.
 //!
-//! **Cost.** In release builds, and under loom, both types are empty and every function does nothing.
+//! **Cost.** In release builds and under loom, both types are empty and every function is a no-op.
 
 use core::task::Context;
 
@@ -21,7 +24,7 @@ use crate::mode::{LockMode, Mode};
 pub(crate) use self::imp::{Reader, Site};
 
 impl Site {
-    /// A grant becomes a guard; a plain read of a task is remembered.
+    /// Turns a grant into a guard. A plain read is registered for the current task.
     #[inline]
     pub(crate) fn granted<M: Mode, R>(
         self,
@@ -40,11 +43,11 @@ impl Site {
 mod imp {
     use super::{Context, LockMode, Resource, RwLockType};
 
-    /// The place in the code where a request was made: not noted in this build.
+    /// The call site of a request. It is not recorded in this build.
     #[derive(Clone, Copy, Debug)]
     pub(crate) struct Site;
 
-    /// A plain read of a task: not noted in this build.
+    /// The registration of a plain read. It is not recorded in this build.
     #[derive(Debug)]
     pub(crate) struct Reader;
 
@@ -69,7 +72,7 @@ mod imp {
         }
 
         #[inline]
-        #[expect(clippy::unused_self, reason = "the twin of debug builds uses it")]
+        #[expect(clippy::unused_self, reason = "the debug-build version uses it")]
         pub(super) const fn reader(
             self,
             _: LockMode,
@@ -83,7 +86,7 @@ mod imp {
         #[expect(
             clippy::unused_self,
             clippy::needless_pass_by_ref_mut,
-            reason = "the twin of debug builds uses it"
+            reason = "the debug-build version uses it"
         )]
         pub(crate) const fn waits(
             &mut self,
@@ -108,34 +111,34 @@ mod imp {
     use super::{Context, LockMode, Resource, RwLockType};
     use crate::credit::RwCredit;
 
-    /// The call sites of the plain reads of each task, for each lock. As many as there are read guards.
+    /// The call sites of the plain reads of each task and lock, with one entry per read guard.
     static READS: ProcessLocal<Mutex<HashMap<Read, Vec<&'static Location<'static>>>>> =
         ProcessLocal::new(Mutex::default);
 
-    /// The place in the code where a request was made.
+    /// The call site of a request.
     #[derive(Clone, Copy, Debug)]
     pub(crate) struct Site {
         location: &'static Location<'static>,
-        /// It has said what there is to say, or has nothing to.
+        /// Whether the warning is suppressed, because it was already logged or does not apply.
         is_silent: bool,
     }
 
-    /// A task and a lock that it reads, by their addresses.
+    /// A task and a lock that it is reading, identified by their addresses.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     struct Read {
         lock: usize,
         task: (usize, usize),
     }
 
-    /// A plain read of a task, for as long as its guard lives.
+    /// The registration of a plain read, which lasts as long as its guard.
     #[derive(Debug)]
     pub(crate) struct Reader(Option<(Read, &'static Location<'static>)>);
 
     impl Reader {
-        /// The mark of anything but a plain read of a known task.
+        /// The value for any guard that is not a plain read by an identifiable task.
         pub(crate) const NONE: Self = Self(None);
 
-        /// The same read once more, for another guard of the same hold.
+        /// Registers the read again, for another guard that shares the hold.
         pub(crate) fn again(&self) -> Self {
             if let Some((read, place)) = self.0 {
                 reads().entry(read).or_default().push(place);
@@ -169,7 +172,8 @@ mod imp {
             }
         }
 
-        /// A request that may meet what it likes: it does not wait, or has an arrangement with those in its way.
+        /// Suppresses the warning, for a request that does not wait or that belongs to a group or a
+        /// lock transaction.
         pub(crate) const fn silent(mut self) -> Self {
             self.is_silent = true;
             self
@@ -181,7 +185,7 @@ mod imp {
             lock: &Resource<RwLockType>,
             cx: &Context<'_>,
         ) -> Reader {
-            // A no-op waker is everybody's.
+            // The no-op waker does not identify a task.
             if mode != LockMode::Read || cx.waker().will_wake(Waker::noop()) {
                 return Reader::NONE;
             }
@@ -190,7 +194,7 @@ mod imp {
             Reader(Some((read, self.location)))
         }
 
-        /// The request waits: warns once if that is for ever.
+        /// Logs one warning if this waiting request is a deadlocked nested read.
         pub(crate) fn waits(
             &mut self,
             mode: LockMode,
@@ -211,14 +215,15 @@ mod imp {
                     lock = %lock.key(),
                     first = %first,
                     second = %self.location,
-                    "deadlock: a task reads a lock a second time while a writer waits for its first read; \
-                     share the first with `read_recursive`"
+                    "deadlock: a task reads a lock a second time while a writer waits for \
+                     its first read; use `read_recursive` to share the first"
                 );
             }
         }
     }
 
-    /// Returns whether somebody waits whom a reader is in the way of: here or, as the creditor says, elsewhere.
+    /// Returns `true` if a request that conflicts with readers is waiting, either on this node or,
+    /// as indicated by a recall, on another node.
     fn has_waiting_writer(lock: &Resource<RwLockType>) -> bool {
         let capital = lock.capital();
         lock.with_owner(|owner| {

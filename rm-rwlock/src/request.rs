@@ -1,10 +1,12 @@
-//! A request: what is set before it is made, and the future that it is.
+//! Lock requests, which are both builders and futures.
 //!
-//! **Size.** A request is what it refers to, how long it waits, and a pointer for what is rarely said (label, priority,
-//! group, promise). So the one that says none of these allocates nothing.
+//! **Size.** A request consists of a reference to the lock, a wait limit, and a pointer to rarely
+//! used options (label, priority, group and promise to yield). A request without these options
+//! allocates nothing for them.
 //!
-//! **Cancellation.** Nothing happens before the first poll. Dropping the future withdraws the request; where the grant
-//! came meanwhile, it is released and stays cached here.
+//! **Cancellation.** Nothing happens before the first poll. Dropping the future withdraws the
+//! request. If it was granted in the meantime, the lock is released and its credit stays cached on
+//! this node.
 
 use core::future::Future;
 use core::marker::PhantomData;
@@ -24,10 +26,13 @@ use crate::guard::Guard;
 use crate::mode::Mode;
 use crate::nesting::Site;
 
-/// A request: set what it needs, then await it, or block a thread on it. It is made at the first poll; what is set after
-/// that changes nothing.
+/// A request to acquire a lock. Configure it, then await it or call [`blocking`](Self::blocking).
 ///
-/// It is a future, so it goes wherever one is wanted:
+/// The request starts at the first poll, and options set after that have no effect.
+///
+/// # Examples
+///
+/// A request is an ordinary future:
 ///
 /// ```
 /// # use rm_rwlock::doc::{block_on, domain};
@@ -43,10 +48,10 @@ use crate::nesting::Site;
 /// let lock = RwLock::new(&domain, "volumes/42");
 /// let mut asking = pin!(patient(&lock));
 /// let polled = asking.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-/// assert!(matches!(polled, Poll::Ready(Ok(_))), "nobody has it");
+/// assert!(matches!(polled, Poll::Ready(Ok(_))), "the lock is free");
 /// ```
 ///
-/// Several requests may have one deadline:
+/// Several requests can share one deadline:
 ///
 /// ```
 /// # use rm_rwlock::doc::{block_on, domain};
@@ -63,8 +68,10 @@ use crate::nesting::Site;
 /// # }).unwrap();
 /// ```
 ///
-/// **Cancel safe:** dropping it withdraws the request, and a grant that it did not see is released; asking again means a new
-/// place in the order.
+/// # Cancel safety
+///
+/// Dropping the request withdraws it, and releases the lock if it was granted in the meantime. A
+/// new request goes to the back of the queue.
 #[derive(Debug)]
 #[must_use = "a request does nothing unless awaited"]
 pub struct Request<M: Mode, R: ResourceRef<RwLockType>> {
@@ -72,36 +79,36 @@ pub struct Request<M: Mode, R: ResourceRef<RwLockType>> {
     site: Site,
 }
 
-/// A request to read, borrowing the lock's handle.
+/// A read request that borrows the lock's handle.
 pub type ReadRequest<'a> = Request<crate::Read, &'a Resource<RwLockType>>;
-/// A request to read, and to ask to write, borrowing the lock's handle.
+/// An upgradable read request that borrows the lock's handle.
 pub type UpgradableRequest<'a> = Request<crate::Upgradable, &'a Resource<RwLockType>>;
-/// A request to write, borrowing the lock's handle.
+/// A write request that borrows the lock's handle.
 pub type WriteRequest<'a> = Request<crate::Write, &'a Resource<RwLockType>>;
-/// A request to read, with a handle of its own.
+/// A read request that owns a handle to the lock.
 pub type OwnedReadRequest = Request<crate::Read, Handle<RwLockType>>;
-/// A request to read, and to ask to write, with a handle of its own.
+/// An upgradable read request that owns a handle to the lock.
 pub type OwnedUpgradableRequest = Request<crate::Upgradable, Handle<RwLockType>>;
-/// A request to write, with a handle of its own.
+/// A write request that owns a handle to the lock.
 pub type OwnedWriteRequest = Request<crate::Write, Handle<RwLockType>>;
 
-/// The future of a [`Request`], which is the request itself.
+/// An alias for [`Request`], which is its own future.
 pub type Acquiring<M, R> = Request<M, R>;
 
-/// The state of a request. It has a tag of its own: where it lay in a niche of a field, a cached request took eight instructions
-/// more.
+/// The state of a request. It has an explicit tag, because a niche-encoded tag costs a cached
+/// request eight more instructions.
 #[derive(Debug)]
 #[repr(u8)]
 enum LockRequestState<M: Mode, R: ResourceRef<RwLockType>> {
-    /// Boxed, so that a request that is served at once is small.
+    /// Boxed, to keep requests that complete immediately small.
     Asked(Box<Acquire<RwLockType, R>>),
     Done,
-    /// Boxed, as few name a transaction.
+    /// Boxed, because few requests belong to a lock transaction.
     Member(Box<(NewLockRequest<M, R>, Transaction)>),
     New(NewLockRequest<M, R>),
 }
 
-/// A request that was not made yet.
+/// A request that has not started yet.
 #[derive(Debug)]
 struct NewLockRequest<M: Mode, R: ResourceRef<RwLockType>> {
     resource: Result<R, Box<AcquireError>>,
@@ -120,7 +127,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
         Self::at(resource, wait, Site::here())
     }
 
-    /// A request that was made elsewhere.
+    /// Creates a request with an explicit call site.
     #[inline]
     pub(crate) const fn at(
         resource: Result<R, Box<AcquireError>>,
@@ -135,7 +142,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
                 mode: PhantomData,
             }),
             site: match wait {
-                // It waits for nobody.
+                // A request that never waits cannot deadlock.
                 WaitLimit::Never => site.silent(),
                 WaitLimit::Forever | WaitLimit::Within(_) | WaitLimit::Until(_) => site,
             },
@@ -145,18 +152,23 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     rm_core::wait_methods!();
     rm_core::option_methods!();
 
-    /// Makes it a member of a group: members on this node share one hold, and do not wait for each other. Members on
-    /// different nodes do; for them the group is a name and nothing more.
+    /// Adds the request to a group. Members on this node share one hold and do not wait for each
+    /// other. Members on different nodes do wait for each other, because the group has no effect
+    /// across nodes.
     ///
-    /// Members read and write side by side, so what keeps them apart is up to the transaction that they are part
-    /// of. A member that asks for more than the group has goes before new requests.
+    /// Members can read and write concurrently, so your code must coordinate their accesses. A
+    /// member that needs more than the group already holds is served before new requests.
     pub fn group(mut self, group: GroupId) -> Self {
         self.site = self.site.silent();
         self.with_options(|options| options.group = Some(group))
     }
 
-    /// Makes it part of a transaction, which ends a deadlock with others: of those who wait for each other in a circle the youngest
-    /// is denied ([`AcquireError::WouldDeadlock`]). Its guard has a hold of its own.
+    /// Adds the request to a lock transaction, which enables deadlock detection. If transactions
+    /// wait for each other in a cycle, the request of the youngest one fails with
+    /// [`AcquireError::WouldDeadlock`]. The resulting guard does not share its hold with other
+    /// guards.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -169,7 +181,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     ///     let from = from.write().transaction(&transfer).await?;
     ///     match to.write().transaction(&transfer).await {
     ///         Ok(to) => break (from, to),
-    ///         // Dropped, so that the others can go on.
+    ///         // Release the first lock, so that the other transactions can proceed.
     ///         Err(rm_rwlock::AcquireError::WouldDeadlock { .. }) => drop(from),
     ///         Err(error) => return Err(error),
     ///     }
@@ -180,7 +192,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// # }).unwrap();
     /// ```
     pub fn transaction(mut self, of: &Transaction) -> Self {
-        // Who is found in a deadlock need not be warned of it.
+        // Deadlock detection covers this request, so the nested-read warning is not needed.
         self.site = self.site.silent();
         self.state = match self.state {
             LockRequestState::New(new) => LockRequestState::Member(Box::new((new, of.clone()))),
@@ -192,8 +204,12 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
         self
     }
 
-    /// Makes the request and parks this thread until it is decided. It needs no runtime: whoever releases the lock
-    /// wakes the thread.
+    /// Makes the request and blocks the current thread until it completes. This needs no async
+    /// runtime, because the thread is woken directly when the lock is granted.
+    ///
+    /// For a process-local lock from `RwLock::default`, calling this in any tokio task panics.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use rm_rwlock::RwLock;
@@ -212,11 +228,16 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// ```
     ///
     /// # Errors
-    /// As the awaited request.
+    ///
+    /// Returns the same errors as awaiting the request.
     ///
     /// # Panics
-    /// In a task of the runtime in which the client lives (`without_thread`): no answer could be read. In other tasks it holds up
-    /// all of their thread, perhaps the one that is to let go: await the request there, or call this in `spawn_blocking`.
+    ///
+    /// Panics if called in a task of the runtime that drives the client (see `without_thread`),
+    /// because the response could never be read.
+    ///
+    /// In other async tasks, it blocks every task on the thread, possibly including the one that
+    /// must release the resource. Await the request there, or call this method in `spawn_blocking`.
     #[track_caller]
     pub fn blocking(self) -> Result<Guard<M, R>, AcquireError> {
         self.assert_may_block();
@@ -249,15 +270,15 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
         self
     }
 
-    /// The first poll: what is cached is had without anything being stored.
+    /// Handles the first poll. A cached lock is acquired without storing any state.
     #[inline(always)]
     fn start(&mut self, cx: &mut Context<'_>) -> Poll<Result<Guard<M, R>, AcquireError>> {
-        // Each arm takes its part. A state that is handed on or dropped as a whole is first copied to the stack, on the cached
-        // path too.
+        // Each arm moves out its own fields. Moving or dropping the state as a whole would first
+        // copy it to the stack, even on the cached path.
         let new = match mem::replace(&mut self.state, LockRequestState::Done) {
             LockRequestState::New(new) => new,
             LockRequestState::Member(member) => return self.start_member(member.0, member.1, cx),
-            LockRequestState::Asked(_acquire) => unreachable!("a request is made once"),
+            LockRequestState::Asked(_acquire) => unreachable!("a request starts only once"),
             LockRequestState::Done => panic!("a finished future is not polled again"),
         };
         match new.pass_or_ask(cx) {
@@ -266,7 +287,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
         }
     }
 
-    /// The first poll of one that is part of a transaction.
+    /// Handles the first poll of a request that belongs to a lock transaction.
     #[cold]
     #[inline(never)]
     fn start_member(
@@ -304,17 +325,17 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     }
 }
 
-/// A request that was not served at once.
+/// A request that did not take the fast path.
 enum StartedRequest<R: ResourceRef<RwLockType>> {
     Lock(Acquire<RwLockType, R>),
-    /// The same, when others of the thread had their turn: the task is woken then.
+    /// Like `Lock`, but the task must first yield to other tasks. The runtime wakes it afterward.
     Later(Acquire<RwLockType, R>),
     Refused(Box<AcquireError>),
 }
 
 impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
-    /// Takes at once what is cached and nobody waits for; else makes the request to the lock. It is made at the first poll, since
-    /// then its time begins to run.
+    /// Takes the fast path if the lock is cached and uncontended, and otherwise builds the full
+    /// request. This runs at the first poll, because that is when the timeout starts.
     #[inline(always)]
     fn pass_or_ask(self, cx: &mut Context<'_>) -> Result<Held<RwLockType, R>, StartedRequest<R>> {
         let mut resource = self.resource.map_err(StartedRequest::Refused)?;
@@ -337,7 +358,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
             door: M::FAST_PATH,
         };
         let acquire = Acquire::new(resource, ask);
-        // Asked a second time at once, the runtime takes the task for one that blocks its thread, and lets it go on.
+        // Do not poll again immediately after the budget ran out. The runtime would then assume
+        // that the task is blocking its thread, and let it continue without yielding.
         Err(if has_turn {
             StartedRequest::Lock(acquire)
         } else {
@@ -345,7 +367,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
         })
     }
 
-    /// As part of a transaction it has a hold of its own, and so does not pass the gate.
+    /// Builds the request for a lock transaction. It needs its own hold, so it cannot take the fast
+    /// path.
     #[cold]
     fn ask_in(self, transaction: &Transaction) -> StartedRequest<R> {
         match self.resource {
@@ -389,5 +412,5 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Future for Request<M, R> {
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<M: Mode, R: ResourceRef<RwLockType>> Unpin for Request<M, R> {}

@@ -1,13 +1,15 @@
-//! Conversions of guards: up by a request, down at once.
+//! Guard conversions. An upgrade is a request, and a downgrade is immediate.
 //!
-//! The mode is in the guard's type, so a change consumes the guard and makes another around the same hold. Nobody comes
-//! in between: a hold keeps what it has until it gets the rest, and gives up what it no longer needs in one step.
+//! The mode is part of the guard's type, so a conversion consumes the guard and returns a new one
+//! for the same hold. No other request can intervene. An upgrading hold keeps its credit until it
+//! receives the rest, and a downgrading hold releases the excess atomically.
 //!
-//! **Fairness.** An upgrade goes before every new request. It waits for the readers that are there, and none come
-//! after it has asked. Only one guard of a lock is upgradable, so no two upgrades wait for each other.
+//! **Fairness.** An upgrade takes priority over all new requests. It waits for the current readers,
+//! and no new readers are admitted in the meantime. A lock has at most one upgradable guard, so two
+//! upgrades never wait for each other.
 //!
-//! **Cancellation.** The future of an upgrade has the guard. Dropping it withdraws the upgrade and releases the
-//! hold; who wants to keep it sets a timeout, and finds the guard in the error.
+//! **Cancellation.** The upgrade future owns the guard. Dropping the future withdraws the upgrade
+//! and releases the lock. To keep the guard, set a timeout and recover the guard from the error.
 
 use core::future::Future;
 use core::mem;
@@ -23,8 +25,10 @@ use crate::guard::Guard;
 use crate::mode::{LockMode, Mode, Read, Upgradable, Write};
 
 impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
-    /// Asks that it become a writer, as soon as the readers that are there now have let go. Nobody writes in between:
-    /// what it has read stays true.
+    /// Upgrades to a write guard once the current readers have released the lock. No writer can
+    /// intervene, so the data that you have read remains valid.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -34,13 +38,13 @@ impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     /// let reader = lock.upgradable_read().await?;
     /// if reader.value().is_ok_and(|value| value.is_none()) {
     ///     let writer = reader.upgrade().await?;
-    ///     writer.set_value(b"size=10").expect("short, and just granted");
+    ///     writer.set_value(b"size=10").expect("the value is small and the guard is valid");
     /// }
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// # }).unwrap();
     /// ```
     ///
-    /// A plain reader has no upgrade: two of them that both wanted one would wait for each other for ever.
+    /// A plain read guard cannot be upgraded, because two upgrading readers would deadlock:
     ///
     /// ```compile_fail,E0599
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -55,31 +59,38 @@ impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     /// Dropping the future withdraws the upgrade and **releases the guard**.
     ///
     /// # Errors
-    /// [`UpgradeError`], from the awaited request: it gives the guard back, which still reads, unless the guard was
-    /// lost.
+    ///
+    /// The request fails with an [`UpgradeError`] that returns the guard. The guard still holds the
+    /// lock for reading, unless it was lost.
     pub const fn upgrade(self) -> Upgrade<R> {
         Upgrade::new(self, WaitLimit::Forever)
     }
 
-    /// Asks that it become a writer, if no reader is in the way. It may ask the cluster. As
-    /// [`upgrade`](Self::upgrade).
+    /// Like [`upgrade`](Self::upgrade), but fails instead of waiting for other readers. It may
+    /// query the cluster.
     ///
     /// # Errors
-    /// [`UpgradeError`] with [`AcquireError::Busy`] where somebody reads, and others, from the awaited request.
+    ///
+    /// The request fails with an [`UpgradeError`] that returns the guard. Its reason is
+    /// [`AcquireError::Busy`] if another reader holds the lock.
     pub const fn try_upgrade(self) -> Upgrade<R> {
         Upgrade::new(self, WaitLimit::Never)
     }
 
-    /// Becomes a plain reader at once; another may be upgradable then.
+    /// Atomically downgrades to a plain read guard, which allows another upgradable reader to
+    /// acquire the lock.
     pub fn downgrade(self) -> Guard<Read, R> {
         reduced(self.into_held(), &RwCredit::READ)
     }
 }
 
 impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
-    /// Becomes a reader at once. Nobody writes in between, and waiting readers come in.
+    /// Atomically downgrades to a read guard. No writer can intervene, and waiting readers are
+    /// admitted.
     ///
-    /// The reader's fencing token is larger than the writer's was.
+    /// The new guard's fencing token is higher than the write guard's.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -97,8 +108,8 @@ impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
         reduced(self.into_held(), &RwCredit::READ)
     }
 
-    /// Becomes an upgradable reader at once: waiting readers come in, and it can write again later. Nobody else
-    /// writes in between.
+    /// Atomically downgrades to an upgradable read guard, which can be upgraded again later.
+    /// Waiting readers are admitted, but no other writer can intervene.
     pub fn downgrade_to_upgradable(self) -> Guard<Upgradable, R> {
         reduced(self.into_held(), &RwCredit::UPGRADABLE)
     }
@@ -113,17 +124,20 @@ where
     Guard::new(held)
 }
 
-/// An upgrade: set how long it may wait, then await it, or block a thread on it. It is asked for at the first poll; what is set
-/// after that changes nothing. Where it gives up, the guard comes back in the error.
+/// A request to upgrade a guard. Optionally set a timeout, then await it or call
+/// [`blocking`](Self::blocking).
 ///
-/// Dropping it withdraws the upgrade and releases the guard.
+/// The upgrade starts at the first poll, and options set after that have no effect. If it fails,
+/// the error contains the original guard.
+///
+/// Dropping the request withdraws the upgrade and releases the lock.
 #[derive(Debug)]
-#[must_use = "an upgrade does nothing unless awaited, and has the guard: dropping it releases the lock"]
+#[must_use = "an upgrade does nothing unless awaited, and dropping it releases the lock"]
 pub struct Upgrade<R: ResourceRef<RwLockType>> {
     state: UpgradeState<R>,
 }
 
-/// The future of an [`Upgrade`], which is the upgrade itself.
+/// An alias for [`Upgrade`], which is its own future.
 pub type Upgrading<R> = Upgrade<R>;
 
 #[derive(Debug)]
@@ -142,13 +156,17 @@ impl<R: ResourceRef<RwLockType>> Upgrade<R> {
 
     rm_core::wait_methods!();
 
-    /// Upgrades, and parks this thread until that is decided: as [`Request::blocking`](crate::Request::blocking).
+    /// Upgrades, blocking the current thread until the upgrade completes. See
+    /// [`Request::blocking`](crate::Request::blocking).
     ///
     /// # Errors
-    /// As the awaited upgrade.
+    ///
+    /// Returns the same errors as awaiting the upgrade.
     ///
     /// # Panics
-    /// In a task of `tokio`, as [`Request::blocking`](crate::Request::blocking).
+    ///
+    /// Panics in an async task under the same conditions as
+    /// [`Request::blocking`](crate::Request::blocking).
     #[track_caller]
     pub fn blocking(self) -> Result<Guard<Write, R>, UpgradeError<R>> {
         self.assert_may_block();
@@ -180,7 +198,7 @@ impl<R: ResourceRef<RwLockType>> Future for Upgrade<R> {
             UpgradeState::New(guard, wait) => {
                 let held = guard.into_held();
                 let to = LockMode::Write.ask(held.resource().capital());
-                // Its time begins to run now.
+                // The timeout starts now.
                 held.into_convert(to).patience(wait.patience(Instant::now))
             }
         };
@@ -199,28 +217,28 @@ impl<R: ResourceRef<RwLockType>> Future for Upgrade<R> {
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<R: ResourceRef<RwLockType>> Unpin for Upgrade<R> {}
 
-/// An upgrade that failed, with the guard that asked for it.
+/// The error returned by a failed upgrade. It gives the original guard back.
 #[derive(Debug, Error)]
-#[error("not upgraded: {why}")]
-#[expect(clippy::exhaustive_structs, reason = "to be taken apart")]
+#[error("cannot upgrade the lock: {why}")]
+#[expect(clippy::exhaustive_structs, reason = "callers destructure it")]
 pub struct UpgradeError<R: ResourceRef<RwLockType>> {
-    /// The guard. It reads as before, unless it was lost.
+    /// The original guard, which still holds the lock for reading unless it was lost.
     pub guard: Guard<Upgradable, R>,
-    /// The reason.
+    /// The reason for the failure.
     pub why: AcquireError,
 }
 
 impl<R: ResourceRef<RwLockType>> UpgradeError<R> {
-    /// The guard. It reads as before, unless it was lost.
+    /// The original guard, which still holds the lock for reading unless it was lost.
     pub fn into_guard(self) -> Guard<Upgradable, R> {
         self.guard
     }
 }
 
-/// For callers that give up with `?`: drops the guard.
+/// Converts the error for use with `?`, dropping the guard and releasing the lock.
 impl<R: ResourceRef<RwLockType>> From<UpgradeError<R>> for AcquireError {
     fn from(error: UpgradeError<R>) -> Self {
         error.why

@@ -1,9 +1,11 @@
-//! A test that what is cached is taken and given back without memory.
+//! Tests that acquiring and releasing a cached lock does not allocate.
 //!
-//! Debug builds also note which task reads where, which takes memory; so this asks one layer below, where they are the same
-//! as others. The release build of the whole lock is looked at by `cargo xtask bench footprint`.
+//! Debug builds allocate to record which task reads where. This test therefore uses the layer below
+//! `RwLock`, which is the same in all builds. `cargo xtask bench footprint` checks the whole lock
+//! in a release build.
 //!
-//! One test, because all tests of a program share its allocator and would see each other's bytes.
+//! The file has only one test, because all tests in a binary share the allocator and would see each
+//! other's allocations.
 
 use std::alloc::System;
 
@@ -16,9 +18,9 @@ use rm_rwlock::{RwCredit, RwLock};
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
 #[test]
-fn cached_reads_and_writes_ask_for_no_memory() {
+fn cached_reads_and_writes_do_not_allocate() {
     let lock = RwLock::new(&domain(), "x");
-    let resource = &**lock.resource().expect("it has a name");
+    let resource = &**lock.resource().expect("the name is valid");
     let ways = [
         (RwCredit::READ, FastPath::Shared),
         (*resource.capital(), FastPath::Sole),

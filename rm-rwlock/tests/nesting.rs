@@ -1,4 +1,4 @@
-//! Tests of the warning that debug builds give about a task that reads twice.
+//! Tests of the debug-build warning about nested reads.
 
 #![cfg(debug_assertions)]
 
@@ -14,7 +14,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use self::common::{World, step_of, task};
 
-/// A subscriber that keeps the warnings, each as its fields in one line.
+/// A subscriber that records each warning as one line of fields.
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -60,7 +60,7 @@ fn listening(test: impl FnOnce(&World, &Warnings)) {
 }
 
 #[test]
-fn a_second_read_behind_a_waiting_writer_is_told_once_with_both_places() {
+fn nested_read_behind_a_writer_warns_once_with_both_call_sites() {
     listening(|world, warnings| {
         let (lock, reader) = (world.lock("x"), task());
         let first_line = line!() + 1;
@@ -84,7 +84,7 @@ fn a_second_read_behind_a_waiting_writer_is_told_once_with_both_places() {
 }
 
 #[test]
-fn a_second_read_that_need_not_wait_is_nothing_to_speak_of() {
+fn nested_read_that_does_not_wait_is_not_reported() {
     listening(|world, warnings| {
         let (lock, reader) = (world.lock("x"), task());
         let _first = step_of(lock.read(), reader.clone()).ready().expect("free");
@@ -94,7 +94,7 @@ fn a_second_read_that_need_not_wait_is_nothing_to_speak_of() {
 }
 
 #[test]
-fn the_second_read_of_another_task_is_nothing_to_speak_of() {
+fn read_by_another_task_is_not_reported() {
     listening(|world, warnings| {
         let lock = world.lock("x");
         let _first = step_of(lock.read(), task()).ready().expect("free");
@@ -106,7 +106,7 @@ fn the_second_read_of_another_task_is_nothing_to_speak_of() {
 }
 
 #[test]
-fn a_read_after_the_first_was_dropped_is_nothing_to_speak_of() {
+fn read_after_the_first_was_dropped_is_not_reported() {
     listening(|world, warnings| {
         let (lock, reader) = (world.lock("x"), task());
         let other = step_of(lock.read(), task()).ready().expect("free");
@@ -124,7 +124,7 @@ fn a_read_after_the_first_was_dropped_is_nothing_to_speak_of() {
 }
 
 #[test]
-fn a_try_that_waits_for_nobody_is_nothing_to_speak_of() {
+fn nested_try_read_is_not_reported() {
     listening(|world, warnings| {
         let (lock, reader) = (world.lock("x"), task());
         let _first = step_of(lock.read(), reader.clone()).ready().expect("free");
@@ -136,7 +136,7 @@ fn a_try_that_waits_for_nobody_is_nothing_to_speak_of() {
 }
 
 #[test]
-fn a_read_that_waits_for_the_server_and_no_writer_is_nothing_to_speak_of() {
+fn nested_read_that_waits_only_for_the_server_is_not_reported() {
     let warnings = Warnings::default();
     tracing::subscriber::with_default(warnings.clone(), || {
         let mut world = World::debtor();
@@ -146,14 +146,14 @@ fn a_read_that_waits_for_the_server_and_no_writer_is_nothing_to_speak_of() {
         let _first = step_of(lock.read(), reader.clone())
             .ready()
             .expect("granted");
-        // What has a label has a hold of its own, and that takes a share more.
+        // A labeled request gets its own hold, which needs another share.
         assert!(step_of(lock.read().label("mine"), reader).is_pending());
     });
     assert_eq!(warnings.take(), [""; 0]);
 }
 
 #[test]
-fn locks_that_are_taken_together_are_known_by_the_place_where_they_were_asked_for() {
+fn lock_all_warning_shows_the_callers_location() {
     listening(|world, warnings| {
         let (lock, reader) = (world.lock("x"), task());
         let _first = step_of(lock.read(), reader.clone()).ready().expect("free");
@@ -169,7 +169,7 @@ fn locks_that_are_taken_together_are_known_by_the_place_where_they_were_asked_fo
 }
 
 #[test]
-fn a_recursive_read_is_nothing_to_speak_of_and_keeps_the_task_a_reader() {
+fn recursive_read_is_not_reported_and_keeps_the_task_registered() {
     listening(|world, warnings| {
         let (lock, reader) = (world.lock("x"), task());
         let first = step_of(lock.read(), reader.clone()).ready().expect("free");
@@ -179,7 +179,7 @@ fn a_recursive_read_is_nothing_to_speak_of_and_keeps_the_task_a_reader() {
         drop(first);
         assert_eq!(warnings.take(), [""; 0]);
         assert!(step_of(lock.read(), reader).is_pending());
-        assert_eq!(warnings.take().len(), 1, "it still reads");
+        assert_eq!(warnings.take().len(), 1, "the task is still a reader");
         drop(second);
     });
 }

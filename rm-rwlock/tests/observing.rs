@@ -1,4 +1,4 @@
-//! Tests of a subscriber's view of requests: spans, events, and whose trace is whose.
+//! Tests of the `tracing` spans, events and trace contexts that requests produce.
 
 mod common;
 
@@ -21,7 +21,7 @@ use self::common::{World, step};
 
 type Fields = BTreeMap<String, String>;
 
-/// A span or an event of this project's.
+/// A recorded span or event.
 #[derive(Clone, Debug, Default)]
 struct Seen {
     fields: Fields,
@@ -29,13 +29,14 @@ struct Seen {
 }
 
 impl Seen {
-    /// A field; empty where it was not given.
+    /// Returns a field's value, or an empty string if it was not set.
     fn get(&self, field: &str) -> &str {
         self.fields.get(field).map_or("", String::as_str)
     }
 }
 
-/// A subscriber that keeps what it sees at `level` and above, and uses a lock whenever it is called.
+/// A subscriber that records spans and events at `level` and above, and optionally uses a lock in
+/// every callback.
 #[derive(Clone)]
 struct Watcher {
     level: Level,
@@ -52,14 +53,14 @@ impl Watcher {
         }
     }
 
-    /// All that was seen under that name, in order.
+    /// Returns all spans and events with this name, in order.
     fn all(&self, name: &str) -> Vec<Seen> {
         let seen = self.seen.lock().expect("no panic");
         let is_it = |one: &&Seen| one.get("name") == name || one.get("message") == name;
         seen.iter().filter(is_it).cloned().collect()
     }
 
-    /// The only one of that name.
+    /// Returns the only span or event with this name.
     #[track_caller]
     fn one(&self, name: &str) -> Seen {
         let all = self.all(name);
@@ -81,10 +82,10 @@ impl Watcher {
         f(&mut seen[id.into_u64() as usize - 1]);
     }
 
-    /// Foreign code that comes back: it would wait for itself if a lock were held now.
+    /// Re-enters the lock from a callback. This would deadlock if an internal mutex were held.
     fn use_the_lock(&self) {
         if let Some(lock) = self.uses.get() {
-            let resource = lock.resource().expect("it has a name");
+            let resource = lock.resource().expect("the name is valid");
             resource.with_owner(|owner| owner.holds().count());
             drop(lock.try_read_cached());
         }
@@ -138,7 +139,7 @@ impl Subscriber for Watcher {
     }
 }
 
-/// Runs `test` while a watcher listens at `level`.
+/// Runs `test` with a subscriber at `level`.
 fn watching(level: Level, test: impl FnOnce(&Watcher)) {
     let watcher = Watcher::at(level);
     tracing::subscriber::with_default(watcher.clone(), || test(&watcher));
@@ -149,7 +150,7 @@ fn trace(number: u64) -> TraceContext {
 }
 
 #[test]
-fn a_request_that_waits_is_a_span_until_it_is_granted() {
+fn waiting_request_has_a_span_until_it_is_granted() {
     watching(Level::INFO, |watcher| {
         let world = World::root();
         let lock = world.lock("x");
@@ -177,7 +178,7 @@ fn a_request_that_waits_is_a_span_until_it_is_granted() {
 }
 
 #[test]
-fn the_place_in_the_queue_is_told() {
+fn span_records_the_queue_position() {
     watching(Level::INFO, |watcher| {
         let world = World::root();
         let lock = world.lock("x");
@@ -191,7 +192,7 @@ fn the_place_in_the_queue_is_told() {
 }
 
 #[test]
-fn a_request_that_is_dropped_ends_its_span_as_cancelled() {
+fn dropped_request_ends_its_span_as_cancelled() {
     watching(Level::INFO, |watcher| {
         let world = World::root();
         let lock = world.lock("x");
@@ -206,7 +207,7 @@ fn a_request_that_is_dropped_ends_its_span_as_cancelled() {
 }
 
 #[test]
-fn a_request_that_fails_says_why_and_who_was_in_the_way() {
+fn failed_request_records_the_error_and_the_blocker() {
     watching(Level::INFO, |watcher| {
         let world = World::root();
         let lock = world.lock("x");
@@ -228,7 +229,7 @@ fn a_request_that_fails_says_why_and_who_was_in_the_way() {
 }
 
 #[test]
-fn the_cache_serves_unseen_but_by_those_who_listen_at_trace() {
+fn cached_acquisitions_are_visible_only_at_trace_level() {
     let fences = |world: &World| {
         let lock = world.lock("x");
         let ways = [0, 1, 2].map(|_| step(lock.read()).ready().expect("free").fence());
@@ -252,12 +253,14 @@ fn the_cache_serves_unseen_but_by_those_who_listen_at_trace() {
 }
 
 #[test]
-fn an_upgrade_that_waits_is_a_span_of_its_own() {
+fn waiting_upgrade_has_its_own_span() {
     watching(Level::INFO, |watcher| {
         let world = World::root();
         let lock = world.lock("x");
         let reader = step(lock.read()).ready().expect("free");
-        let upgradable = step(lock.upgradable_read()).ready().expect("beside it");
+        let upgradable = step(lock.upgradable_read())
+            .ready()
+            .expect("compatible with the reader");
         let mut upgrading = step(upgradable.upgrade());
         assert!(upgrading.is_pending());
         drop(reader);
@@ -273,7 +276,7 @@ fn an_upgrade_that_waits_is_a_span_of_its_own() {
 }
 
 #[test]
-fn a_holder_learns_the_trace_of_who_waits_and_the_waiter_that_of_the_holder() {
+fn holder_and_waiter_learn_each_others_trace() {
     watching(Level::DEBUG, |watcher| {
         let world = World::root();
         let lock = world.lock("x");
@@ -300,7 +303,7 @@ fn a_holder_learns_the_trace_of_who_waits_and_the_waiter_that_of_the_holder() {
 }
 
 #[test]
-fn a_grant_tells_whose_trace_it_waited_for_on_another_node() {
+fn grant_reports_the_trace_of_a_remote_blocker() {
     watching(Level::INFO, |watcher| {
         let mut world = World::debtor();
         world.begin_session();
@@ -317,7 +320,7 @@ fn a_grant_tells_whose_trace_it_waited_for_on_another_node() {
 }
 
 #[test]
-fn a_recall_is_told_with_who_wants_what_was_lent() {
+fn recall_event_identifies_the_waiter() {
     watching(Level::DEBUG, |watcher| {
         let mut world = World::debtor();
         world.begin_session();
@@ -337,7 +340,7 @@ fn a_recall_is_told_with_who_wants_what_was_lent() {
             type_id: RwLockType::ID,
             let_go: None,
             capital: None,
-            key: ResourceKey::new(b"x").expect("a name"),
+            key: ResourceKey::new(b"x").expect("valid name"),
             message: Message::Recall {
                 loan: LoanId {
                     epoch: 1,
@@ -347,7 +350,7 @@ fn a_recall_is_told_with_who_wants_what_was_lent() {
             },
         };
         let delivered = world.domain.deliver(PeerId(1), item);
-        delivered.expect("no misbehaviour");
+        delivered.expect("the grant is valid");
         let recall = watcher.one("recall");
         let expected = [("direction", "received"), ("resource", "x"), ("steps", "1")];
         for (field, value) in expected {
@@ -359,7 +362,7 @@ fn a_recall_is_told_with_who_wants_what_was_lent() {
 }
 
 #[test]
-fn a_loss_is_told_once_with_how_many_holds_and_why() {
+fn loss_is_logged_once_with_hold_count_and_reason() {
     watching(Level::WARN, |watcher| {
         let mut world = World::debtor();
         world.begin_session();
@@ -378,8 +381,8 @@ fn a_loss_is_told_once_with_how_many_holds_and_why() {
 }
 
 #[test]
-fn a_subscriber_may_use_the_very_lock_of_which_it_is_told() {
-    // Not at TRACE: there it would see its own use, and use the lock again for that.
+fn subscriber_may_use_the_lock_it_is_observing() {
+    // Not at TRACE, where the subscriber would observe its own use of the lock and recurse.
     watching(Level::DEBUG, |watcher| {
         let mut world = World::debtor();
         world.begin_session();

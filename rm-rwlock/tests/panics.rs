@@ -1,5 +1,5 @@
-//! Tests of code of others that panics: wakers, and subscribers of `tracing`. Nobody else suffers for it, and no hold is
-//! forgotten.
+//! Tests of panics in user code, namely wakers and `tracing` subscribers. Such a panic must not
+//! affect other tasks or leak a hold.
 
 mod common;
 
@@ -17,7 +17,7 @@ use tracing::{Event, Metadata, Subscriber};
 
 use self::common::{World, step_of};
 
-/// A task that counts how often it was woken, or panics when it is.
+/// A task that counts its wakeups, or panics when it is woken.
 #[derive(Default)]
 struct Task {
     panics: bool,
@@ -26,12 +26,13 @@ struct Task {
 
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
-        assert!(!self.panics, "a waker's own fault");
+        assert!(!self.panics, "deliberate panic in a waker");
         self.woken.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Drops a writer's guard by `drop_it` while three wait to read, the first of whom has a waker that panics.
+/// Drops a write guard with `drop_it` while three readers wait. The first reader's waker panics,
+/// and the other two must still be woken.
 fn the_others_are_woken(drop_it: impl FnOnce(rm_rwlock::OwnedWriteGuard)) {
     let lock = World::root().lock("x");
     let writer = lock.try_write_cached_owned().expect("free");
@@ -54,23 +55,23 @@ fn the_others_are_woken(drop_it: impl FnOnce(rm_rwlock::OwnedWriteGuard)) {
 }
 
 #[test]
-fn a_waker_that_panics_keeps_nobody_else_waiting() {
+fn panicking_waker_does_not_block_other_waiters() {
     the_others_are_woken(drop);
 }
 
 #[test]
-fn a_guard_that_is_dropped_while_its_thread_unwinds_aborts_nothing() {
+fn dropping_a_guard_during_unwinding_does_not_abort() {
     the_others_are_woken(|guard| {
         let fault = catch_unwind(AssertUnwindSafe(move || {
             let _guard = guard;
-            panic!("a holder's own fault");
+            panic!("deliberate panic in a holder");
         }));
         let fault = fault.expect_err("it panicked");
-        assert_eq!(fault.downcast_ref(), Some(&"a holder's own fault"));
+        assert_eq!(fault.downcast_ref(), Some(&"deliberate panic in a holder"));
     });
 }
 
-/// A subscriber that panics whenever it hears of a request that was made.
+/// A subscriber that panics on every event, span update and span close.
 struct Faulty;
 
 impl Subscriber for Faulty {
@@ -83,13 +84,13 @@ impl Subscriber for Faulty {
     }
 
     fn record(&self, _: &Id, _: &Record<'_>) {
-        panic!("a subscriber's own fault");
+        panic!("deliberate panic in a subscriber");
     }
 
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, _: &Event<'_>) {
-        panic!("a subscriber's own fault");
+        panic!("deliberate panic in a subscriber");
     }
 
     fn enter(&self, _: &Id) {}
@@ -97,7 +98,7 @@ impl Subscriber for Faulty {
     fn exit(&self, _: &Id) {}
 
     fn try_close(&self, _: Id) -> bool {
-        panic!("a subscriber's own fault");
+        panic!("deliberate panic in a subscriber");
     }
 }
 
@@ -114,7 +115,7 @@ fn take_turns(lock: &RwLock) {
 }
 
 #[test]
-fn a_subscriber_that_panics_leaves_no_hold_behind() {
+fn panicking_subscriber_does_not_leak_a_hold() {
     let lock = World::root().lock("x");
     tracing::subscriber::with_default(Faulty, || take_turns(&lock));
     assert!(lock.try_write_cached().is_some());

@@ -1,7 +1,9 @@
-//! An example of numbers, with order numbers that are unique for ever, and log positions that rise: `cargo run -p rm-types
-//! --example numbers`.
+//! Unique order numbers and increasing log positions.
 //!
-//! It runs on a domain of this process alone. Over a network, take the handles from a `Client` instead.
+//! Run it with `cargo run -p rm-types --example numbers`.
+//!
+//! The example uses a single-process domain. Over a network, get the handles from a `Client`
+//! instead.
 
 use rm_types::doc::{block_on, domain};
 use rm_types::{AcquireError, IdRange, Sequence};
@@ -11,12 +13,12 @@ fn main() -> Result<(), AcquireError> {
     let orders = IdRange::new(&domain, "orders");
     let log = Sequence::new(&domain, "log");
     block_on(async {
-        // One at a time, or as many as a batch needs. Nobody else in the cluster gets the same, ever.
+        // Take one identifier or a whole batch. No other node ever gets the same ones.
         let single = orders.next().await?;
         let batch = orders.take(1_000).await?;
         println!("order {single}, and a batch of {}: {batch:?}", batch.len());
 
-        // Identifiers are unique; positions rise. Use the one that you need: the first is cheaper.
+        // Identifiers are only unique, while positions also increase. Identifiers are cheaper.
         let first = log.next().await?;
         let second = log.next().await?;
         println!("log positions {first} and {second}");

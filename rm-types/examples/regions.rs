@@ -1,9 +1,11 @@
-//! An example of range locks on the regions of one file: writers of different blocks do not meet, a reader of all waits for them.
+//! Byte-range locks on one file. Writers of different blocks do not conflict, and a reader of the
+//! whole file waits for all of them.
 //!
-//! A log is appended block by block by several writers while a scrubber reads it as a whole, finds a bad block, and
-//! repairs that one without letting go of the rest. Run it with `cargo run -p rm-types --example regions`.
+//! Several writers append blocks to a log. A scrubber reads the whole log, finds a bad block, and
+//! repairs it without releasing the rest. Run it with `cargo run -p rm-types --example regions`.
 //!
-//! Here the cluster is one node without a network; the same code runs on a node or client that has the type registered.
+//! The example uses a single node without a network. The same code runs on any node or client that
+//! has the type registered.
 
 use std::time::Duration;
 
@@ -31,17 +33,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 .label(format!("block {index}"))
                 .await?;
             tokio::time::sleep(Duration::from_millis(10)).await;
-            // The store of the block refuses smaller numbers from now on.
+            // From now on, the block's store rejects lower tokens.
             Ok::<u64, AcquireError>(guard.fence())
         });
     }
     tokio::task::yield_now().await;
     let busy = log.try_read(..BLOCKS * BLOCK).await.unwrap_err();
-    println!("all at once, each its block. A reader of all: {busy}");
+    println!("the writers run concurrently, one per block; reading everything fails: {busy}");
 
     let mut scrub = log.read(..BLOCKS * BLOCK).label("scrub").await?;
     println!(
-        "it waited for {} writers, and reads {:?}",
+        "the scrubber waited for {} writers and reads {:?}",
         writers.len(),
         scrub.range()
     );
@@ -56,11 +58,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     assert!(
         log.try_read_cached(block(2)).is_some(),
-        "others read the rest"
+        "others can read the remaining blocks"
     );
     assert!(log.try_read_cached(block(3)).is_none());
 
-    // What was scrubbed is let go of; the repaired block stays with the guard until it is on disk.
+    // Release the scrubbed blocks, but keep the repaired one until it is on disk.
     let rest = scrub.split_at(4 * BLOCK)?;
     let mut repaired = scrub.split_at(3 * BLOCK)?;
     drop((scrub, rest));
@@ -69,7 +71,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     repaired.downgrade(block(3))?;
     assert!(log.try_read_cached(block(3)).is_some());
     println!(
-        "and now it is on disk. Appending at {}",
+        "the block is on disk; appending at {}",
         append.range().start()
     );
     Ok(())

@@ -1,9 +1,11 @@
-//! An example of semaphores: a limit on how many jobs run at once, and a quota of bytes in flight, over a whole cluster.
+//! Semaphores as cluster-wide limits on concurrent jobs and on bytes in flight.
 //!
-//! Ten workers share three slots. A job reserves its bytes as a quota: the task that starts it and the task that ends
-//! it are different ones, so no guard goes from one to the other. Run it with `cargo run -p rm-types --example slots`.
+//! Ten workers share three slots. Each job also reserves its bytes from a quota. The bytes are
+//! consumed in one task and refilled in another, so no guard needs to pass between the tasks. Run
+//! it with `cargo run -p rm-types --example slots`.
 //!
-//! Here the cluster is one node without a network; the same code runs on a node or client that has the type registered.
+//! The example uses a single node without a network. The same code runs on any node or client that
+//! has the type registered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,27 +47,27 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             "{bytes:>9} bytes rendered, {:>9} in flight",
             in_flight.consumed()
         );
-        // Sent: whoever waits for room goes on.
+        // The bytes have been sent, so jobs that wait for quota can proceed.
         in_flight.refill(bytes)?;
         rendered += bytes;
     }
     println!(
-        "{rendered:>9} bytes in all, at most {} jobs at once",
+        "{rendered:>9} bytes in total, at most {} concurrent jobs",
         most.load(Ordering::Relaxed)
     );
     assert_eq!(most.load(Ordering::Relaxed), SLOTS);
 
-    // Twice is once too often, and it says so.
-    println!("a refill too many: {}", in_flight.refill(1).unwrap_err());
+    // Refilling more than was consumed is an error.
+    println!("an extra refill: {}", in_flight.refill(1).unwrap_err());
 
-    // Who must not wait, or not for long, says so.
+    // A caller can also avoid waiting, or limit how long it waits.
     let all = slots.acquire(SLOTS).label("maintenance").await?;
     let busy = slots.try_acquire(1).await.unwrap_err();
-    println!("a try: {busy}");
+    println!("try_acquire: {busy}");
     let patience = Duration::from_millis(20);
     tokio::select! {
         permit = slots.acquire(1) => drop(permit?),
-        () = tokio::time::sleep(patience) => println!("a wait: given up after {patience:?}"),
+        () = tokio::time::sleep(patience) => println!("acquire: gave up after {patience:?}"),
     }
     drop(all);
     Ok(())

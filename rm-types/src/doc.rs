@@ -1,4 +1,4 @@
-//! The fixture of this crate's examples: a domain in one process, without a network.
+//! Support for this crate's doc examples: a single-process domain without a network.
 
 pub use rm_core::doc::block_on;
 use rm_core::runtime::Domain;
@@ -8,7 +8,7 @@ use crate::id_range::IdRangeType;
 use crate::semaphore::SemaphoreType;
 use crate::sequence::SequenceType;
 
-/// A domain that is the root of every resource of these types.
+/// Returns a domain that is the root of every resource of this crate's types.
 #[must_use]
 pub fn domain() -> Domain {
     rm_core::doc::domain()

@@ -1,17 +1,45 @@
-//! More distributed async resource types, beside the read-write lock: each is its credit, a handle, and guards.
+//! Distributed semaphores, byte-range locks, unique identifiers and sequences.
 //!
-//! | type | lends | for |
+//! Like the read-write lock, each of these resource types has a handle with async methods. Each
+//! also defines its *credit*, which is what a node borrows in order to use the resource.
+//!
+//! | type | credit | use |
 //! |---|---|---|
-//! | [`Semaphore`] | units | so many at once over the whole cluster; a quota that is consumed and refilled |
-//! | [`IdRange`] | identifiers, for good | identifiers that are unique over the cluster and all its lives |
-//! | [`Sequence`] | the turn | numbers that rise over the whole cluster |
-//! | [`ByteRange`] | shares of each byte | read and write locks on ranges, which are split, merged, upgraded and downgraded in part |
+//! | [`Semaphore`] | units | a cluster-wide concurrency limit, or a quota that is consumed and refilled |
+//! | [`IdRange`] | consumable identifiers | identifiers that are unique across the cluster and across restarts |
+//! | [`Sequence`] | one exclusive unit | numbers that increase across the whole cluster |
+//! | [`ByteRange`] | shares of each byte | read and write locks on ranges, which can be split, merged, and partly upgraded or downgraded |
 //!
-//! Each comes from a node or a client that has the type registered, as any [`Domain`] may:
-//! [`Domain::with_type`]. The framework knows none of them.
+//! # Examples
 //!
-//! **Guards** are `Send`. Dropping one is synchronous, cannot fail and needs no runtime. A guard over a network can
-//! be *lost*, when the lease of its node's session runs out; what is lost stays lost.
+//! You normally get a handle from a `Client` or `Node` of the `rm-net` crate. You can also create
+//! one from any [`Domain`]. The framework has no built-in types, so first register the type with
+//! [`Domain::with_type`].
+//!
+//! ```
+//! # use rm_types::doc::{block_on, domain};
+//! use rm_types::{IdRange, Semaphore};
+//!
+//! # block_on(async {
+//! # let domain = domain();
+//! // At most four jobs run concurrently in the whole cluster.
+//! let slots = Semaphore::new(&domain, "render/slots", 4);
+//! let permit = slots.acquire(1).await?;
+//!
+//! // Each job gets an identifier that is never reused.
+//! let jobs = IdRange::new(&domain, "render/jobs");
+//! let id = jobs.next().await?;
+//! println!("running job {id}");
+//!
+//! drop(permit); // frees the slot
+//! # Ok::<(), rm_types::AcquireError>(())
+//! # }).unwrap();
+//! ```
+//!
+//! # Guards
+//!
+//! Guards and permits are `Send`. Dropping one is synchronous, cannot fail and needs no runtime. A
+//! guard can be *lost* if its node's lease expires, and a lost guard never becomes valid again.
 //!
 //! [`Domain`]: rm_core::runtime::Domain
 //! [`Domain::with_type`]: rm_core::runtime::Domain::with_type

@@ -1,7 +1,7 @@
-//! A request of any type of this crate: set what it needs, then await it.
+//! The request type shared by this crate's resource types. Configure a request, then await it.
 //!
-//! **Cancellation.** A request is its future: dropping it withdraws the request. What was granted meanwhile stays
-//! cached here. Asking again means a new place in the order.
+//! **Cancellation.** A request is its own future, and dropping it withdraws the request. Credit
+//! granted in the meantime stays cached on this node. A new request goes to the back of the queue.
 
 use core::fmt;
 use core::future::Future;
@@ -17,19 +17,21 @@ use rm_core::runtime::{
     Transaction, WaitLimit, block_on,
 };
 
-/// The common interface of the types of this crate and of `rm-dlm`.
+/// The common interface of the resource types in this crate and in `rm-dlm`.
 pub trait Kind: ResourceType + sealed::Sealed {
-    /// Checks whether one more request may be made here; it is asked just before.
+    /// Checks whether this node may make another request. It is called just before each request
+    /// starts.
     ///
     /// # Errors
-    /// What is in the way.
+    ///
+    /// Returns the reason why the request is not allowed.
     #[doc(hidden)]
     fn admit(resource: &Resource<Self>) -> Result<(), AcquireError> {
         let _ = resource;
         Ok(())
     }
 
-    /// The fast path of a request for so much, if its type has one.
+    /// Returns the fast path for a request of `ask`, if the type has one.
     #[doc(hidden)]
     fn fast_path(ask: &Self::Level, capital: &Self::Credit) -> Option<FastPath> {
         let _ = (ask, capital);
@@ -37,34 +39,37 @@ pub trait Kind: ResourceType + sealed::Sealed {
     }
 }
 
-/// The result of a granted request: a guard, or what it took.
+/// The output of a granted request, such as a guard or the identifiers that it took.
 pub trait Outcome<T: Kind, R: ResourceRef<T>>: Sized + sealed::Sealed {
-    /// From the hold, and what was asked.
+    /// Builds the output from the hold and the requested level.
     ///
     /// # Errors
-    /// Where it was lost meanwhile.
+    ///
+    /// Fails if the hold was lost in the meantime.
     #[doc(hidden)]
     fn granted(held: Held<T, R>, ask: T::Level) -> Result<Self, AcquireError>;
 }
 
-/// Only the types of this project are kinds.
+/// Restricts the request traits to this project's own types.
 #[doc(hidden)]
 pub mod sealed {
-    #[expect(missing_docs, reason = "nobody names it")]
+    #[expect(missing_docs, reason = "the trait is not meant to be named")]
     pub trait Sealed {}
 }
 
-/// A request for an `O`: set what it needs, then await it, or block a thread on it. It is made at the first poll; what is set
-/// after that changes nothing.
+/// A request that resolves to an `O`. Configure it, then await it or call
+/// [`blocking`](Self::blocking).
 ///
-/// Cancel safe: dropping it withdraws the request.
+/// The request starts at the first poll, and options set after that have no effect.
+///
+/// The request is cancel safe, and dropping it withdraws it.
 #[must_use = "a request does nothing unless awaited"]
 pub struct Request<T: Kind, R: ResourceRef<T>, O> {
     progress: RequestState<T, R>,
     outcome: PhantomData<fn() -> O>,
 }
 
-/// The future of a [`Request`], which is the request itself.
+/// An alias for [`Request`], which is its own future.
 pub type Acquiring<T, R, O> = Request<T, R, O>;
 
 enum RequestState<T: Kind, R: ResourceRef<T>> {
@@ -73,7 +78,7 @@ enum RequestState<T: Kind, R: ResourceRef<T>> {
     New(NewRequest<T, R>),
 }
 
-/// A request that was not made yet.
+/// A request that has not started yet.
 struct NewRequest<T: Kind, R> {
     wanted: Result<(R, T::Level), AcquireError>,
     wait: WaitLimit<Instant>,
@@ -82,7 +87,7 @@ struct NewRequest<T: Kind, R> {
 }
 
 impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
-    /// A request, or why there can be none.
+    /// Creates a request. If `wanted` is an error, the request fails with it at the first poll.
     #[doc(hidden)]
     pub fn new(wanted: Result<(R, T::Level), AcquireError>, patience: Patience) -> Self {
         Self {
@@ -99,8 +104,11 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
     rm_core::wait_methods!();
     rm_core::option_methods!();
 
-    /// Makes it part of a transaction, which ends a deadlock with others: of those who wait for each other in a circle the youngest
-    /// is denied ([`AcquireError::WouldDeadlock`]).
+    /// Adds the request to a lock transaction, which enables deadlock detection. If transactions
+    /// wait for each other in a cycle, the request of the youngest one fails with
+    /// [`AcquireError::WouldDeadlock`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// # let domain = rm_types::doc::domain();
@@ -118,7 +126,10 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
         self.with(|new| new.transaction = Some(of.clone()))
     }
 
-    /// Makes `other` instead where somebody is in the way of this one, which is a `try`.
+    /// Falls back to `other` if this request fails with [`AcquireError::Busy`]. Use it on a request
+    /// from a `try_` method.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # let domain = rm_types::doc::domain();
@@ -135,7 +146,8 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
         }
     }
 
-    /// Makes the request and parks this thread until it is decided. It needs no runtime.
+    /// Makes the request and blocks the current thread until it completes. This needs no async
+    /// runtime.
     ///
     /// ```
     /// # let domain = rm_types::doc::domain();
@@ -146,11 +158,16 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
     /// ```
     ///
     /// # Errors
-    /// As the awaited request.
+    ///
+    /// Returns the same errors as awaiting the request.
     ///
     /// # Panics
-    /// In a task of the runtime in which the client lives (`without_thread`): no answer could be read. In other tasks it holds up
-    /// all of their thread, perhaps the one that is to let go: await the request there, or call this in `spawn_blocking`.
+    ///
+    /// Panics if called in a task of the runtime that drives the client (see `without_thread`),
+    /// because the response could never be read.
+    ///
+    /// In other async tasks, it blocks every task on the thread, possibly including the one that
+    /// must release the resource. Await the request there, or call this method in `spawn_blocking`.
     #[track_caller]
     pub fn blocking(self) -> Result<O, AcquireError> {
         self.assert_may_block();
@@ -188,7 +205,7 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Request<T, R, O> {
 }
 
 impl<T: Kind, R: ResourceRef<T>> NewRequest<T, R> {
-    /// The request to the resource. Its time begins to run now.
+    /// Starts the request on the resource. The timeout starts now.
     fn ask(self) -> Result<(Acquire<T, R>, T::Level), AcquireError> {
         let (resource, level) = self.wanted?;
         T::admit(&resource)?;
@@ -224,12 +241,13 @@ impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Future for Request<T, R, O> {
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<T: Kind, R: ResourceRef<T>, O> Unpin for Request<T, R, O> {}
 
-/// One request, or another where somebody is in the way of the first: [`Request::or`].
+/// A request that falls back to a second request if the first is busy. It is created by
+/// [`Request::or`].
 ///
-/// Cancel safe: dropping it withdraws what was asked for.
+/// It is cancel safe, and dropping it withdraws the pending request.
 #[derive(Debug)]
 #[must_use = "a request does nothing unless awaited"]
 pub struct Either<Q> {
@@ -238,13 +256,16 @@ pub struct Either<Q> {
 }
 
 impl<T: Kind, R: ResourceRef<T>, O: Outcome<T, R>> Either<Request<T, R, O>> {
-    /// Makes the request and parks this thread until it is decided. It needs no runtime.
+    /// Makes the request and blocks the current thread until it completes. This needs no async
+    /// runtime.
     ///
     /// # Errors
-    /// As the awaited request.
+    ///
+    /// Returns the same errors as awaiting the request.
     ///
     /// # Panics
-    /// As [`Request::blocking`].
+    ///
+    /// Panics under the same conditions as [`Request::blocking`].
     #[track_caller]
     pub fn blocking(self) -> Result<O, AcquireError> {
         self.now.assert_may_block();

@@ -1,14 +1,15 @@
-//! Numbers in sequence over the whole cluster.
+//! Strictly increasing numbers across the whole cluster.
 //!
-//! A number that is asked for after another one was returned is larger, whichever nodes the two are of, and over any crash
-//! or restart. Identifiers of an [`IdRange`](crate::IdRange) are cheaper and promise less: they are unique, and every node
-//! has others in stock.
+//! A number that is requested after another was returned is always larger, on any node and across
+//! crashes and restarts. The identifiers of an [`IdRange`](crate::IdRange) are cheaper, but are
+//! only unique, because each node has its own batch.
 //!
-//! A sequence is a lock that one holds at a time, for a moment, and its numbers are the fencing tokens of those holds:
-//! the framework's own clock, which conflicting holds never share. So a node that asks again and again pays
-//! nanoseconds and no packet, and nodes in turn pay for the lock to change hands. **There are gaps.**
+//! A sequence is an exclusive lock that is held only briefly, and its numbers are the fencing
+//! tokens of those holds. Conflicting holds never share a token. Repeated requests from one node
+//! therefore cost nanoseconds and send no message, while alternating nodes pay for a lock transfer
+//! each time. **The numbers have gaps.**
 //!
-//! **Cancellation.** A number that was granted and not seen is a gap.
+//! **Cancellation.** A number that was granted to a dropped request becomes a gap.
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
@@ -17,16 +18,17 @@ use rm_core::runtime::{AcquireError, Ask, Domain, Handle, Held, Patience};
 
 use crate::semaphore::Units;
 
-/// The type of sequences: one unit, which one at a time has.
+/// The resource type of sequences. Its capital is a single unit, so only one holder exists at a
+/// time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct SequenceType;
 
 impl SequenceType {
-    /// Registers the default of this type with a domain.
+    /// Registers the default configuration of this resource type with a domain.
     ///
-    /// Not generic, so that the whole engine for this type is compiled once, here, and not again by each crate that
-    /// registers it.
+    /// This function is not generic, so the engine for this type is compiled once in this crate
+    /// instead of in every crate that registers it.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -48,7 +50,8 @@ impl ResourceType for SequenceType {
     }
 }
 
-/// A handle to a sequence, by its name. Cheap to clone; all handles of one name are the same sequence.
+/// A handle to a named sequence of increasing numbers. Handles are cheap to clone, and all handles
+/// with the same name refer to the same sequence.
 ///
 /// # Examples
 /// ```
@@ -65,17 +68,19 @@ impl ResourceType for SequenceType {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Sequence {
-    // A name that is none shows at the first request: a handle itself cannot fail.
+    // Creating a handle cannot fail, so an error is stored and reported by each request.
     resource: Result<Handle<SequenceType>, AcquireError>,
 }
 
 impl Sequence {
-    /// The sequence called `name`: 1 to 255 bytes, any bytes.
+    /// Returns a handle to the sequence called `name`. A name consists of 1 to 255 arbitrary bytes.
     ///
-    /// A bad name shows at the first request, and so does a node that has as many resources as it may.
+    /// If the name is invalid, or the node has reached its resource limit, every request on this
+    /// handle fails with that error.
     ///
     /// # Panics
-    /// If the domain has no sequences registered.
+    ///
+    /// Panics if the sequence type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
         let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
@@ -83,25 +88,31 @@ impl Sequence {
         }
     }
 
-    /// The next number: never zero, and larger than every one that was returned before this was called.
+    /// Returns the next number. It is never zero, and is larger than every number returned before
+    /// this call.
     ///
-    /// Cancel safe: a number that was not seen is a gap.
+    /// This method is cancel safe. Dropping the future at most leaves a gap in the sequence.
     ///
     /// # Errors
-    /// [`AcquireError`].
+    ///
+    /// Returns an [`AcquireError`] if the sequence cannot be acquired.
     pub async fn next(&self) -> Result<u64, AcquireError> {
         self.number(Patience::Forever).await
     }
 
-    /// The next number, if it can be had without waiting for another node that just takes one.
+    /// Returns the next number, but fails instead of waiting for another node that is currently
+    /// taking one.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`], and others.
+    ///
+    /// Returns [`AcquireError::Busy`] if another request is using the sequence. Other
+    /// [`AcquireError`]s are also possible.
     pub async fn try_next(&self) -> Result<u64, AcquireError> {
         self.number(Patience::Try).await
     }
 
-    /// The next number, if this node has the sequence. Sends nothing, and never waits.
+    /// Returns the next number if the sequence is cached on this node. It never sends a message or
+    /// waits.
     #[must_use]
     pub fn try_next_cached(&self) -> Option<u64> {
         let resource: &Resource<SequenceType> = self.resource.as_deref().ok()?;
@@ -109,14 +120,15 @@ impl Sequence {
         held.is_valid().then(|| held.fence())
     }
 
-    /// The sequence's name, if it is one.
+    /// Returns the sequence's name, or `None` if the handle is invalid (see [`new`](Self::new)).
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
         let resource = self.resource.as_ref().ok();
         resource.map(|resource| resource.key().as_bytes())
     }
 
-    /// The resource behind it, for those who look at books.
+    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
+    /// handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<SequenceType>> {
         self.resource.as_ref().ok()

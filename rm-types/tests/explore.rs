@@ -1,9 +1,9 @@
-//! An exploration of every interleaving of small worlds of range locks, semaphores, identifiers and sequences, under every
-//! policy; and the one call that tries everything on each of them.
+//! Explores every interleaving of small scenarios with range locks, semaphores and identifiers,
+//! under every policy. Also runs the full `verify` suite on each type, including sequences.
 //!
-//! Bytes have two or three shares here, and epochs six identifiers, so that states are few. `RM_EXPLORE=long` tries
-//! more orders; `--nocapture` shows the table. Larger worlds of semaphores are in the test `explore` of
-//! `rm-tests`.
+//! To keep the state space small, bytes have only two shares and epochs only six identifiers.
+//! `RM_EXPLORE=long` tries more request orders, and `--nocapture` shows the table of results.
+//! Larger semaphore scenarios are in the test `explore` of `rm-tests`.
 
 use rm_core::credit::Credit;
 use rm_core::policy::Policy;
@@ -21,14 +21,14 @@ const POLICIES: [Policy; 4] = [
 
 const FILE: ByteRangeType = ByteRangeType::with_shares(2);
 
-// Nodes of `tree()`.
+// Node indices in `tree()`.
 const ROOT: usize = 0;
 const M: usize = 1;
 const L1: usize = 2;
 const L2: usize = 3;
 const L3: usize = 4;
 
-/// A middle owner with two leaves below it, and a leaf beside it.
+/// Returns a tree whose root has two children: a relay with two leaves, and a leaf.
 fn tree() -> Tree {
     Tree::root()
         .with("M", ROOT)
@@ -45,7 +45,7 @@ fn write(first: u64, last: u64) -> RangeCredit {
     FILE.write(first..=last)
 }
 
-/// Both together: a guard in several modes.
+/// Joins two credits, which models a guard with mixed modes.
 fn both(one: &RangeCredit, other: &RangeCredit) -> RangeCredit {
     one.join(other).expect("parts of one capital")
 }
@@ -78,7 +78,7 @@ fn is_long() -> bool {
     std::env::var("RM_EXPLORE").is_ok_and(|what| what == "long")
 }
 
-/// The treatment of fencing numbers: whether they tell states apart.
+/// Whether states that differ only in their fencing tokens count as distinct.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fences {
     Forgotten,
@@ -131,7 +131,7 @@ fn explore<T: ResourceType>(
 fn ranges_of_two_leaves() {
     let scenarios = [
         (
-            "writers of neighbours and one across",
+            "writers of adjacent ranges and one that spans both",
             vec![
                 takes(1, &write(0, 1)),
                 takes(2, &write(2, 3)),
@@ -147,7 +147,7 @@ fn ranges_of_two_leaves() {
             ],
         ),
         (
-            "readers that overlap and a writer across",
+            "overlapping readers and a writer in the overlap",
             vec![
                 takes(1, &read(0, 2)),
                 takes(2, &read(1, 3)),
@@ -155,7 +155,7 @@ fn ranges_of_two_leaves() {
             ],
         ),
         (
-            "a local reader beside what is recalled",
+            "a local reader next to a recalled range",
             vec![
                 takes(1, &read(0, 3)).acquire(read(2, 3)).release(),
                 takes(2, &write(0, 1)),
@@ -190,7 +190,7 @@ fn ranges_of_two_leaves() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "one scenario")]
-fn parts_of_ranges_change() {
+fn partial_upgrades_and_downgrades() {
     let part_written = both(&write(0, 0), &read(1, 2));
     let scenarios = [
         (
@@ -202,14 +202,14 @@ fn parts_of_ranges_change() {
             ],
         ),
         (
-            "upgrades of two parts that both read",
+            "upgrades of two parts that both guards read",
             vec![
                 converts(1, &read(0, 1), &both(&write(0, 0), &read(1, 1))),
                 converts(2, &read(0, 1), &both(&read(0, 0), &write(1, 1))),
             ],
         ),
         (
-            "upgrades of parts that have nothing to do with each other",
+            "upgrades of independent parts",
             vec![
                 converts(1, &read(0, 1), &both(&write(0, 0), &read(1, 1))),
                 converts(2, &read(1, 2), &both(&read(1, 1), &write(2, 2))),
@@ -224,7 +224,7 @@ fn parts_of_ranges_change() {
             ],
         ),
         (
-            "part of a range is given up",
+            "part of a range is released",
             vec![
                 reduces(1, &write(0, 3), &write(1, 2)),
                 takes(2, &write(0, 0)),
@@ -232,7 +232,7 @@ fn parts_of_ranges_change() {
             ],
         ),
         (
-            "a hold that moves on along the file",
+            "a hold that slides along the file",
             vec![
                 converts(1, &write(0, 1), &write(1, 2)),
                 takes(2, &write(0, 0)),
@@ -270,8 +270,8 @@ fn parts_of_ranges_change() {
 }
 
 #[test]
-fn three_upgrades_in_a_circle() {
-    // Each reads a byte that the next one wants to write: no two of them want the same.
+fn three_upgrades_in_a_cycle() {
+    // Each client reads a byte that another wants to write, and no two want to write the same byte.
     let reads = |a, b| both(&read(a, a), &read(b, b));
     let clients = vec![
         converts(1, &reads(0, 2), &both(&write(0, 0), &read(2, 2))),
@@ -281,7 +281,7 @@ fn three_upgrades_in_a_circle() {
     let star = Tree::star(3);
     let scenarios = [("three upgrades", clients)];
     explore(
-        "circle, root + 3",
+        "cycle, root + 3",
         &FILE,
         &star,
         Fences::Forgotten,
@@ -293,7 +293,7 @@ fn three_upgrades_in_a_circle() {
 fn ranges_in_a_tree() {
     let scenarios = [
         (
-            "older and younger collect in different places",
+            "older and younger writers collect credit at different nodes",
             vec![
                 takes(L1, &write(0, 1)),
                 takes(L3, &write(1, 2)),
@@ -301,7 +301,7 @@ fn ranges_in_a_tree() {
             ],
         ),
         (
-            "readers below and a writer beside",
+            "readers below the relay and a writer at its sibling",
             vec![
                 takes(L1, &read(0, 1)),
                 takes(L2, &read(1, 2)),
@@ -309,14 +309,14 @@ fn ranges_in_a_tree() {
             ],
         ),
         (
-            "an upgrade in part below, a writer beside",
+            "a partial upgrade below the relay and a writer at its sibling",
             vec![
                 converts(L1, &read(0, 1), &both(&write(0, 0), &read(1, 1))),
                 takes(L3, &write(1, 1)),
             ],
         ),
         (
-            "tries below and beside",
+            "tries below the relay and at its sibling",
             vec![
                 tries(L1, &write(0, 1)),
                 tries(L3, &read(1, 2)),
@@ -324,7 +324,7 @@ fn ranges_in_a_tree() {
             ],
         ),
         (
-            "what is cached in parts goes home",
+            "fragmented cached credit is returned",
             vec![
                 takes(L1, &write(0, 0))
                     .acquire(write(2, 2))
@@ -344,11 +344,11 @@ fn ranges_in_a_tree() {
 }
 
 #[test]
-fn permits_that_change() {
+fn permits_that_grow_and_shrink() {
     let units = Units;
     let scenarios = [
         (
-            "a permit gives back some and takes more",
+            "a permit releases some units and acquires more",
             vec![
                 Client::at(1)
                     .acquire(units(3))
@@ -360,7 +360,7 @@ fn permits_that_change() {
             ],
         ),
         (
-            "a quota that two nodes use up",
+            "a quota that two nodes exhaust",
             vec![
                 reduces(1, &units(2), &units(1)),
                 reduces(2, &units(2), &units(1)),
@@ -377,10 +377,10 @@ fn permits_that_change() {
     );
 }
 
-/// Six identifiers in each epoch.
+/// A type with six identifiers in each epoch.
 const IDS: IdRangeType = IdRangeType::with_ids(6);
 
-/// Any so many identifiers: a request is for the size alone.
+/// Returns a request for `count` identifiers. Only the size of the set matters.
 fn any(count: u64) -> Ids {
     Ids::range(1, 1 + count)
 }
@@ -389,7 +389,7 @@ fn cancels<C: Credit>(node: usize, ask: &C) -> Client<C> {
     Client::at(node).acquire(ask.clone()).cancel()
 }
 
-/// No identifier is given twice: the explorer looks at that with every grant.
+/// The explorer checks on every grant that no identifier is handed out twice.
 #[test]
 fn identifiers_of_two_leaves() {
     let scenarios = [
@@ -398,7 +398,7 @@ fn identifiers_of_two_leaves() {
             vec![takes(1, &any(2)), takes(2, &any(3)), takes(0, &any(1))],
         ),
         (
-            "two at one leaf, and one beside",
+            "two requests at one leaf and one at another",
             vec![takes(1, &any(1)), takes(1, &any(2)), takes(2, &any(1))],
         ),
         (
@@ -406,18 +406,18 @@ fn identifiers_of_two_leaves() {
             vec![tries(1, &any(3)), tries(2, &any(3)), takes(0, &any(2))],
         ),
         (
-            "requests that are given up",
+            "cancelled requests",
             vec![cancels(1, &any(2)), cancels(2, &any(1)), takes(1, &any(3))],
         ),
         (
-            "a stock that is dropped, and one that is used",
+            "one cached batch is dropped and one is used",
             vec![
                 takes(1, &any(1)).return_spare().acquire(any(2)).release(),
                 takes(2, &any(2)),
             ],
         ),
         (
-            "more than two epochs have",
+            "more identifiers than two epochs have",
             vec![
                 takes(1, &any(3)).acquire(any(3)).release(),
                 takes(2, &any(3)).acquire(any(3)).release(),
@@ -446,19 +446,19 @@ fn identifiers_of_two_leaves() {
 fn identifiers_in_a_tree() {
     let scenarios = [
         (
-            "above, below and beside",
+            "at the relay, below it and at its sibling",
             vec![takes(L1, &any(2)), takes(M, &any(1)), takes(L3, &any(3))],
         ),
         (
-            "two below one owner, and one beside",
+            "two below the relay and one at its sibling",
             vec![takes(L1, &any(3)), takes(L2, &any(2)), takes(L3, &any(1))],
         ),
         (
-            "tries below and beside",
+            "tries below the relay and at its sibling",
             vec![tries(L1, &any(2)), takes(L2, &any(1)), tries(L3, &any(3))],
         ),
         (
-            "given up below, with the middle on its way",
+            "cancelled below the relay while its request is in flight",
             vec![
                 cancels(L1, &any(3)),
                 takes(L2, &any(2)),
@@ -466,7 +466,7 @@ fn identifiers_in_a_tree() {
             ],
         ),
         (
-            "more than two epochs have",
+            "more identifiers than two epochs have",
             vec![
                 takes(L1, &any(3)).acquire(any(3)).release(),
                 takes(L2, &any(3)).acquire(any(1)).release(),
@@ -498,7 +498,7 @@ fn passes<T: ResourceType>(
 }
 
 #[test]
-fn semaphores_pass_the_one_call() -> Result<(), Failed> {
+fn semaphores_pass_verification() -> Result<(), Failed> {
     passes(
         &SemaphoreType::with_units(4),
         [Units(1), Units(3), Units(4)],
@@ -506,16 +506,16 @@ fn semaphores_pass_the_one_call() -> Result<(), Failed> {
 }
 
 #[test]
-fn range_locks_pass_the_one_call() -> Result<(), Failed> {
+fn range_locks_pass_verification() -> Result<(), Failed> {
     passes(&FILE, [read(0, 1), write(1, 2), write(0, 0)])
 }
 
 #[test]
-fn identifiers_pass_the_one_call() -> Result<(), Failed> {
+fn identifiers_pass_verification() -> Result<(), Failed> {
     passes(&IDS, [any(1), any(3)])
 }
 
 #[test]
-fn sequences_pass_the_one_call() -> Result<(), Failed> {
+fn sequences_pass_verification() -> Result<(), Failed> {
     passes(&SequenceType::default(), [Units(1)])
 }

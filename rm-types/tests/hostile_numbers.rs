@@ -1,10 +1,12 @@
-//! Tests of an owner of identifiers among peers that say anything.
+//! Randomized tests of an identifier owner whose peers send arbitrary messages.
 //!
-//! Random wants, grants, returns and recalls from random peers, mixed with what correct callers and a correct driver do:
-//! groups, conversions, splits and merges, epochs, sessions that end. After every input the book agrees
-//! ([`Owner::check`]), and a root has never given one identifier to two.
+//! Random wants, grants, returns and recalls from random peers are mixed with valid events from
+//! local callers and the driver: groups, conversions, splits, merges, new epochs and ended
+//! sessions. After every input, the ledger must be consistent ([`Owner::check`]), and a root must
+//! never have handed out an identifier twice.
 //!
-//! Everything follows from the seed. A failure prints it; `RM_SEED=n` starts with that one, `RM_SEEDS=n` runs so many.
+//! Each run is determined by its seed, which a failure prints. `RM_SEED=n` sets the first seed, and
+//! `RM_SEEDS=n` sets the number of runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,9 +26,9 @@ use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_types::id_range::{Count, IdRangeType, Ids};
 
-/// Runs of each test, unless `RM_SEEDS` says otherwise.
+/// Default number of runs per test. `RM_SEEDS` overrides it.
 const SEEDS: u64 = 100;
-/// Inputs of one run.
+/// Number of inputs per run.
 const INPUTS: usize = 400;
 const PEERS: u64 = 3;
 const CALLERS: u32 = 5;
@@ -38,9 +40,9 @@ struct World {
     now: Time,
     epoch: u32,
     next: u32,
-    /// What each caller may use, and its group.
+    /// Each caller's identifiers and group.
     holders: BTreeMap<Token, (Ids, Option<GroupId>)>,
-    /// All that was ever given to anybody.
+    /// All identifiers handed out so far.
     given: Ids,
 }
 
@@ -48,7 +50,7 @@ impl World {
     fn new(seed: u64, is_root: bool) -> Self {
         let settings = Settings::default().with_policy(Policy::slice(2));
         let settings = Arc::new(settings);
-        let capital = IdRangeType::default().capital(&ResourceKey::new(b"x").expect("a name"));
+        let capital = IdRangeType::default().capital(&ResourceKey::new(b"x").expect("valid name"));
         let owner = if is_root {
             Owner::root(settings, capital, 1, 0, LoanId::default())
         } else {
@@ -77,7 +79,7 @@ impl World {
         let outcome = self.owner.apply(self.now, event, &mut fx);
         assert!(
             outcome.is_ok() || self.owner == before,
-            "refused, and changed"
+            "a rejected event changed the state"
         );
         self.owner.check();
         for effect in fx.drain() {
@@ -95,7 +97,8 @@ impl World {
         self.holders.retain(|token, _| owner.hold(*token).is_some());
     }
 
-    /// Nobody had it before: at a root, which believes nobody.
+    /// Records handed-out identifiers. At a root, which does not depend on its peers, asserts that
+    /// they are new.
     fn give(&mut self, ids: &Ids) {
         let again = self.given.meet(ids);
         let is_new = again.is_empty() || !self.owner.is_root();
@@ -103,7 +106,7 @@ impl World {
         self.given = self.given.sup(ids);
     }
 
-    /// Members of a group may have the same.
+    /// Records a local grant. Members of one group may hold the same identifiers.
     fn on_grant(&mut self, token: Token) {
         let hold = self.owner.hold(token).expect("granted");
         let (asked, group) = (hold.asked().clone(), hold.group());
@@ -125,7 +128,7 @@ impl World {
                 node: NodeId(node),
                 ..Party::default()
             },
-            // Peers use each other's orders.
+            // Peers deliberately reuse each other's request orders.
             seq: if node == 0 {
                 u64::from(self.next)
             } else {
@@ -134,7 +137,7 @@ impl World {
         }
     }
 
-    /// From one to more than an epoch has.
+    /// Returns a random count, from zero to more than an epoch contains.
     fn count(&mut self) -> Count {
         let counts = [0, 1, 2, 5, 1 << 30, 1 << 31, 3 << 30, 1 << 32, u64::MAX];
         Count(counts[self.random.below(counts.len() as u64) as usize])
@@ -243,7 +246,7 @@ impl World {
         let Some(token) = held.copied() else {
             return Some(self.acquire(index));
         };
-        let hold = self.owner.hold(token).expect("it holds");
+        let hold = self.owner.hold(token).expect("the token has a hold");
         let (asked, is_alone) = (hold.asked().clone(), hold.group().is_none());
         let other = self.holders.keys().copied();
         let other = other
@@ -329,11 +332,11 @@ fn run(is_root: bool) {
 }
 
 #[test]
-fn a_root_gives_no_identifier_twice_whatever_its_debtors_say() {
+fn root_never_repeats_an_identifier_despite_hostile_debtors() {
     run(true);
 }
 
 #[test]
-fn a_debtor_keeps_its_books_whatever_its_peers_say() {
+fn debtor_ledger_stays_consistent_despite_hostile_peers() {
     run(false);
 }

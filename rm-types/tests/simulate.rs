@@ -1,7 +1,8 @@
-//! Simulations of clusters of each type of the crate: trees of every shape, every policy, and odd delays.
+//! Cluster simulations of each resource type, with various tree shapes, every policy, and irregular
+//! delays.
 //!
-//! The simulator checks books, exclusion, tokens and outcomes after every event, and the history at the end. `RM_SEED=n`
-//! runs one seed alone.
+//! The simulator checks ledgers, mutual exclusion, fencing tokens and outcomes after every event,
+//! and checks the history at the end. `RM_SEED=n` runs a single seed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,7 +36,8 @@ fn trees() -> [Tree; 4] {
     ]
 }
 
-/// Clients that ask now and then, and do with a request all that can be done with one of any type.
+/// Returns clients that make requests at random intervals and use every option common to all types:
+/// tries, deadlines, cancellation and returning unused credit.
 fn restless<T: ResourceType>() -> Clients<T> {
     Clients::everywhere()
         .rounds(12)
@@ -47,7 +49,7 @@ fn restless<T: ResourceType>() -> Clients<T> {
         .returning_spare(10)
 }
 
-/// Runs every tree under every policy, and hands each report on.
+/// Runs every tree under every policy, and passes each report to `look`.
 fn run_everywhere<T: ResourceType>(
     resource_type: &T,
     clients: &Clients<T>,
@@ -80,7 +82,7 @@ fn run_everywhere<T: ResourceType>(
     assert!(acquires > 1_000);
 }
 
-/// Returns what was granted, in the order of time.
+/// Returns the grants in chronological order.
 fn grants<C>(history: &[Record<C>]) -> impl Iterator<Item = (&C, u64)> {
     history.iter().filter_map(|record| match &record.what {
         What::Granted { credit, fence } => Some((credit, *fence)),
@@ -89,7 +91,7 @@ fn grants<C>(history: &[Record<C>]) -> impl Iterator<Item = (&C, u64)> {
 }
 
 #[test]
-fn semaphores_keep_the_rules_while_permits_grow_and_shrink() {
+fn semaphore_invariants_hold_while_permits_grow_and_shrink() {
     let clients = restless()
         .asking(|random| Units(1 + random.below(8)))
         .converting(30, |random, _| Units(1 + random.below(8)));
@@ -97,9 +99,9 @@ fn semaphores_keep_the_rules_while_permits_grow_and_shrink() {
 }
 
 #[test]
-fn range_locks_keep_the_rules_while_parts_change_their_mode() {
+fn range_lock_invariants_hold_while_parts_change_mode() {
     const FILE: ByteRangeType = ByteRangeType::with_shares(64);
-    // A few bytes of eight; three of four ask to read.
+    // Pick a random range within eight bytes. Three quarters of the requests are reads.
     let any = |random: &mut Random| {
         let first = random.below(8);
         let range = first..=first + random.below(8 - first);
@@ -115,7 +117,7 @@ fn range_locks_keep_the_rules_while_parts_change_their_mode() {
     run_everywhere(&FILE, &clients, |_| ());
 }
 
-/// A root has 2^32 identifiers in an epoch, so each run goes through several.
+/// A root has 2^32 identifiers per epoch, so each run spans several epochs.
 #[test]
 fn no_identifier_is_given_twice_in_any_epoch() {
     let clients = restless().asking(|random| Count(1 + random.below(1 << 28)));
@@ -130,7 +132,7 @@ fn no_identifier_is_given_twice_in_any_epoch() {
 }
 
 #[test]
-fn identifiers_are_as_many_as_were_asked_for() {
+fn grants_contain_the_requested_number_of_identifiers() {
     let clients = restless().asking(|_| Count(3));
     run_everywhere(&IdRangeType::with_ids(60), &clients, |report| {
         assert!(grants(&report.history).all(|(ids, _)| Count::of(ids) == Count(3)));
@@ -138,7 +140,7 @@ fn identifiers_are_as_many_as_were_asked_for() {
 }
 
 #[test]
-fn numbers_in_sequence_rise_in_the_order_in_which_they_are_given() {
+fn sequence_numbers_increase_in_grant_order() {
     let clients = restless().asking(|_| Units(1));
     run_everywhere(&SequenceType::default(), &clients, |report| {
         let numbers: Vec<u64> = grants(&report.history).map(|(_, fence)| fence).collect();

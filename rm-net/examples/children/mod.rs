@@ -1,6 +1,7 @@
-//! The fixture of examples with several processes: this program once more, with other arguments, and what it says.
+//! Support for multi-process examples: starts copies of this program with other arguments and
+//! collects their output.
 
-#![allow(dead_code, reason = "each example uses its part")]
+#![allow(dead_code, reason = "each example uses only some of these items")]
 
 use std::io::{self, BufRead as _, BufReader};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -10,10 +11,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// A machine may be slow, but not for ever.
+/// How long to wait for a line of output. It is generous to allow for slow machines.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Child processes, and the lines that they print, in the order in which they come.
+/// Child processes and their output lines, merged in arrival order.
 pub(crate) struct Children {
     children: Vec<(String, Child, Option<ChildStdin>)>,
     said: (Sender<String>, Receiver<String>),
@@ -27,7 +28,7 @@ impl Children {
         }
     }
 
-    /// Starts this program with these arguments; the first line that it prints and all later ones come by [`next`](Self::next).
+    /// Starts this program with `arguments`. Its output is available through [`next`](Self::next).
     pub(crate) fn start(&mut self, name: &str, arguments: &[&str]) -> io::Result<()> {
         let mut child = Command::new(std::env::current_exe()?)
             .args(arguments)
@@ -49,18 +50,18 @@ impl Children {
         Ok(())
     }
 
-    /// The next line of any of them that contains `part`; others are passed over.
+    /// Returns the next line from any child that contains `part`, skipping other lines.
     pub(crate) fn next(&self, part: &str) -> Result<String, String> {
         loop {
             let line = self.said.1.recv_timeout(PATIENCE);
-            let line = line.map_err(|_| format!("nobody says '{part}'"))?;
+            let line = line.map_err(|_| format!("no process printed '{part}'"))?;
             if line.contains(part) {
                 return Ok(line);
             }
         }
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the child called `name`.
     pub(crate) fn signal(&self, name: &str, signal: Signal) -> io::Result<()> {
         let found = self.children.iter().find(|(other, ..)| other == name);
         let id = found.and_then(|(_, child, _)| i32::try_from(child.id()).ok());
@@ -68,7 +69,7 @@ impl Children {
         Ok(kill_process(pid, signal)?)
     }
 
-    /// Closes its standard input: the request to end in good order.
+    /// Asks a child to exit gracefully by closing its standard input.
     pub(crate) fn ask_to_end(&mut self, name: &str) {
         let found = self.children.iter_mut().find(|(other, ..)| other == name);
         if let Some((_, _, stdin)) = found {
@@ -76,7 +77,7 @@ impl Children {
         }
     }
 
-    /// Waits until all have ended.
+    /// Asks all children to exit and waits for them.
     pub(crate) fn join(mut self) -> io::Result<()> {
         for (_, child, stdin) in &mut self.children {
             *stdin = None;
@@ -89,16 +90,16 @@ impl Children {
 impl Drop for Children {
     fn drop(&mut self) {
         for (_, child, _) in &mut self.children {
-            // It may have ended already.
+            // The child may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 }
 
-/// Waits until this process is asked to end.
+/// Waits until standard input closes, which is the request to exit.
 pub(crate) async fn is_asked_to_end() {
     let mut nothing = tokio::io::stdin();
-    // What comes in is of no interest, nor how it ends.
+    // Ignore both the input and any read error.
     let _ = tokio::io::copy(&mut nothing, &mut tokio::io::sink()).await;
 }

@@ -1,23 +1,23 @@
-//! A journal that many append to, or many read, or one cuts short.
+//! A journal that allows concurrent appends, concurrent reads, or one exclusive truncation.
 
 use rm_core::credit::{Colour, InColour};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_types::Units;
 
-/// Who appends shares the journal with others who do.
+/// Append mode, which is compatible only with other appenders.
 pub(crate) const APPEND: InColour<Units> = InColour::new(Units(1), Colour(1));
-/// Who reads shares it with others who do.
+/// Read mode, which is compatible only with other readers.
 pub(crate) const READ: InColour<Units> = InColour::new(Units(1), Colour(2));
 
-/// Journals that so many may use at once.
+/// A resource type for journals with a maximum number of concurrent users.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Journal {
     pub(crate) users: u64,
 }
 
 impl Journal {
-    /// The request to cut it short is alone: it takes every unit there is, whatever their colour.
+    /// Returns the exclusive level for truncation, which takes all units in any class.
     pub(crate) const fn cut(&self) -> InColour<Units> {
         InColour::any(Units(self.users))
     }

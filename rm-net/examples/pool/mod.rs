@@ -1,11 +1,11 @@
-//! A pool of GPUs with numbers, of which any will do.
+//! A pool of numbered, interchangeable GPUs.
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_types::Ids;
 use rm_types::id_range::Count;
 
-/// Pools of so many GPUs, at most 1,024.
+/// A resource type for pools of up to 1,024 GPUs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Pool {
     pub(crate) gpus: u64,

@@ -1,10 +1,10 @@
-//! The resource type of an example, the seats of a train: each passenger holds some of them, and nobody else holds the same.
+//! An example resource type: the seats of a train. Each passenger holds some seats exclusively.
 
 use rm_core::credit::{Credit, Malformed};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 
-/// A set of seats, one bit for each.
+/// A set of seats, one bit per seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Seats(pub(crate) u64);
 
@@ -65,7 +65,7 @@ impl Credit for Seats {
     }
 }
 
-/// Trains with so many seats.
+/// A resource type for trains with a given number of seats.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Train {
     pub(crate) seats: u32,

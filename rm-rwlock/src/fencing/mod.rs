@@ -1,37 +1,47 @@
-//! Fencing tokens at a store: the rule, and ready-made checkers.
+//! Checking fencing tokens in your storage: the rule, and ready-made implementations.
 //!
-//! A guard's token ([`Guard::fence`]) is larger than that of every conflicting hold that ended before it began. It
-//! protects nothing by itself. The store that the lock guards must keep a [`Mark`], the highest token that ever wrote,
-//! and compare:
+//! A guard's token ([`Guard::fence`]) is higher than the token of every conflicting hold that ended
+//! before it began. The token alone protects nothing. The store that the lock protects must keep a
+//! high-water [`Mark`], which is the highest token that has written, and compare each token with
+//! it:
 //!
-//! * A **write** is refused if its token is smaller than the mark. Otherwise the mark becomes the token, in the same
-//!   atomic step in which the data changes. An equal token is the same hold writing again, and is admitted.
-//! * A **read** is refused if its token is smaller than the mark, and *leaves the mark as it is*. Readers side by side
-//!   may have different tokens: if one raised the mark, another that is just as valid would be refused.
-//! * Only an **exclusive** hold writes. Its token is odd ([`is_exclusive`]). That of a reader is even, and may be
-//!   shared. An upgradable guard has an odd token too, since there is one of its kind at a time; it reads beside
-//!   others, so what it does is still a read.
+//! * A **write** is rejected if its token is lower than the mark. Otherwise the mark is set to the
+//!   token, atomically with the write. An equal token is accepted, because it comes from the same
+//!   hold writing again.
+//! * A **read** is rejected if its token is lower than the mark, and *never changes the mark*.
+//!   Concurrent readers may have different tokens, so raising the mark for one could reject another
+//!   that is still valid.
+//! * Only an **exclusive** hold may write. Its token is odd ([`is_exclusive`]). A reader's token is
+//!   even and may be shared by several readers. An upgradable guard also has an odd token, because
+//!   only one exists at a time. It coexists with other readers, so its accesses still count as
+//!   reads.
 //!
-//! The mark rises when the new holder writes, not when it is granted the lock. Until then a late write of an older hold
-//! still gets in. Who reads something and acts on it therefore raises the mark *first*, then reads.
+//! The mark rises when the new holder first writes, not when it is granted the lock. Until then, a
+//! delayed write from an older hold is still accepted. If you read data and act on it, raise the
+//! mark *first* and read afterward.
+//!
+//! # Examples
 //!
 //! ```
 //! use rm_rwlock::fencing::{Mark, Refused};
 //!
 //! let mark = Mark::NONE.admit_write(101)?;
 //! let mark = mark.admit_write(105)?; // the next holder
-//! assert_eq!(mark.admit_write(105), Ok(mark)); // the same hold once more
-//! assert_eq!(mark.admit_write(101), Err(Refused::Late { token: 101, mark: 105 })); // woke up too late
-//! mark.admit_read(106)?; // returns no mark: reads raise none
+//! assert_eq!(mark.admit_write(105), Ok(mark)); // the same hold writes again
+//! // The first holder's token is now stale.
+//! assert_eq!(mark.admit_write(101), Err(Refused::Late { token: 101, mark: 105 }));
+//! mark.admit_read(106)?; // reads do not change the mark
 //! # Ok::<(), Refused>(())
 //! ```
 //!
-//! | for | there is |
+//! # Implementations
+//!
+//! | storage | use |
 //! |---|---|
-//! | SQL databases | [`sql`]: a table of marks, and the statement that compares and raises |
-//! | key-value and object stores | [`store`]: a loop around the store's own compare-and-set |
-//! | files | `FencedFile` of the network crate: a file that is replaced as a whole |
-//! | a store of your own | [`Mark`] |
+//! | SQL databases | [`sql`]: a table of marks, and a statement that checks and raises a mark |
+//! | key-value and object stores | [`store`]: a retry loop around the store's compare-and-set |
+//! | files | `FencedFile` in `rm-net`: a file that is replaced atomically |
+//! | your own store | [`Mark`] |
 //!
 //! [`Guard::fence`]: crate::Guard::fence
 
@@ -42,25 +52,41 @@ mod tests;
 
 use thiserror::Error;
 
-/// Returns whether a token is that of a hold that excludes its own kind: that of a writer, or of an upgradable reader.
+/// Returns `true` if `token` belongs to a writer or an upgradable reader. Only one such hold exists
+/// at a time.
 #[must_use]
 pub const fn is_exclusive(token: u64) -> bool {
     token % 2 == 1
 }
 
-/// The highest token that wrote: what a store remembers for each lock. It only rises.
+/// The highest fencing token that has written to a store. The store keeps one such high-water mark
+/// per lock, and it never decreases.
+///
+/// # Examples
+///
+/// ```
+/// use rm_rwlock::fencing::Mark;
+///
+/// let mark = Mark::NONE.admit_write(7)?;
+/// let saved = mark.highest(); // store this atomically with the data
+///
+/// let mark = Mark::stored(saved)?;
+/// assert!(mark.admit_write(5).is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[must_use = "a mark that is not kept admits late writers"]
+#[must_use = "stale writes are accepted unless the new mark is stored"]
 pub struct Mark(u64);
 
 impl Mark {
-    /// Nobody has written.
+    /// The mark of a store that has never been written to.
     pub const NONE: Self = Self(0);
 
-    /// The mark that a store has kept, as [`highest`](Self::highest) gave it.
+    /// Restores a mark from a stored value that [`highest`](Self::highest) returned.
     ///
     /// # Errors
-    /// [`BadMark`] if no writer has such a token.
+    ///
+    /// Returns [`BadMark`] if `highest` is neither 0 nor a valid writer's token.
     pub const fn stored(highest: u64) -> Result<Self, BadMark> {
         if highest == 0 || is_exclusive(highest) {
             Ok(Self(highest))
@@ -69,22 +95,24 @@ impl Mark {
         }
     }
 
-    /// The token, for the store to keep; 0 if nobody has written.
+    /// Returns the token to store, or 0 if nothing has been written.
     #[must_use]
     pub const fn highest(self) -> u64 {
         self.0
     }
 
-    /// Returns whether no later hold has written. It does not ask whether the token may write.
+    /// Returns `true` if no later hold has written. This does not check whether `token` is allowed
+    /// to write.
     #[must_use]
     pub const fn admits(self, token: u64) -> bool {
         token >= self.0
     }
 
-    /// A read under this token. The mark stays as it is.
+    /// Checks a read with `token`. The mark does not change.
     ///
     /// # Errors
-    /// [`Refused::Late`] if a later hold has written.
+    ///
+    /// Returns [`Refused::Late`] if a later hold has written.
     pub const fn admit_read(self, token: u64) -> Result<(), Refused> {
         if self.admits(token) {
             Ok(())
@@ -96,11 +124,13 @@ impl Mark {
         }
     }
 
-    /// A write under this token. Returns the mark that the store must keep from then on, which it does in the same
-    /// atomic step as the write itself.
+    /// Checks a write with `token` and returns the new mark. The store must save the new mark
+    /// atomically with the write.
     ///
     /// # Errors
-    /// [`Refused::Late`] if a later hold has written, [`Refused::NotExclusive`] if the token is that of a shared hold.
+    ///
+    /// Returns [`Refused::Late`] if a later hold has written, and [`Refused::NotExclusive`] if the
+    /// token belongs to a shared hold.
     pub const fn admit_write(self, token: u64) -> Result<Self, Refused> {
         if !is_exclusive(token) {
             return Err(Refused::NotExclusive { token });
@@ -112,42 +142,46 @@ impl Mark {
     }
 }
 
-/// The reason why a store does not do what a holder asks for.
+/// The reason why a fencing check rejected an access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// A later hold has written: this one has ended or was lost, whatever its holder believes.
+    /// A later hold has written, so this hold has ended or was lost, even if its holder has not
+    /// noticed.
     #[error(
-        "token {token} is too late, a hold with token {mark} has written since: drop the guard, take the lock \
-         again and start over from what is stored now"
+        "fencing token {token} is stale, because a hold with token {mark} has written since; \
+         drop the guard, take the lock again and start over from the stored data"
     )]
     Late {
-        /// The token that was refused.
+        /// The rejected token.
         token: u64,
-        /// The highest token that wrote.
+        /// The highest token that has written.
         mark: u64,
     },
-    /// The token is that of a shared hold, or none.
-    #[error("token {token} is not that of a writer, whose tokens are odd: take the lock to write")]
+    /// The token belongs to a shared hold, or is not a valid token.
+    #[error(
+        "fencing token {token} is even, so it does not belong to a writer; acquire the lock for writing"
+    )]
     NotExclusive {
-        /// The token that was refused.
+        /// The rejected token.
         token: u64,
     },
 }
 
-/// The error of a stored mark that is none.
+/// The error returned when a stored value is not a valid mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[error(
-    "the stored mark {found} is even, and no writer has an even token: it is damaged, or a reader's token was \
-     stored; set it to {} and see who writes without `Mark::admit_write`", found.saturating_add(1)
+    "the stored mark {found} is even, but writers have odd tokens, so it is corrupt or a \
+     reader's token was stored; set it to {} and find the code that writes without \
+     `Mark::admit_write`", found.saturating_add(1)
 )]
 #[non_exhaustive]
 pub struct BadMark {
-    /// The number that was stored.
+    /// The stored value.
     pub found: u64,
 }
 
-/// The example of that page, which is compiled and run.
+/// Compiles and runs the examples of the fencing guide as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/fencing.md")]
 struct FencingPage;

@@ -1,32 +1,36 @@
-//! Fencing in a SQL database: a table of marks, and one statement that compares and raises.
+//! Fencing in a SQL database, using a table of high-water marks and one statement that checks and
+//! raises a mark.
 //!
-//! The database keeps one row per lock in `rm_fence`. A transaction that writes under the lock starts with
-//! [`Statements::admit_write`]. If that changes no row, a later hold has written: roll back. If it changes one, the row
-//! stays locked until the transaction ends, so nobody can raise the mark between the comparison and the other
-//! statements, and the mark rises if and only if they take effect.
+//! The database keeps one row per lock in `rm_fence`. A transaction that writes under the lock
+//! starts with [`Statements::admit_write`]. If that statement changes no row, a later hold has
+//! written, and you must roll back. If it changes one row, that row stays locked until the
+//! transaction ends. No other transaction can then raise the mark between the check and your other
+//! statements, and the mark rises if and only if those statements commit.
 //!
-//! It is the *first* statement of the transaction (after [`Statements::register`], where that is not done beforehand).
-//! What was read before it may be older than the lock. It is right in every isolation level from READ COMMITTED upward:
-//! the comparison is made on the newest row, or the database reports a conflict, and the transaction is run again.
+//! The check must be the *first* statement of the transaction, after [`Statements::register`] if
+//! the lock is not yet registered. Data read before the check may predate the lock. The check is
+//! correct at READ COMMITTED and all stronger isolation levels. Either it sees the newest row, or
+//! the database reports a conflict and you retry the transaction.
 //!
 #![cfg_attr(not(doctest), doc = include_str!("sql_example.md"))]
 //!
-//! **Reading.** A read under a lock asks for the mark ([`Statements::mark`]) in the same transaction and snapshot as
-//! its data, and compares it with [`Mark::admit_read`]. No row means that nobody has written ([`Mark::NONE`]). It
-//! changes nothing.
+//! **Reading.** To read under a lock, query the mark ([`Statements::mark`]) in the same transaction
+//! and snapshot as the data, and check it with [`Mark::admit_read`]. If there is no row, nothing
+//! has been written ([`Mark::NONE`]). A read does not change the mark.
 //!
-//! **One row only.** If the lock guards a single row, the mark can live in it, as a column `fence BIGINT NOT NULL
-//! DEFAULT 0`. Then one statement does it all, and again no changed row means refused (or that there is no such row):
+//! **A single row.** If the lock protects a single row, you can store the mark in that row, in a
+//! column `fence BIGINT NOT NULL DEFAULT 0`. One statement then does both the check and the write.
+//! If it changes no row, the token was rejected or the row does not exist:
 //!
 //! ```sql
 //! UPDATE volumes SET size = :size, fence = :token WHERE id = :id AND fence <= :token
 //! ```
 //!
-//! On MySQL that statement changes no row, either, where the same hold writes the same again, unless the connection
-//! counts rows that were found (`CLIENT_FOUND_ROWS`).
+//! On MySQL, this statement also reports no changed row if the same hold writes the same values
+//! again, unless the connection counts matched rows (`CLIENT_FOUND_ROWS`).
 //!
-//! **Never delete** a row of `rm_fence`, or a guarded row that carries its mark: with the mark goes the memory of who
-//! wrote last. Keep the row and mark it as deleted.
+//! **Never delete** a row of `rm_fence`, or a protected row that stores its own mark. Without the
+//! mark, stale writes are accepted again. Keep the row and flag it as deleted instead.
 //!
 //! [`Mark::admit_read`]: super::Mark::admit_read
 //! [`Mark::NONE`]: super::Mark::NONE
@@ -35,33 +39,38 @@ use thiserror::Error;
 
 use super::{Refused, is_exclusive};
 
-/// The statements in one database's words. Parameters are bound in the order given with each; names of locks are bytes,
-/// tokens are what [`bind`] gives.
+/// The fencing statements in one SQL dialect.
+///
+/// Bind the parameters in the order documented for each statement. Bind lock names as bytes, and
+/// convert tokens with [`bind`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Statements {
-    /// Makes the table `rm_fence`, unless it is there. No parameters.
+    /// Creates the table `rm_fence` if it does not exist. It has no parameters.
     ///
-    /// The table itself refuses a mark that is not odd: a reader's token in [`admit_write`](Self::admit_write) violates
-    /// the constraint.
+    /// The table has a constraint that marks are odd, so using a reader's token in
+    /// [`admit_write`](Self::admit_write) fails.
     pub create_table: &'static str,
-    /// Makes the row of a lock, unless it is there. Parameter: the name of the lock.
+    /// Creates a lock's row if it does not exist. The parameter is the lock name.
     ///
-    /// Once for each lock is enough; doing it first in each transaction is as right.
+    /// Running it once per lock is enough, but it is also correct to run it at the start of every
+    /// transaction.
     pub register: &'static str,
-    /// Compares and raises. One changed row: admitted. None: refused, or the lock is not registered. Then roll back.
+    /// Checks the token and raises the mark. If one row changes, the write is accepted. If no row
+    /// changes, the token is stale or the lock is not registered, and you must roll back.
     ///
-    /// Parameters for SQLite and PostgreSQL: the name of the lock, the token. For MySQL: the token, the name of the
-    /// lock, the token.
+    /// For SQLite and PostgreSQL, the parameters are the lock name and the token. For MySQL, they
+    /// are the token, the lock name, and the token again.
     pub admit_write: &'static str,
-    /// The mark of a lock, as [`Mark::stored`](super::Mark::stored) takes it; no row if the lock is not registered.
-    /// Parameter: the name of the lock.
+    /// Selects a lock's mark, to be passed to [`Mark::stored`](super::Mark::stored). It returns no
+    /// row if the lock is not registered. The parameter is the lock name.
     pub mark: &'static str,
 }
 
-// A new row starts with 1: it is odd, and no writer has a smaller token. So the table needs no exception for "nobody".
+// A new row starts at 1, which is odd and not above any writer's token. The table therefore needs
+// no special value for "never written".
 
-/// SQLite, from 3.37 (tables that are `STRICT`).
+/// The statements for SQLite 3.37 or later, which supports `STRICT` tables.
 pub const SQLITE: Statements = Statements {
     create_table: "CREATE TABLE IF NOT EXISTS rm_fence (
         resource BLOB NOT NULL PRIMARY KEY,
@@ -72,7 +81,7 @@ pub const SQLITE: Statements = Statements {
     mark: "SELECT mark FROM rm_fence WHERE resource = ?1",
 };
 
-/// PostgreSQL, and databases that speak its dialect.
+/// The statements for PostgreSQL and compatible databases.
 pub const POSTGRES: Statements = Statements {
     create_table: "CREATE TABLE IF NOT EXISTS rm_fence (
         resource BYTEA NOT NULL PRIMARY KEY,
@@ -83,10 +92,10 @@ pub const POSTGRES: Statements = Statements {
     mark: "SELECT mark FROM rm_fence WHERE resource = $1",
 };
 
-/// MySQL from 8.0.16 (which enforces constraints), with InnoDB.
+/// The statements for InnoDB on MySQL 8.0.16 or later, which enforces `CHECK` constraints.
 ///
-/// By default MySQL counts the rows that changed and not those that were found. `writes` changes always, so that the
-/// same hold is not refused when it writes again.
+/// By default, MySQL counts changed rows instead of matched rows. The `writes` column changes on
+/// every update, so that a hold is not rejected when it writes again.
 pub const MYSQL: Statements = Statements {
     create_table: "CREATE TABLE IF NOT EXISTS rm_fence (
         resource VARBINARY(255) NOT NULL PRIMARY KEY,
@@ -98,11 +107,12 @@ pub const MYSQL: Statements = Statements {
     mark: "SELECT mark FROM rm_fence WHERE resource = ?",
 };
 
-/// A writer's token as the signed number that databases have.
+/// Converts a writer's token to the signed integer that databases store.
 ///
 /// # Errors
-/// [`BindError::Refused`] if the token is that of a shared hold; [`BindError::TooLarge`] if it has no signed form, which
-/// takes 2^31 epochs.
+///
+/// Returns [`BindError::Refused`] if the token belongs to a shared hold. Returns
+/// [`BindError::TooLarge`] if it does not fit in an `i64`, which happens only after 2^31 epochs.
 pub const fn bind(token: u64) -> Result<i64, BindError> {
     if !is_exclusive(token) {
         return Err(BindError::Refused(Refused::NotExclusive { token }));
@@ -118,12 +128,13 @@ pub const fn bind(token: u64) -> Result<i64, BindError> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BindError {
-    /// It may not write.
+    /// The token does not belong to a writer.
     #[error(transparent)]
     Refused(Refused),
-    /// It would be negative, and smaller than all others.
+    /// The token would become negative, and so compare lower than all other tokens.
     #[error(
-        "token {token} does not fit into a signed column: keep the mark in an unsigned or decimal one"
+        "token {token} does not fit in a signed column; store the mark in an unsigned or \
+         decimal column"
     )]
     TooLarge {
         /// The token.

@@ -1,25 +1,31 @@
-//! Fencing in stores that can compare and set: key-value stores, and object stores with conditional writes.
+//! Fencing in stores that support compare-and-set, such as key-value stores and object stores with
+//! conditional writes.
 //!
-//! Such a store replaces an object if it still has the version that was read: an etag, a generation, a revision. That
-//! is enough. Read the object and its [`Mark`], compare, and write value and mark together under the condition that
-//! nobody came in between; else look again. [`CompareAndSet`] is what the store has to bring, the functions here are
-//! the loop.
-//! [`asynchronous`] has the same for stores that are called with `await`.
+//! Such a store replaces an object only if its version (an etag, generation or revision) has not
+//! changed since it was read. That is enough for fencing. Read the object and its [`Mark`], check
+//! the token, and conditionally write the value and the mark together. If another write intervened,
+//! retry. You implement [`CompareAndSet`] for your store, and the functions in this module run the
+//! loop. [`asynchronous`] provides the same for async stores.
 //!
-//! Only writes of *other* holds make the loop turn, and of these there are few, since the lock keeps live ones apart.
-//! So it ends after [`ATTEMPTS_MAX`] turns with an error, and never waits.
+//! Only writes by *other* holds cause a retry. They are rare, because the lock excludes all other
+//! valid writers. The loop therefore never waits, and fails after [`ATTEMPTS_MAX`] attempts.
 //!
-//! What a store must not do:
+//! The store must not do any of the following:
 //!
-//! * **Give one version twice.** S3's etag is a hash of the content: the same bytes with another mark beside them have
-//!   the same etag. Keep the mark *within* the content there ([`seal`], [`unseal`]). A generation or revision is safe.
-//! * **Forget the mark.** Deleting the object deletes it. Replace the object by an empty one instead.
-//! * **Lose what it has acknowledged**, as replicas that follow at a distance do when one is promoted.
-//! * **Repeat a conditional write by itself**, as many clients of object stores do when an answer is lost. Switch that off, or say
-//!   how a write is recognised as one's own ([`CompareAndSet::is_own_write`]): else an update may be made twice.
+//! * **Reuse a version.** S3's etag is a hash of the content, so the same bytes have the same etag
+//!   even if a mark in the metadata differs. With such a store, keep the mark *inside* the content
+//!   ([`seal`], [`unseal`]). A generation or revision number is safe.
+//! * **Forget the mark.** Deleting the object deletes its mark. Replace the object with an empty
+//!   one instead.
+//! * **Lose acknowledged writes,** as can happen when an asynchronous replica is promoted.
+//! * **Retry a conditional write automatically,** as many object store clients do when a response
+//!   is lost. Disable those retries, or implement [`CompareAndSet::is_own_write`]. Otherwise an
+//!   update may be applied twice.
 //!
-//! Large data need not pass through the loop: write it under a name that nobody else uses (with the token in it), and
-//! then replace a small object that points to it.
+//! Large data does not need to pass through the loop. Write it under a unique name that includes
+//! the token, and then replace a small object that points to it.
+//!
+//! # Examples
 //!
 //! ```
 //! use rm_rwlock::fencing::{Mark, store::{CompareAndSet, Stored, Swap, fenced_get, fenced_put}};
@@ -64,29 +70,33 @@ use thiserror::Error;
 
 use super::{BadMark, Mark, Refused};
 
-/// The number of times that a write looks again after somebody else has written in between.
+/// Maximum number of attempts that a write makes when other writes keep intervening.
 pub const ATTEMPTS_MAX: u32 = 16;
 
-/// One object of a store, which replaces it only if it is as it was found.
+/// One object in a store that supports conditional replacement.
 pub trait CompareAndSet {
-    /// The content.
+    /// The object's content.
     type Value;
-    /// The version of an object, which tells two contents of it apart: no two writes have the same, even if they write the same.
+    /// The object's version. Every write must produce a new version, even if it writes the same
+    /// content.
     type Version;
-    /// The error of a store that cannot be used.
+    /// The error type of the store's operations.
     type Error;
 
-    /// The object as it is now; `None` if there is none. It must be the newest: no stale replica, no cache.
+    /// Loads the object, or returns `None` if it does not exist. The result must be the latest
+    /// version, so do not read from a cache or a stale replica.
     ///
     /// # Errors
-    /// The store's own.
+    ///
+    /// Returns the store's error.
     fn load(&mut self) -> Loaded<Self>;
 
-    /// Replaces value and mark in one step if the object still has the version that was found; with `None`, if there
-    /// still is no object.
+    /// Atomically replaces the value and the mark if the object still has the version `found`. If
+    /// `found` is `None`, creates the object only if it still does not exist.
     ///
     /// # Errors
-    /// The store's own. It need not be known then whether anything was written.
+    ///
+    /// Returns the store's error. In that case, the write may or may not have been applied.
     fn replace(
         &mut self,
         found: Option<&Self::Version>,
@@ -94,12 +104,14 @@ pub trait CompareAndSet {
         value: &Self::Value,
     ) -> Result<Swap, Self::Error>;
 
-    /// Returns whether what is stored is what [`replace`](Self::replace) wrote, though it was told that somebody else came first.
-    /// Asked where both were written under one token.
+    /// Returns `true` if `stored` is the value that [`replace`](Self::replace) wrote, even though
+    /// `replace` reported a conflict. This is called only if the stored mark equals the writer's
+    /// token.
     ///
-    /// A client that repeats requests by itself does so when only the answer was lost, and then is refused because of its own
-    /// success. With such a client compare the values here (`stored == written`), and let no two tasks write the same under one
-    /// token; by default it is never so, and an update is made once more.
+    /// A client that retries automatically may resend a write whose response was lost, and the
+    /// retry then conflicts with the original write. With such a client, return
+    /// `stored == written`, and ensure that no two tasks write the same value under one token. The
+    /// default returns `false`, so the update is applied again.
     fn is_own_write(&self, stored: &Self::Value, written: &Self::Value) -> bool {
         let _ = (stored, written);
         false
@@ -112,52 +124,61 @@ pub type Loaded<S> = Result<
     <S as CompareAndSet>::Error,
 >;
 
-/// An object as a store has it.
+/// A stored object with its mark and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "made by those who bring a store")]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "store implementations construct it"
+)]
 pub struct Stored<T, V> {
-    /// The highest token that wrote it.
+    /// The highest token that has written the object.
     pub mark: Mark,
-    /// Its content.
+    /// The object's content.
     pub value: T,
-    /// The version of the contents.
+    /// The object's version.
     pub version: V,
 }
 
 /// The outcome of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a condition holds or does not")]
-#[must_use = "a write may not have taken place"]
+#[expect(
+    clippy::exhaustive_enums,
+    reason = "a conditional write either succeeds or conflicts"
+)]
+#[must_use = "the write may not have been applied"]
 pub enum Swap {
-    /// It is written.
+    /// The write was applied.
     Done,
-    /// The object was not as it had been found; nothing is written.
+    /// The object has changed since it was loaded, so nothing was written.
     Changed,
 }
 
-/// The reason why a fenced operation did not take place.
+/// The error returned by a fenced read or write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FencedError<E> {
-    /// The token does not allow it. Nothing was written.
+    /// The token was rejected. Nothing was written.
     #[error(transparent)]
     Refused(Refused),
-    /// Others wrote each time in between.
+    /// Another write intervened in every attempt. Nothing was written.
     #[error(
-        "others wrote to the object {ATTEMPTS_MAX} times in between: somebody writes without the lock; find \
-         out who, or try again"
+        "the object was modified concurrently in all {ATTEMPTS_MAX} attempts; look for a \
+         writer that does not hold the lock, or try again"
     )]
     Contended,
-    /// The store's own error. It is not known whether anything was written; to write it again under the same token does
-    /// no harm.
+    /// The store returned an error. The write may or may not have been applied. It is safe to write
+    /// the same value again under the same token.
     #[error(transparent)]
     Store(E),
 }
 
-/// The value, unless a later hold has written; `None` if there is no object. The mark stays as it is.
+/// Reads the value, unless a later hold has written. Returns `None` if the object does not exist.
+/// The mark does not change.
 ///
 /// # Errors
-/// [`FencedError::Refused`], [`FencedError::Store`].
+///
+/// Returns [`FencedError::Refused`] if a later hold has written, and [`FencedError::Store`] if the
+/// store fails.
 pub fn fenced_get<S: CompareAndSet>(
     store: &mut S,
     token: u64,
@@ -168,10 +189,11 @@ pub fn fenced_get<S: CompareAndSet>(
     Ok(stored.map(|stored| stored.value))
 }
 
-/// Writes the value under a writer's token, whatever an older hold left there.
+/// Writes `value` under a writer's token, replacing any value that an older hold wrote.
 ///
 /// # Errors
-/// [`FencedError`] says for each whether something was written.
+///
+/// Returns a [`FencedError`]. Each variant documents whether the write may have been applied.
 pub fn fenced_put<S: CompareAndSet<Value: Clone>>(
     store: &mut S,
     token: u64,
@@ -180,14 +202,15 @@ pub fn fenced_put<S: CompareAndSet<Value: Clone>>(
     fenced_update(store, token, |_| value.clone())
 }
 
-/// Writes under a writer's token what `change` makes of the value that is there (`None`: no object). It is called once
-/// for each look at the store; of what it made, only the last is written.
+/// Updates the value under a writer's token. `change` receives the current value, or `None` if the
+/// object does not exist. It is called once per attempt, and only its last result is written.
 ///
-/// A holder that reads and then acts elsewhere on what it read first raises the mark, with a `change` that changes
-/// nothing: from then on no late write gets in.
+/// If you read the value and then act on it elsewhere, first raise the mark with a `change` that
+/// returns the value unchanged. After that, the store rejects stale writes.
 ///
 /// # Errors
-/// [`FencedError`] says for each whether something was written.
+///
+/// Returns a [`FencedError`]. Each variant documents whether the write may have been applied.
 pub fn fenced_update<S: CompareAndSet>(
     store: &mut S,
     token: u64,
@@ -217,25 +240,26 @@ pub fn fenced_update<S: CompareAndSet>(
     Err(FencedError::Contended)
 }
 
-/// The mark of an object; where there is none, nobody has written.
+/// Returns the object's mark, or `Mark::NONE` if the object does not exist.
 fn mark<T, V>(stored: Option<&Stored<T, V>>) -> Mark {
     stored.map_or(Mark::NONE, |stored| stored.mark)
 }
 
-/// The prefix of sealed content: whose it is, and in which form.
+/// The prefix that identifies sealed content and its format version.
 const MAGIC: [u8; 4] = *b"rmf1";
 
-/// Mark and value as one content, for stores that have no place for the mark beside it: `rmf1`, eight bytes of mark,
-/// the most significant first, then the value.
+/// Combines a mark and a value into one byte string, for stores that cannot keep the mark
+/// separately. The format is `rmf1`, the mark as eight big-endian bytes, and then the value.
 #[must_use]
 pub fn seal(mark: Mark, value: &[u8]) -> Vec<u8> {
     [&MAGIC[..], &mark.highest().to_be_bytes(), value].concat()
 }
 
-/// Takes apart again what [`seal`] made.
+/// Splits content produced by [`seal`] into the mark and the value.
 ///
 /// # Errors
-/// [`UnsealError`]: somebody else wrote this content.
+///
+/// Returns an [`UnsealError`] if the content was not produced by [`seal`].
 pub fn unseal(content: &[u8]) -> Result<(Mark, &[u8]), UnsealError> {
     let sealed = content.strip_prefix(&MAGIC);
     let sealed = sealed.and_then(<[u8]>::split_first_chunk);
@@ -244,16 +268,17 @@ pub fn unseal(content: &[u8]) -> Result<(Mark, &[u8]), UnsealError> {
     Ok((mark, value))
 }
 
-/// A content has no mark.
+/// The error returned when content does not contain a valid mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum UnsealError {
-    /// It is not what [`seal`] makes.
+    /// The content was not produced by [`seal`].
     #[error(
-        "the object has no mark: somebody else wrote it; seal it once, then let all write it fenced"
+        "the object has no fencing mark, so it was written without fencing; seal it once, \
+         then use fenced writes everywhere"
     )]
     NotSealed,
-    /// The value that stands for the mark is none.
+    /// The stored mark is invalid.
     #[error(transparent)]
     BadMark(BadMark),
 }

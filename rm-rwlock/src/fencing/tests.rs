@@ -1,20 +1,21 @@
-//! Tests of the rule against histories of holds: who is admitted follows from the order of the holds alone.
+//! Tests of the fencing rule against histories of holds. The order of the holds alone determines
+//! which accesses are accepted.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
 
-/// An event in the life of a lock, or of the store that it guards.
+/// An event at a lock or at the store that it protects.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// A hold begins; a writer's only after all others have ended or were lost.
+    /// A hold begins. A writer's hold begins only after all others have ended or were lost.
     Begin(Kind),
-    /// The clock jumps: a dead node's loan was taken back.
+    /// The fencing counter jumps because a dead node's loan was reclaimed.
     Jump(u16),
-    /// A new epoch: the server started again, or the lock has another root.
+    /// A new epoch begins, because the server restarted or the lock moved to another root.
     NextEpoch,
-    /// One of the holds so far, perhaps one that was lost long ago, goes to the store.
+    /// An earlier hold, possibly one that was lost long ago, accesses the store.
     Use(usize),
 }
 
@@ -35,7 +36,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Runs a history. Whoever goes to the store is admitted if and only if no later hold has written.
+/// Runs a history, and checks that an access is accepted if and only if no later hold has written.
 fn run(events: &[Event]) -> Result<(), TestCaseError> {
     let mut clock = 3_600_000_u64 << 32;
     let mut holds: Vec<(Kind, u64)> = Vec::new();
@@ -43,7 +44,8 @@ fn run(events: &[Event]) -> Result<(), TestCaseError> {
     for event in events {
         match *event {
             Event::Begin(kind) => {
-                // A hold that ticks has the odd number above the clock, any other has the clock.
+                // A hold that advances the counter gets the next odd number. A reader gets the
+                // counter's value.
                 let token = clock + u64::from(kind != Kind::Read);
                 clock = token + token % 2;
                 holds.push((kind, token));
@@ -93,7 +95,7 @@ fn the_same_hold_may_write_again() {
 }
 
 #[test]
-fn a_late_writer_hears_who_was_later() {
+fn stale_writer_learns_the_later_token() {
     let mark = Mark::NONE.admit_write(7).expect("first");
     let refused = mark.admit_write(5).expect_err("late");
     assert_eq!(refused, Refused::Late { token: 5, mark: 7 });
@@ -101,13 +103,13 @@ fn a_late_writer_hears_who_was_later() {
 }
 
 #[test]
-fn a_mark_is_kept_and_found_again() {
+fn mark_round_trips_through_storage() {
     for mark in [Mark::NONE, Mark::NONE.admit_write(u64::MAX).expect("first")] {
         assert_eq!(Mark::stored(mark.highest()), Ok(mark));
     }
 }
 
 #[test]
-fn a_mark_that_no_writer_left_is_none() {
+fn even_mark_is_invalid() {
     assert_eq!(Mark::stored(8), Err(BadMark { found: 8 }));
 }

@@ -1,6 +1,8 @@
-//! Borrows of a process's data: many who look at it, or one who changes it, whatever the lock says.
+//! Borrow tracking for guarded data. It allows either many shared borrows or one exclusive borrow,
+//! regardless of the state of the distributed lock.
 //!
-//! The locks of `tokio` count that. Nobody waits for them: they are only tried, by who has a guard of the cluster's lock.
+//! The borrows are tracked with tokio's locks. These are never awaited. A holder of the distributed
+//! lock only tries to acquire them.
 
 use core::ops::{Deref, DerefMut};
 
@@ -11,36 +13,38 @@ use tokio::sync::{
 
 use crate::mode::Opens;
 
-/// The borrow by which a guard of mode `M` has data open.
+/// The borrow that a guard of mode `M` takes of the whole data.
 pub(super) type Whole<T, M> = <M as Opens>::Borrow<T>;
 
-/// A borrow of who looks at the data.
+/// A shared borrow of the data.
 #[diagnostic::on_unimplemented(
-    message = "this data is open to be changed",
-    note = "parts of it are had by `Opened::map_mut` and `Opened::filter_map_mut`"
+    message = "this data is open for writing",
+    note = "use `Opened::map_mut` or `Opened::filter_map_mut` to borrow a part of it"
 )]
 pub trait Looks: Deref + Sized {
-    /// The borrow of a part of the data.
+    /// A shared borrow of a part of the data.
     type Part<U: ?Sized>: Deref<Target = U>;
 
-    /// Opens a part of the data alone. Where there is no such part, all stays open.
+    /// Narrows the borrow to a part of the data. Returns the original borrow if `find` returns
+    /// `None`.
     fn part<U: ?Sized>(
         self,
         find: impl FnOnce(&Self::Target) -> Option<&U>,
     ) -> Result<Self::Part<U>, Self>;
 }
 
-/// A borrow of who changes the data.
+/// An exclusive borrow of the data.
 #[diagnostic::on_unimplemented(
-    message = "this data is open to be looked at",
-    note = "parts of it are had by `Opened::map` and `Opened::filter_map`",
-    note = "where it is a part of an `Exclusive`, it has no parts of its own: take the inner part at once"
+    message = "this data is open for reading",
+    note = "use `Opened::map` or `Opened::filter_map` to borrow a part of it",
+    note = "a mapped part of an `Exclusive` cannot be mapped again; map to the inner part in one step"
 )]
 pub trait Changes: DerefMut + Sized {
-    /// The borrow of a part of the data.
+    /// An exclusive borrow of a part of the data.
     type Part<U: ?Sized>: DerefMut<Target = U>;
 
-    /// Opens a part of the data alone. Where there is no such part, all stays open.
+    /// Narrows the borrow to a part of the data. Returns the original borrow if `find` returns
+    /// `None`.
     fn part<U: ?Sized>(
         self,
         find: impl FnOnce(&mut Self::Target) -> Option<&mut U>,

@@ -1,6 +1,8 @@
-//! A cell whose data many may look at, or one may change, for programs that were written for commit `3577b74`.
+//! A cell that allows many shared borrows or one exclusive borrow. It is kept for compatibility
+//! with programs written for commit `3577b74`.
 //!
-//! [`Guarded`](super::Guarded) does not use it. As there, a lock of `tokio` counts the borrows, and is only ever tried.
+//! [`Guarded`](super::Guarded) does not use this cell. Both track borrows with a tokio lock that is
+//! tried but never awaited.
 
 use core::fmt;
 use core::ops::Deref;
@@ -10,16 +12,17 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use crate::mode::{LockMode, Opens as _, Read, Write};
 
-/// Data, and who borrows it.
+/// Data with runtime borrow tracking.
 pub struct DataCell<T>(Arc<RwLock<T>>);
 
 impl<T> DataCell<T> {
-    /// Data that nobody borrows.
+    /// Creates a cell that contains `data`.
     pub fn new(data: T) -> Self {
         Self(Arc::new(RwLock::new(data)))
     }
 
-    /// Borrows the data to look at it, or in the mode `Write` to change it; `None` where another borrow is in the way.
+    /// Borrows the data, exclusively for the mode `Write` and shared otherwise. Returns `None` if a
+    /// conflicting borrow exists.
     #[must_use]
     pub fn try_borrow(self: &Arc<Self>, mode: LockMode) -> Option<Borrow<T>> {
         let guard = match mode {
@@ -36,7 +39,7 @@ impl<T> fmt::Debug for DataCell<T> {
     }
 }
 
-/// A counted borrow of the data.
+/// A tracked borrow of the data.
 #[must_use = "dropping it ends the borrow"]
 pub struct Borrow<T>(CellGuard<T>);
 
@@ -46,7 +49,7 @@ enum CellGuard<T> {
 }
 
 impl<T> Borrow<T> {
-    /// The data, to be changed, where this borrow is the only one.
+    /// Returns a mutable reference to the data if this borrow is exclusive.
     pub fn exclusive(&mut self) -> Option<&mut T> {
         match &mut self.0 {
             CellGuard::Shared(_) => None,
@@ -79,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_may_look_and_nobody_changes_the_data_beside_them() {
+    fn shared_borrows_coexist_and_exclude_writers() {
         let cell = Arc::new(DataCell::new(1));
         let mut first = cell.try_borrow(LockMode::Read).expect("free");
         let second = cell.try_borrow(LockMode::Upgradable).expect("shared");
@@ -90,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_is_alone() {
+    fn exclusive_borrow_excludes_readers() {
         let cell = Arc::new(DataCell::new(1));
         let mut writer = cell.try_borrow(LockMode::Write).expect("free");
         assert!(cell.try_borrow(LockMode::Read).is_none());

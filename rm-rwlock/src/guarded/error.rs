@@ -1,4 +1,4 @@
-//! The errors of data that was not opened, though its lock was had.
+//! Errors for guarded data that cannot be opened even though its lock was acquired.
 
 use rm_core::error::LostReason;
 use rm_core::id::{Note, Party};
@@ -10,31 +10,30 @@ use crate::credit::RwLockType;
 use crate::guard::Guard;
 use crate::mode::Mode;
 
-/// Data that was not opened, with the guard that was to open it.
+/// The error returned when guarded data cannot be opened. It gives the guard back.
 #[derive(Debug, Error)]
-#[error("not opened: {why}")]
-#[expect(clippy::exhaustive_structs, reason = "to be taken apart")]
+#[error("cannot open the guarded data: {why}")]
+#[expect(clippy::exhaustive_structs, reason = "callers destructure it")]
 pub struct OpenError<M: Mode, R: ResourceRef<RwLockType>> {
-    /// The guard.
+    /// The guard that was passed in.
     pub guard: Guard<M, R>,
-    /// The reason.
+    /// The reason for the failure.
     pub why: OpenRefused,
 }
 
-/// The reason why data was not opened.
+/// The reason why guarded data could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum OpenRefused {
-    /// Another guard has it open: one that was lost and is still in use, or one of the same group.
-    #[error(
-        "another guard has the data open: one that was lost, or one of the same group; drop it first"
-    )]
+    /// Another guard has the data open. That guard was lost but is still in use, or it belongs to
+    /// the same group.
+    #[error("a lost guard or a guard of the same group still has the data open; drop it first")]
     InUse,
     /// The guard was lost.
     #[error("the guard was lost: {0}")]
     Lost(LostReason),
-    /// The guard is of another lock.
-    #[error("the guard is of another lock: take one of `Guarded::lock`")]
+    /// The guard belongs to a different lock.
+    #[error("the guard belongs to another lock; acquire one from `Guarded::lock`")]
     OtherLock,
 }
 
@@ -42,7 +41,7 @@ impl From<OpenRefused> for AcquireError {
     fn from(why: OpenRefused) -> Self {
         match why {
             OpenRefused::InUse => {
-                let label = "a guard that was lost, and is still in use";
+                let label = "a lost guard that is still in use";
                 let blocker = Blocker {
                     party: Party::default(),
                     kind: BlockerKind::Holder,
@@ -55,13 +54,13 @@ impl From<OpenRefused> for AcquireError {
             }
             OpenRefused::Lost(why) => Self::SessionLost(why),
             OpenRefused::OtherLock => Self::BadRequest {
-                why: "the guard is of another lock: take one of `Guarded::lock`",
+                why: "the guard belongs to another lock; acquire one from `Guarded::lock`",
             },
         }
     }
 }
 
-/// Drops the guard.
+/// Converts the error, dropping the guard and releasing the lock.
 impl<M: Mode, R: ResourceRef<RwLockType>> From<OpenError<M, R>> for AcquireError {
     fn from(error: OpenError<M, R>) -> Self {
         error.why.into()

@@ -1,4 +1,4 @@
-//! Data that only one uses at a time, such as a connection: it need not bear to be looked at by several threads.
+//! Guarded data that is not `Sync`, such as a connection, and so has one user at a time.
 
 use core::fmt;
 use std::sync::Arc;
@@ -17,9 +17,13 @@ use crate::guard::Guard;
 use crate::lock::RwLock;
 use crate::mode::Write;
 
-/// Data of this process that only one uses at a time, and the lock that guards it. Clones are handles to the same data.
+/// Process-local data with exclusive access, protected by a distributed lock. Clones refer to the
+/// same data.
 ///
-/// It is a [`Guarded`](super::Guarded) for data that is `Send` but not `Sync`, so it has writers alone.
+/// This is like [`Guarded`](super::Guarded), but for data that is `Send` and not `Sync`. It
+/// therefore offers only write access.
+///
+/// # Examples
 ///
 /// ```
 /// # use rm_rwlock::doc::{block_on, domain};
@@ -28,7 +32,7 @@ use crate::mode::Write;
 /// use rm_rwlock::RwLock;
 /// use rm_rwlock::guarded::Exclusive;
 ///
-/// struct Connection(Cell<u32>); // as of a database
+/// struct Connection(Cell<u32>); // not `Sync`, like many database connections
 ///
 /// # block_on(async {
 /// # let domain = domain();
@@ -43,28 +47,30 @@ pub struct Exclusive<T: ?Sized> {
     place: Place<Mutex<T>>,
 }
 
-/// The cell in which the data of an [`Exclusive`] lies, for [`Exclusive::unsize`].
+/// The cell that stores the data of an [`Exclusive`]. It is used by [`Exclusive::unsize`].
 #[doc(hidden)]
 pub type CellAlone<T> = Arc<Mutex<T>>;
 
-/// Data of an [`Exclusive`] that is open; `R` is how it refers to the lock.
+/// Write access to the data of an [`Exclusive`]. `R` determines whether it borrows or owns the
+/// lock's handle.
 pub type OpenedAlone<T, R> = Opened<T, Write, R, Alone<T>>;
-/// Data of an [`Exclusive`] that is open, borrowing the lock's handle.
+/// Write access to the data of an [`Exclusive`] that borrows the lock's handle.
 pub type OpenExclusive<'a, T> = OpenedAlone<T, &'a Resource<RwLockType>>;
-/// Data of an [`Exclusive`] that is open, with a handle of the lock.
+/// Write access to the data of an [`Exclusive`] that owns a handle to the lock.
 pub type OwnedOpenExclusive<T> = OpenedAlone<T, Handle<RwLockType>>;
 
 impl<T> Exclusive<T> {
-    /// Data that this lock guards, in this process.
+    /// Wraps process-local `data` so that it is protected by `lock`.
     pub fn new(lock: RwLock, data: T) -> Self {
         let place = Place::new(Arc::new(Mutex::new(data)));
         Self { lock, place }
     }
 
-    /// The data, where this is its only handle and nobody has it open.
+    /// Consumes the handle and returns the data.
     ///
     /// # Errors
-    /// This handle, where it is not.
+    ///
+    /// Returns the handle unchanged if it has clones or the data is open.
     pub fn into_inner(self) -> Result<T, Self> {
         let Self { lock, place } = self;
         match place.take() {
@@ -73,7 +79,7 @@ impl<T> Exclusive<T> {
         }
     }
 
-    /// The same data as what it implements, or as a slice: `coerce` is always `|data| data`. As
+    /// Converts the data to a trait object or a slice. Always pass `|data| data` as `coerce`. See
     /// [`Guarded::unsize`](super::Guarded::unsize).
     #[must_use]
     pub fn unsize<U: ?Sized>(self, coerce: fn(CellAlone<T>) -> CellAlone<U>) -> Exclusive<U> {
@@ -89,22 +95,26 @@ impl<T> Exclusive<T> {
 }
 
 impl<T: ?Sized> Exclusive<T> {
-    /// The lock.
+    /// Returns the lock that protects the data.
     #[must_use]
     pub const fn lock(&self) -> &RwLock {
         &self.lock
     }
 
-    /// The data without its lock, where this is its only handle and nobody has it open.
+    /// Returns a mutable reference to the data without acquiring the lock. Returns `None` if the
+    /// handle has clones or the data is open.
     #[must_use]
     pub fn get_mut(&mut self) -> Option<&mut T> {
         Some(Arc::get_mut(&mut self.place.cell)?.get_mut())
     }
 
-    /// Opens the data with a guard of its lock, however that was asked for: as [`Guarded::open`](super::Guarded::open).
+    /// Opens the data with a guard that you acquired separately. See
+    /// [`Guarded::open`](super::Guarded::open).
     ///
     /// # Errors
-    /// [`OpenError`], with the guard.
+    ///
+    /// Returns an [`OpenError`] that contains the guard if the guard belongs to another lock, the
+    /// guard was lost, or the data is already open.
     pub fn open<R>(&self, guard: Guard<Write, R>) -> Result<OpenedAlone<T, R>, OpenError<Write, R>>
     where
         R: ResourceRef<RwLockType>,
@@ -112,54 +122,66 @@ impl<T: ?Sized> Exclusive<T> {
         Opened::open_by(&self.lock, &self.place, guard)
     }
 
-    /// Waits for the right to use the data, and opens it.
+    /// Acquires the lock for writing and opens the data.
     ///
-    /// Await it, after setting a [`timeout`](Opening::timeout) or a [`label`](Opening::label) if wanted. Cancel safe: dropping
-    /// the future withdraws the request.
+    /// You can set a [`timeout`](Opening::timeout) or a [`label`](Opening::label) before awaiting
+    /// the request. The request is cancel safe, and dropping it withdraws it.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Busy`] also where a guard that was lost still has the data
-    /// open.
+    ///
+    /// The request fails with an [`AcquireError`] if the lock cannot be acquired. It fails with
+    /// [`AcquireError::Busy`] if a lost guard still has the data open.
     #[track_caller]
     pub fn write(&self) -> Opening<OpenExclusive<'_, T>> {
         Opening::new(self.lock.write(), &self.place)
     }
 
-    /// As [`write`](Self::write), if that needs no wait for a holder or an older request. It may ask the cluster: as
-    /// [`RwLock::try_write`]. What `tokio` calls `try_lock` is [`try_write_cached`](Self::try_write_cached).
+    /// Like [`write`](Self::write), but fails instead of waiting for a holder or an older request.
+    /// It may query the cluster, as [`RwLock::try_write`] does. The equivalent of tokio's
+    /// `try_lock` is [`try_write_cached`](Self::try_write_cached).
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_write(&self) -> Opening<OpenExclusive<'_, T>> {
         Opening::new(self.lock.try_write(), &self.place)
     }
 
-    /// Opens the data, if that needs no message and no wait.
+    /// Opens the data if the lock is available from this node's cache. It never sends a message or
+    /// waits.
     #[must_use]
     pub fn try_write_cached(&self) -> Option<OpenExclusive<'_, T>> {
         opened(&self.place, self.lock.try_write_cached()?)
     }
 
-    /// As [`write`](Self::write); what is open keeps the lock's handle.
+    /// Like [`write`](Self::write), but the result owns a handle to the lock instead of borrowing
+    /// `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn write_owned(&self) -> Opening<OwnedOpenExclusive<T>> {
         Opening::new(self.lock.write_owned(), &self.place)
     }
 
-    /// As [`try_write`](Self::try_write); what is open keeps the lock's handle.
+    /// Like [`try_write`](Self::try_write), but the result owns a handle to the lock instead of
+    /// borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Busy`] where somebody is in the way.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_write_owned(&self) -> Opening<OwnedOpenExclusive<T>> {
         Opening::new(self.lock.try_write_owned(), &self.place)
     }
 
-    /// As [`try_write_cached`](Self::try_write_cached); what is open keeps the lock's handle.
+    /// Like [`try_write_cached`](Self::try_write_cached), but the result owns a handle to the lock
+    /// instead of borrowing `self`.
     #[must_use]
     pub fn try_write_cached_owned(&self) -> Option<OwnedOpenExclusive<T>> {
         opened(&self.place, self.lock.try_write_cached_owned()?)
@@ -175,7 +197,7 @@ impl<T: ?Sized> Clone for Exclusive<T> {
     }
 }
 
-/// With a lock of its own, as [`RwLock::default`].
+/// Creates default data protected by a new process-local lock. See [`RwLock::default`].
 impl<T: Default> Default for Exclusive<T> {
     fn default() -> Self {
         Self::new(RwLock::default(), T::default())

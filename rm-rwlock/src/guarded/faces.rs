@@ -1,4 +1,5 @@
-//! Requests for data beside a lock: the same words as for the lock itself, and what is granted is open data.
+//! The acquisition methods of `Guarded`. They mirror those of the lock, but return open data
+//! instead of a guard.
 
 use super::Guarded;
 #[cfg(doc)]
@@ -12,150 +13,188 @@ use super::place::opened;
 use crate::{AcquireError, RwLock};
 
 impl<T: ?Sized> Guarded<T> {
-    /// Waits for the right to read, and opens the data.
+    /// Acquires the lock for reading and opens the data.
     ///
-    /// Await it, after setting a [`timeout`](Opening::timeout) or a [`label`](Opening::label) if wanted. Cancel safe: dropping
-    /// the future withdraws the request.
+    /// You can set a [`timeout`](Opening::timeout) or a [`label`](Opening::label) before awaiting
+    /// the request. The request is cancel safe, and dropping it withdraws it.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Busy`] also where a guard that was lost still has the data
-    /// open.
+    ///
+    /// The request fails with an [`AcquireError`] if the lock cannot be acquired. It fails with
+    /// [`AcquireError::Busy`] if a lost guard still has the data open.
     #[track_caller]
     pub fn read(&self) -> Opening<OpenRead<'_, T>> {
         Opening::new(self.lock.read(), &self.place)
     }
 
-    /// As [`read`](Self::read), with the option to [change](Opened::upgrade) the data later.
+    /// Like [`read`](Self::read), but the result can be [upgraded](Opened::upgrade) to write
+    /// access.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn upgradable_read(&self) -> Opening<OpenUpgradable<'_, T>> {
         Opening::new(self.lock.upgradable_read(), &self.place)
     }
 
-    /// Waits for the right to write, and opens the data. As [`read`](Self::read).
+    /// Acquires the lock for writing and opens the data. See [`read`](Self::read) for options and
+    /// cancellation.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn write(&self) -> Opening<OpenWrite<'_, T>> {
         Opening::new(self.lock.write(), &self.place)
     }
 
-    /// Opens the data to be read, if that needs no wait for a holder or an older request. It may ask the cluster: as
-    /// [`RwLock::try_read`]. What `tokio` calls so is [`try_read_cached`](Self::try_read_cached).
+    /// Like [`read`](Self::read), but fails instead of waiting for a holder or an older request. It
+    /// may query the cluster, as [`RwLock::try_read`] does. The equivalent of tokio's `try_read` is
+    /// [`try_read_cached`](Self::try_read_cached).
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_read(&self) -> Opening<OpenRead<'_, T>> {
         Opening::new(self.lock.try_read(), &self.place)
     }
 
-    /// As [`try_read`](Self::try_read), with the option to [change](Opened::upgrade) the data later.
+    /// Like [`try_read`](Self::try_read), but the result can be [upgraded](Opened::upgrade) to
+    /// write access.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Busy`] where somebody is in the way.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_upgradable_read(&self) -> Opening<OpenUpgradable<'_, T>> {
         Opening::new(self.lock.try_upgradable_read(), &self.place)
     }
 
-    /// As [`try_read`](Self::try_read), to be changed.
+    /// Like [`try_read`](Self::try_read), but opens the data for writing.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Busy`] where somebody is in the way.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_write(&self) -> Opening<OpenWrite<'_, T>> {
         Opening::new(self.lock.try_write(), &self.place)
     }
 
-    /// Opens the data to be read, if that needs no message and no wait.
+    /// Opens the data for reading if the lock is available from this node's cache. It never sends a
+    /// message or waits.
     #[must_use]
     pub fn try_read_cached(&self) -> Option<OpenRead<'_, T>> {
         opened(&self.place, self.lock.try_read_cached()?)
     }
 
-    /// As [`try_read_cached`](Self::try_read_cached), with the option to change the data later.
+    /// Like [`try_read_cached`](Self::try_read_cached), but the result can be upgraded to write
+    /// access.
     #[must_use]
     pub fn try_upgradable_read_cached(&self) -> Option<OpenUpgradable<'_, T>> {
         opened(&self.place, self.lock.try_upgradable_read_cached()?)
     }
 
-    /// As [`try_read_cached`](Self::try_read_cached), to be changed.
+    /// Like [`try_read_cached`](Self::try_read_cached), but opens the data for writing.
     #[must_use]
     pub fn try_write_cached(&self) -> Option<OpenWrite<'_, T>> {
         opened(&self.place, self.lock.try_write_cached()?)
     }
 
-    /// As [`read`](Self::read); what is open keeps the lock's handle.
+    /// Like [`read`](Self::read), but the result owns a handle to the lock instead of borrowing
+    /// `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn read_owned(&self) -> Opening<OwnedOpenRead<T>> {
         Opening::new(self.lock.read_owned(), &self.place)
     }
 
-    /// As [`upgradable_read`](Self::upgradable_read); what is open keeps the lock's handle.
+    /// Like [`upgradable_read`](Self::upgradable_read), but the result owns a handle to the lock
+    /// instead of borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn upgradable_read_owned(&self) -> Opening<OwnedOpenUpgradable<T>> {
         Opening::new(self.lock.upgradable_read_owned(), &self.place)
     }
 
-    /// As [`write`](Self::write); what is open keeps the lock's handle.
+    /// Like [`write`](Self::write), but the result owns a handle to the lock instead of borrowing
+    /// `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     #[track_caller]
     pub fn write_owned(&self) -> Opening<OwnedOpenWrite<T>> {
         Opening::new(self.lock.write_owned(), &self.place)
     }
 
-    /// As [`try_read`](Self::try_read); what is open keeps the lock's handle.
+    /// Like [`try_read`](Self::try_read), but the result owns a handle to the lock instead of
+    /// borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Busy`] where somebody is in the way.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_read_owned(&self) -> Opening<OwnedOpenRead<T>> {
         Opening::new(self.lock.try_read_owned(), &self.place)
     }
 
-    /// As [`try_upgradable_read`](Self::try_upgradable_read); what is open keeps the lock's handle.
+    /// Like [`try_upgradable_read`](Self::try_upgradable_read), but the result owns a handle to the
+    /// lock instead of borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Busy`] where somebody is in the way.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_upgradable_read_owned(&self) -> Opening<OwnedOpenUpgradable<T>> {
         Opening::new(self.lock.try_upgradable_read_owned(), &self.place)
     }
 
-    /// As [`try_write`](Self::try_write); what is open keeps the lock's handle.
+    /// Like [`try_write`](Self::try_write), but the result owns a handle to the lock instead of
+    /// borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Busy`] where somebody is in the way.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     #[track_caller]
     pub fn try_write_owned(&self) -> Opening<OwnedOpenWrite<T>> {
         Opening::new(self.lock.try_write_owned(), &self.place)
     }
 
-    /// As [`try_read_cached`](Self::try_read_cached); what is open keeps the lock's handle.
+    /// Like [`try_read_cached`](Self::try_read_cached), but the result owns a handle to the lock
+    /// instead of borrowing `self`.
     #[must_use]
     pub fn try_read_cached_owned(&self) -> Option<OwnedOpenRead<T>> {
         opened(&self.place, self.lock.try_read_cached_owned()?)
     }
 
-    /// As [`try_upgradable_read_cached`](Self::try_upgradable_read_cached); what is open keeps the lock's handle.
+    /// Like [`try_upgradable_read_cached`](Self::try_upgradable_read_cached), but the result owns a
+    /// handle to the lock instead of borrowing `self`.
     #[must_use]
     pub fn try_upgradable_read_cached_owned(&self) -> Option<OwnedOpenUpgradable<T>> {
         opened(&self.place, self.lock.try_upgradable_read_cached_owned()?)
     }
 
-    /// As [`try_write_cached`](Self::try_write_cached); what is open keeps the lock's handle.
+    /// Like [`try_write_cached`](Self::try_write_cached), but the result owns a handle to the lock
+    /// instead of borrowing `self`.
     #[must_use]
     pub fn try_write_cached_owned(&self) -> Option<OwnedOpenWrite<T>> {
         opened(&self.place, self.lock.try_write_cached_owned()?)

@@ -1,12 +1,13 @@
-//! Data of this process that a lock of the cluster guards.
+//! Process-local data protected by a distributed lock.
 //!
-//! The data is not sent anywhere: each process has its own, such as an open file, a connection, or a copy of what the
-//! cluster shares. What the lock adds is that nobody uses it without holding the lock, and that its user can learn
-//! whether others may have changed what it is a copy of ([`Opened::is_current`]).
+//! The data is never sent over the network. Each process has its own, such as an open file, a
+//! connection, or a cached copy of shared state. The wrapper ensures that the data is accessed only
+//! while the lock is held. It also lets you check whether another node may have changed the shared
+//! state since you copied it ([`Opened::is_current`]).
 //!
-//! **Memory safe whatever happens to leases.** A guard that was lost may still be in use here when the lock is granted
-//! to another task of this process. So the data counts who borrows it, and [`Guarded::open`] refuses the
-//! second. Nothing rests on the lease.
+//! **Memory safety does not depend on leases.** A lost guard may still be in use when the lock is
+//! granted to another task in this process. The data therefore tracks its own borrows, and
+//! [`Guarded::open`] rejects a conflicting one.
 
 mod borrow;
 #[doc(hidden)]
@@ -36,7 +37,9 @@ use crate::guard::Guard;
 use crate::lock::RwLock;
 use crate::mode::Mode;
 
-/// Data of this process, and the lock that guards it. Clones are handles to the same data.
+/// Process-local data protected by a distributed read-write lock. Clones refer to the same data.
+///
+/// # Examples
 ///
 /// ```
 /// # use rm_rwlock::doc::{block_on, domain};
@@ -48,14 +51,14 @@ use crate::mode::Mode;
 /// let copy = Guarded::new(RwLock::new(&domain, "volumes/42"), Vec::new());
 /// let mut writer = copy.write().await?;
 /// if !Opened::is_current(&writer) {
-///     *writer = vec![1, 2]; // read anew from the store
+///     *writer = vec![1, 2]; // reload from the store
 /// }
 /// writer.push(3);
 /// Opened::mark_current(&writer);
 /// drop(writer);
 ///
 /// let reader = copy.read().await?;
-/// assert!(Opened::is_current(&reader), "nobody wrote in between");
+/// assert!(Opened::is_current(&reader), "no other writer intervened");
 /// assert_eq!(*reader, [1, 2, 3]);
 /// # Ok::<(), rm_rwlock::AcquireError>(())
 /// # }).unwrap();
@@ -65,23 +68,25 @@ pub struct Guarded<T: ?Sized> {
     place: Place<tokio::sync::RwLock<T>>,
 }
 
-/// The cell in which the data of a [`Guarded`] lies, for [`Guarded::unsize`].
+/// The cell that stores the data of a [`Guarded`]. It is used by [`Guarded::unsize`].
 #[doc(hidden)]
 pub type Cell<T> = Arc<tokio::sync::RwLock<T>>;
 
 impl<T> Guarded<T> {
-    /// Data that this lock guards, in this process.
+    /// Wraps process-local `data` so that it is protected by `lock`.
     ///
-    /// Two of them for one lock guard nothing from each other but by the lock; share a clone instead.
+    /// Two values created for the same lock have independent data and share only the lock. To share
+    /// the data, clone one value instead.
     pub fn new(lock: RwLock, data: T) -> Self {
         let place = Place::new(Arc::new(tokio::sync::RwLock::new(data)));
         Self { lock, place }
     }
 
-    /// The data, where this is its only handle and nobody has it open.
+    /// Consumes the handle and returns the data.
     ///
     /// # Errors
-    /// This handle, where it is not.
+    ///
+    /// Returns the handle unchanged if it has clones or the data is open.
     pub fn into_inner(self) -> Result<T, Self> {
         let Self { lock, place } = self;
         match place.take() {
@@ -90,7 +95,9 @@ impl<T> Guarded<T> {
         }
     }
 
-    /// The same data as what it implements, or as a slice: `coerce` is always `|data| data`.
+    /// Converts the data to a trait object or a slice. Always pass `|data| data` as `coerce`.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::domain;
@@ -117,19 +124,22 @@ impl<T> Guarded<T> {
 }
 
 impl<T: ?Sized> Guarded<T> {
-    /// The lock.
+    /// Returns the lock that protects the data.
     #[must_use]
     pub const fn lock(&self) -> &RwLock {
         &self.lock
     }
 
-    /// The data without its lock, where this is its only handle and nobody has it open.
+    /// Returns a mutable reference to the data without acquiring the lock. Returns `None` if the
+    /// handle has clones or the data is open.
     #[must_use]
     pub fn get_mut(&mut self) -> Option<&mut T> {
         Some(Arc::get_mut(&mut self.place.cell)?.get_mut())
     }
 
-    /// Opens the data with a guard of its lock, however that was asked for.
+    /// Opens the data with a guard that you acquired separately from its lock.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use std::time::Duration;
@@ -141,15 +151,16 @@ impl<T: ?Sized> Guarded<T> {
     /// let guard = data.lock().upgradable_read_owned().timeout(Duration::from_secs(5)).await?;
     /// let seen = data.open(guard)?;
     /// if *seen == 7 {
-    ///     *Opened::upgrade(seen).await? = 8; // nobody wrote in between
+    ///     *Opened::upgrade(seen).await? = 8; // no other writer can intervene
     /// }
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// # }).unwrap();
     /// ```
     ///
     /// # Errors
-    /// [`OpenError`], with the guard: it is of another lock, it was lost, or the data is still open with another guard,
-    /// one that was lost or one of the same group.
+    ///
+    /// Returns an [`OpenError`] that contains the guard if the guard belongs to another lock or was
+    /// lost. It also fails if a lost guard, or a guard of the same group, still has the data open.
     pub fn open<M, R>(&self, guard: Guard<M, R>) -> Result<Opened<T, M, R>, OpenError<M, R>>
     where
         M: Mode,
@@ -168,7 +179,7 @@ impl<T: ?Sized> Clone for Guarded<T> {
     }
 }
 
-/// With a lock of its own, as [`RwLock::default`].
+/// Creates default data protected by a new process-local lock. See [`RwLock::default`].
 impl<T: Default> Default for Guarded<T> {
     fn default() -> Self {
         Self::new(RwLock::default(), T::default())

@@ -1,4 +1,4 @@
-//! Data that is open, and what its user may do: look, change, take a part, or go on in another mode.
+//! Access to guarded data: reading, writing, mapping to a part, and changing the mode.
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -18,13 +18,15 @@ use crate::guard::Guard;
 use crate::mode::{Mode, Read, Upgradable, Write};
 use crate::upgrade::reduced;
 
-/// Data that is open, and the guard that opened it. A reader looks at it, a writer changes it.
+/// Access to guarded data, together with the guard that protects it. It dereferences to the data,
+/// mutably if the guard is a write guard.
 ///
-/// What belongs to it is called as `Opened::guard(&opened)`, so that it hides no method of the data. It does not notice
-/// when its guard is lost: ask [`Guard::is_valid`], or wait for [`Guard::lost`].
+/// Its operations are associated functions, such as `Opened::guard(&opened)`, so that they do not
+/// shadow methods of the data. The data stays accessible if the guard is lost. To detect a loss,
+/// check [`Guard::is_valid`] or wait for [`Guard::lost`].
 ///
-/// Signatures name it as [`OpenRead`], [`OpenWrite`] and so on. `B` is how the data is borrowed: all of it, unless it is a
-/// [part](Self::map).
+/// In signatures, use an alias such as [`OpenRead`] or [`OpenWrite`]. `B` is the type of the
+/// borrow, which covers the whole data unless you [map](Self::map) it to a part.
 #[must_use = "dropping it releases the lock"]
 pub struct Opened<T, M, R, B = Whole<T, M>>
 where
@@ -32,36 +34,39 @@ where
     M: Mode,
     R: ResourceRef<RwLockType>,
 {
-    /// First: the data is free when the lock is.
-    /// Ending a borrow takes a mutex of the cell, which a forked child may find locked.
+    /// Declared first, so that the borrow ends before the lock is released. It is process-bound
+    /// because ending a borrow takes the cell's mutex, which may be locked in a forked child.
     pub(super) borrow: ProcessBound<B>,
     pub(super) guard: Guard<M, R>,
     pub(super) current: Arc<AtomicU64>,
     data: PhantomData<fn() -> *const T>,
 }
 
-/// Data that is open to be read, borrowing the lock's handle.
+/// Read access to guarded data that borrows the lock's handle.
 pub type OpenRead<'a, T, B = Whole<T, Read>> = Opened<T, Read, &'a Resource<RwLockType>, B>;
-/// Data that is open to be read, and perhaps to be changed later, borrowing the lock's handle.
+/// Upgradable read access to guarded data that borrows the lock's handle.
 pub type OpenUpgradable<'a, T, B = Whole<T, Upgradable>> =
     Opened<T, Upgradable, &'a Resource<RwLockType>, B>;
-/// Data that is open to be changed, borrowing the lock's handle.
+/// Write access to guarded data that borrows the lock's handle.
 pub type OpenWrite<'a, T, B = Whole<T, Write>> = Opened<T, Write, &'a Resource<RwLockType>, B>;
-/// Data that is open to be read, with a handle of the lock.
+/// Read access to guarded data that owns a handle to the lock.
 pub type OwnedOpenRead<T, B = Whole<T, Read>> = Opened<T, Read, Handle<RwLockType>, B>;
-/// Data that is open to be read, and perhaps to be changed later, with a handle of the lock.
+/// Upgradable read access to guarded data that owns a handle to the lock.
 pub type OwnedOpenUpgradable<T, B = Whole<T, Upgradable>> =
     Opened<T, Upgradable, Handle<RwLockType>, B>;
-/// Data that is open to be changed, with a handle of the lock.
+/// Write access to guarded data that owns a handle to the lock.
 pub type OwnedOpenWrite<T, B = Whole<T, Write>> = Opened<T, Write, Handle<RwLockType>, B>;
 
-/// The borrow by which the data of an [`Exclusive`](super::Exclusive) is open.
+/// The borrow type for the data of an [`Exclusive`](super::Exclusive).
 pub type Alone<T> = OwnedMutexGuard<T>;
-/// The borrow of a part of the data `T` by who reads: `OpenRead<'_, str, PartOf<Config, str>>`.
+/// The borrow type for reading a part `U` of the data `T`, as in
+/// `OpenRead<'_, str, PartOf<Config, str>>`.
 pub type PartOf<T, U> = <Whole<T, Read> as Looks>::Part<U>;
-/// The borrow of a part of the data `T` by who writes: `OpenWrite<'_, str, PartOfMut<Config, str>>`.
+/// The borrow type for writing a part `U` of the data `T`, as in
+/// `OpenWrite<'_, str, PartOfMut<Config, str>>`.
 pub type PartOfMut<T, U> = <Whole<T, Write> as Changes>::Part<U>;
-/// The borrow of a part of the data `T` of an [`Exclusive`](super::Exclusive): `OpenWrite<'_, str, PartOfAlone<Config, str>>`.
+/// The borrow type for a part `U` of the data `T` of an [`Exclusive`](super::Exclusive), as in
+/// `OpenWrite<'_, str, PartOfAlone<Config, str>>`.
 pub type PartOfAlone<T, U> = <Alone<T> as Changes>::Part<U>;
 
 impl<T, M, R, B> Opened<T, M, R, B>
@@ -70,7 +75,7 @@ where
     M: Mode,
     R: ResourceRef<RwLockType>,
 {
-    /// Opens data, unless the guard was lost or another has it open.
+    /// Opens the data, unless the guard was lost or a conflicting borrow exists.
     pub(super) fn with(
         guard: Guard<M, R>,
         current: Arc<AtomicU64>,
@@ -102,41 +107,43 @@ where
         }
     }
 
-    /// The guard.
+    /// Returns the lock guard.
     pub const fn guard(this: &Self) -> &Guard<M, R> {
         &this.guard
     }
 
-    /// Closes the data, and gives the guard back.
+    /// Ends the access to the data and returns the guard. The lock stays held.
     pub fn close(this: Self) -> Guard<M, R> {
         this.guard
     }
 
-    /// Returns whether the data is still as it was when it was last marked current in this process: nobody in the cluster can
-    /// have held the lock for writing since, but the writer who marked it.
+    /// Returns `true` if no writer anywhere in the cluster has held the lock since this process
+    /// last marked the data as current. The writer that marked it does not count.
     ///
-    /// It compares fencing tokens, and sends nothing. It can say no where in fact nobody wrote: after an upgradable guard,
-    /// and where a client was lost.
+    /// This compares fencing tokens and sends no message. It can return `false` even though nothing
+    /// was written, namely after an upgradable read or after a client was lost.
     #[must_use]
     pub fn is_current(this: &Self) -> bool {
         let fence = this.guard.fence();
-        // A writer's token is odd, and one above the clock that it found.
+        // A writer's token is odd, and one above the fencing counter at the time of its grant.
         let found = fence - fence % 2;
-        // Acquire: pairs with `mark_current`, for data that is shared by its own means.
+        // Acquire pairs with `mark_current`, for data that uses interior mutability.
         this.current.load(Ordering::Acquire) == found
     }
 
-    /// Notes that the data is what it should be under this guard: it was just read anew, or changed together with what
-    /// it is a copy of.
+    /// Marks the data as up to date under this guard. Call this after reloading the data, or after
+    /// changing both the data and the shared state that it mirrors.
     pub fn mark_current(this: &Self) {
         let fence = this.guard.fence();
-        // What the next one finds if nobody else writes: a writer's token moves the clock to the even number above.
+        // Store the counter value that the next holder sees if no other writer intervenes. A writer
+        // advances the counter to the even number above its token.
         let left = fence + fence % 2;
-        // Release: pairs with `is_current`.
+        // Release pairs with `is_current`.
         this.current.store(left, Ordering::Release);
     }
 
-    /// The same guard with a part of the data; all stays open where there is none.
+    /// Narrows the access to a part of the data, keeping the same guard. Returns `self` if there is
+    /// no such part.
     fn part<U: ?Sized, C>(
         self,
         find: impl FnOnce(B) -> Result<C, B>,
@@ -170,7 +177,9 @@ where
     R: ResourceRef<RwLockType>,
     B: Looks<Target = T>,
 {
-    /// A part of what a reader looks at. The lock is held as before.
+    /// Narrows read access to a part of the data. The lock stays held.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -194,13 +203,14 @@ where
     /// ```
     pub fn map<U: ?Sized>(this: Self, find: impl FnOnce(&T) -> &U) -> Opened<U, M, R, B::Part<U>> {
         let part = Self::filter_map(this, |data| Some(find(data)));
-        part.unwrap_or_else(|_| unreachable!("there is such a part"))
+        part.unwrap_or_else(|_| unreachable!("the closure always returns `Some`"))
     }
 
-    /// A part of what a reader looks at, if there is one.
+    /// Narrows read access to a part of the data that may not exist.
     ///
     /// # Errors
-    /// The data, still open, where there is none.
+    ///
+    /// Returns the original access if `find` returns `None`.
     pub fn filter_map<U: ?Sized>(
         this: Self,
         find: impl FnOnce(&T) -> Option<&U>,
@@ -215,7 +225,9 @@ where
     R: ResourceRef<RwLockType>,
     B: Changes<Target = T>,
 {
-    /// A part of what a writer changes. The lock is held as before.
+    /// Narrows write access to a part of the data. The lock stays held.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -235,13 +247,14 @@ where
         find: impl FnOnce(&mut T) -> &mut U,
     ) -> Opened<U, Write, R, B::Part<U>> {
         let part = Self::filter_map_mut(this, |data| Some(find(data)));
-        part.unwrap_or_else(|_| unreachable!("there is such a part"))
+        part.unwrap_or_else(|_| unreachable!("the closure always returns `Some`"))
     }
 
-    /// A part of what a writer changes, if there is one.
+    /// Narrows write access to a part of the data that may not exist.
     ///
     /// # Errors
-    /// The data, still open, where there is none.
+    ///
+    /// Returns the original access if `find` returns `None`.
     pub fn filter_map_mut<U: ?Sized>(
         this: Self,
         find: impl FnOnce(&mut T) -> Option<&mut U>,
@@ -251,7 +264,10 @@ where
 }
 
 impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Opened<T, M, R> {
-    /// Becomes a reader at once, as [`Guard::downgrade`]: waiting readers come in, and nobody writes in between.
+    /// Atomically downgrades to read access, like [`Guard::downgrade`]. Waiting readers are
+    /// admitted, and no writer can intervene.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -275,8 +291,10 @@ impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Opened<T, M, R> {
 }
 
 impl<T: ?Sized, R: ResourceRef<RwLockType>> Opened<T, Upgradable, R> {
-    /// Asks that its user may change the data, as soon as the readers that are there now have let go. Nobody writes in
-    /// between: what was read stays true. As [`Guard::upgrade`].
+    /// Upgrades to write access once the current readers have released the lock, like
+    /// [`Guard::upgrade`]. No writer can intervene, so the data that you have read remains valid.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
@@ -295,17 +313,19 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Opened<T, Upgradable, R> {
     /// Dropping the future withdraws the upgrade and **releases the lock**.
     ///
     /// # Errors
-    /// [`UpgradeError`](crate::UpgradeError), from the awaited request. It has the guard, with which
-    /// [`Guarded::open`](super::Guarded::open) opens the data again.
+    ///
+    /// The request fails with an [`UpgradeError`](crate::UpgradeError) that contains the guard.
+    /// Pass the guard to [`Guarded::open`](super::Guarded::open) to open the data again.
     pub fn upgrade(this: Self) -> OpenUpgrade<T, R> {
         OpenUpgrade::new(this.guard.upgrade(), this.borrow, this.current)
     }
 
-    /// Asks that its user may change the data, if no reader is in the way. It may ask the cluster. As
-    /// [`upgrade`](Self::upgrade).
+    /// Like [`upgrade`](Self::upgrade), but fails instead of waiting for other readers. It may
+    /// query the cluster.
     ///
     /// # Errors
-    /// As [`upgrade`](Self::upgrade).
+    ///
+    /// See [`upgrade`](Self::upgrade).
     pub fn try_upgrade(this: Self) -> OpenUpgrade<T, R> {
         OpenUpgrade::new(this.guard.try_upgrade(), this.borrow, this.current)
     }

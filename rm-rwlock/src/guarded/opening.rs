@@ -1,6 +1,7 @@
-//! Requests that end in open data.
+//! Requests that acquire a lock and open its guarded data.
 //!
-//! **Cancellation.** As of the requests for the lock alone: dropping one withdraws it, and an upgrade releases the guard.
+//! **Cancellation.** As with plain lock requests, dropping a request withdraws it. Dropping an
+//! upgrade also releases its guard.
 
 use core::fmt;
 use core::future::Future;
@@ -23,14 +24,14 @@ use crate::mode::{Opens as _, Write};
 use crate::request::Request;
 use crate::upgrade::{Upgrade, UpgradeError};
 
-/// A request that ends in open data `O`, such as [`OpenRead`](super::OpenRead): set what it needs, then await it, or block a
-/// thread on it. As [`Request`].
+/// A request that resolves to open data `O`, such as [`OpenRead`](super::OpenRead). Configure it,
+/// then await it or call [`blocking`](Self::blocking). See [`Request`].
 ///
-/// Cancel safe: dropping it withdraws the request.
+/// The request is cancel safe, and dropping it withdraws it.
 #[must_use = "a request does nothing unless awaited"]
 pub struct Opening<O: Open> {
     request: Request<O::Mode, O::Refers>,
-    /// There until the end.
+    /// `Some` until the request succeeds.
     place: Option<Place<O::Cell>>,
 }
 
@@ -45,20 +46,23 @@ impl<O: Open> Opening<O> {
     rm_core::wait_methods!();
     rm_core::option_methods!();
 
-    /// Makes it a member of a group: as [`Request::group`]. Members that would have the data open beside a writer are refused
-    /// with [`AcquireError::Busy`].
+    /// Adds the request to a group. See [`Request::group`]. A member whose access to the data would
+    /// overlap with a writer's fails with [`AcquireError::Busy`].
     pub fn group(mut self, group: GroupId) -> Self {
         self.request = self.request.group(group);
         self
     }
 
-    /// Makes the request and parks this thread until it is decided: as [`Request::blocking`].
+    /// Makes the request and blocks the current thread until it completes. See
+    /// [`Request::blocking`].
     ///
     /// # Errors
-    /// As the awaited request.
+    ///
+    /// Returns the same errors as awaiting the request.
     ///
     /// # Panics
-    /// In a task of `tokio`, as [`Request::blocking`].
+    ///
+    /// Panics in an async task under the same conditions as [`Request::blocking`].
     #[track_caller]
     pub fn blocking(self) -> Result<O, AcquireError> {
         self.request.assert_may_block();
@@ -80,12 +84,12 @@ impl<O: Open> Future for Opening<O> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let guard = ready!(Pin::new(&mut self.request).poll(cx))?;
-        let place = self.place.take().expect("a request ends once");
+        let place = self.place.take().expect("a request completes only once");
         Poll::Ready(Ok(O::open(place, guard)?))
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<O: Open> Unpin for Opening<O> {}
 
 impl<O: Open> fmt::Debug for Opening<O> {
@@ -94,12 +98,13 @@ impl<O: Open> fmt::Debug for Opening<O> {
     }
 }
 
-/// An upgrade of open data: set how long it may wait, then await it, or block a thread on it. As [`Upgrade`].
+/// A request to upgrade open data to write access. Optionally set a timeout, then await it or call
+/// [`blocking`](Self::blocking). See [`Upgrade`].
 ///
-/// Dropping it withdraws the upgrade and releases the lock.
-#[must_use = "an upgrade does nothing unless awaited, and has the guard: dropping it releases the lock"]
+/// Dropping the request withdraws the upgrade and releases the lock.
+#[must_use = "an upgrade does nothing unless awaited, and dropping it releases the lock"]
 pub struct OpenUpgrade<T: ?Sized, R: ResourceRef<RwLockType>> {
-    /// There until the end.
+    /// `Some` until the upgrade completes.
     borrow: Option<ProcessBound<OwnedRwLockReadGuard<T>>>,
     upgrade: Upgrade<R>,
     place: Place<RwLock<T>>,
@@ -121,13 +126,16 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> OpenUpgrade<T, R> {
 
     rm_core::wait_methods!();
 
-    /// Upgrades, and parks this thread until that is decided: as [`Request::blocking`].
+    /// Upgrades, blocking the current thread until the upgrade completes. See
+    /// [`Request::blocking`].
     ///
     /// # Errors
-    /// As the awaited upgrade.
+    ///
+    /// Returns the same errors as awaiting the upgrade.
     ///
     /// # Panics
-    /// In a task of `tokio`, as [`Request::blocking`].
+    ///
+    /// Panics in an async task under the same conditions as [`Request::blocking`].
     #[track_caller]
     pub fn blocking(self) -> Result<Opened<T, Write, R>, UpgradeError<R>> {
         self.upgrade.assert_may_block();
@@ -144,7 +152,8 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Future for OpenUpgrade<T, R> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let guard = ready!(Pin::new(&mut self.upgrade).poll(cx));
-        // Only now: until then nobody else changes the data, whatever becomes of the lock.
+        // Keep the shared borrow until now, so that the data cannot change even if the lock is
+        // lost.
         self.borrow = None;
         let guard = guard?;
         let current = Arc::clone(&self.place.current);
@@ -158,7 +167,7 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Future for OpenUpgrade<T, R> {
     }
 }
 
-// Nothing in it is pinned.
+// No field is structurally pinned.
 impl<T: ?Sized, R: ResourceRef<RwLockType>> Unpin for OpenUpgrade<T, R> {}
 
 impl<T: ?Sized, R: ResourceRef<RwLockType>> fmt::Debug for OpenUpgrade<T, R> {

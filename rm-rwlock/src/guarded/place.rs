@@ -1,4 +1,4 @@
-//! The place where the data of a process lies, and a note of when it was last known to be current.
+//! Storage for guarded data, with a record of when the data was last known to be current.
 
 use core::fmt;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::guard::Guard;
 use crate::lock::RwLock;
 use crate::mode::{Mode, Write};
 
-/// Data in a cell `C`, which counts who has it open.
+/// Guarded data in a cell `C` that tracks its borrows.
 pub struct Place<C: ?Sized> {
     pub(super) cell: Arc<C>,
-    /// The fencing clock at which the data was last known to be current; zero: never.
+    /// The fencing counter at which the data was last marked current, or zero if it never was.
     pub(super) current: Arc<AtomicU64>,
 }
 
@@ -28,7 +28,7 @@ impl<C: ?Sized> Place<C> {
         }
     }
 
-    /// The cell, if nobody else knows it.
+    /// Returns the cell if there are no other references to it.
     pub(super) fn take(self) -> Result<C, Self>
     where
         C: Sized,
@@ -53,19 +53,19 @@ impl<C: ?Sized> fmt::Debug for Place<C> {
     }
 }
 
-/// The open data that a guard of the right lock makes of a place.
+/// A type of open data that can be created from a `Place` and a guard of its lock.
 pub trait Open: Sized {
     type Mode: Mode;
     type Refers: ResourceRef<RwLockType>;
     type Cell: ?Sized;
 
-    /// Opens the data, unless the guard was lost or another has it open.
+    /// Opens the data, unless the guard was lost or a conflicting borrow exists.
     fn open(
         place: Place<Self::Cell>,
         guard: Guard<Self::Mode, Self::Refers>,
     ) -> Result<Self, OpenError<Self::Mode, Self::Refers>>;
 
-    /// Opens the data with any guard, unless that is of another lock, was lost, or another has the data open.
+    /// Like `open`, but first checks that the guard belongs to `lock`.
     fn open_by(
         lock: &RwLock,
         place: &Place<Self::Cell>,
@@ -100,7 +100,8 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Open for Opened<T, Write, R, Alone<T
     }
 }
 
-/// Opens what a guard of the place's lock opens, unless another has the data open.
+/// Opens the data with a guard of its lock. Returns `None` if the guard was lost or a conflicting
+/// borrow exists.
 pub(super) fn opened<O: Open>(
     place: &Place<O::Cell>,
     guard: Guard<O::Mode, O::Refers>,

@@ -1,4 +1,4 @@
-//! The borrow that each mode takes of [guarded](crate::guarded) data: shared, or exclusive.
+//! The shared or exclusive borrow that each mode takes of [guarded](crate::guarded) data.
 
 use core::ops::Deref;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::{Read, Upgradable, Write};
 
-/// The kind of borrow by which each mode opens the data.
+/// Maps a lock mode to the kind of borrow that it takes of guarded data.
 pub trait Opens: Sized {
     type Borrow<T: ?Sized>: Deref<Target = T>;
 
-    /// `None` where another has it open who is in the way.
+    /// Borrows the data. Returns `None` if a conflicting borrow exists.
     fn open<T: ?Sized>(data: &Arc<RwLock<T>>) -> Option<Self::Borrow<T>>;
 
-    /// From now on it looks.
+    /// Converts the borrow into a shared one.
     fn downgrade<T: ?Sized>(borrow: Self::Borrow<T>) -> OwnedRwLockReadGuard<T>;
 }
 

@@ -1,6 +1,6 @@
-//! Fixtures of the tests: domains whose clock is set by hand, and futures that are polled by hand.
+//! Test fixtures: domains with a manual clock, and manually polled futures.
 
-#![allow(dead_code, reason = "each test uses its part")]
+#![allow(dead_code, reason = "each test uses only some of these items")]
 
 use core::future::{Future, IntoFuture};
 use core::pin::Pin;
@@ -23,7 +23,7 @@ use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
-/// A domain, and its clock.
+/// A domain with a manual clock.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) domain: Domain,
@@ -31,11 +31,11 @@ pub(crate) struct World {
     sessions: u32,
 }
 
-/// When the lease of a [`World::debtor`]'s session ends.
+/// The lease duration of a [`World::debtor`] session, in nanoseconds.
 const LEASE: u64 = 1_000;
 
 impl World {
-    /// The place of a request of nobody's.
+    /// A placeholder request order that belongs to no node.
     pub(crate) const ORDER: Order = Order {
         class: Class::New,
         stamp: Stamp(0),
@@ -46,7 +46,7 @@ impl World {
         seq: 0,
     };
 
-    /// The root of every lock.
+    /// Creates a domain that is the root of every lock.
     pub(crate) fn root() -> Self {
         let role = Role::Root {
             epoch: 1,
@@ -55,7 +55,7 @@ impl World {
         Self::new(role)
     }
 
-    /// One that borrows.
+    /// Creates a domain that borrows from a creditor.
     pub(crate) fn debtor() -> Self {
         Self::new(Role::Debtor)
     }
@@ -72,18 +72,18 @@ impl World {
         }
     }
 
-    /// The lock called `name`.
+    /// Returns the lock called `name`.
     pub(crate) fn lock(&self, name: &str) -> RwLock {
         RwLock::new(&self.domain, name)
     }
 
-    /// Time passes, and deadlines with it.
+    /// Advances the clock and fires any expired deadlines.
     pub(crate) fn sleep(&self, nanos: u64) {
         self.fake_host.clock.advance(Duration::from_nanos(nanos));
         self.domain.on_deadline(self.fake_host.now());
     }
 
-    /// A new session with the creditor, under a lease.
+    /// Starts a new leased session with the creditor.
     pub(crate) fn begin_session(&mut self) {
         self.sessions += 1;
         let until = Time::from_nanos(self.fake_host.now().as_nanos() + LEASE);
@@ -92,26 +92,26 @@ impl World {
             .on_creditor_up(PeerId(self.sessions.into()), trust);
     }
 
-    /// The lease runs out, and the session with it.
+    /// Lets the lease expire, which ends the session.
     pub(crate) fn end_session(&self) {
         self.sleep(LEASE);
         let peer = PeerId(self.sessions.into());
         self.domain.on_creditor_down(peer, LostReason::LeaseExpired);
     }
 
-    /// The creditor grants all there is of `name`.
+    /// Delivers a grant of all credit of `name`.
     pub(crate) fn grant_all(&self, name: &str) {
         let delta = Opaque::of(&RwLockType::default().write());
         self.grant(name, delta);
     }
 
-    /// The same, after somebody let go of it.
+    /// Like `grant_all`, with a note that identifies the previous holder.
     pub(crate) fn grant_all_after(&self, name: &str, let_go: Arc<Note>) {
         let delta = Opaque::of(&RwLockType::default().write());
         self.deliver(name, delta, Some(let_go));
     }
 
-    /// The creditor grants one share of `name`.
+    /// Delivers a grant of one share of `name`.
     pub(crate) fn grant_share(&self, name: &str) {
         self.grant(name, Opaque::of(&RwCredit::READ));
     }
@@ -125,7 +125,7 @@ impl World {
             type_id: RwLockType::ID,
             let_go,
             capital: None,
-            key: ResourceKey::new(name.as_bytes()).expect("a name"),
+            key: ResourceKey::new(name.as_bytes()).expect("valid name"),
             message: Message::Grant(Grant {
                 loan: LoanId {
                     epoch: 1,
@@ -143,11 +143,11 @@ impl World {
         };
         self.domain
             .deliver(PeerId(self.sessions.into()), item)
-            .expect("no misbehaviour");
+            .expect("the grant is valid");
     }
 }
 
-/// A future that is polled when the test says so, as a task of its own.
+/// A future that the test polls manually, as a separate task.
 pub(crate) struct Step<F> {
     future: Pin<Box<F>>,
     waker: Waker,
@@ -159,22 +159,22 @@ impl Wake for Task {
     fn wake(self: Arc<Self>) {}
 }
 
-/// A task, by a waker that no other task has.
+/// Returns a unique waker, which represents a new task.
 pub(crate) fn task() -> Waker {
-    // Not an empty type: two of these may lie in one place.
-    struct Named(#[expect(dead_code, reason = "takes place in memory")] u64);
+    // Not zero-sized, because two zero-sized values may have the same address.
+    struct Named(#[expect(dead_code, reason = "gives the type a nonzero size")] u64);
     impl Wake for Named {
         fn wake(self: Arc<Self>) {}
     }
     Waker::from(Arc::new(Named(0)))
 }
 
-/// Returns what is to be polled by hand.
+/// Wraps a future for manual polling.
 pub(crate) fn step<I: IntoFuture>(what: I) -> Step<I::IntoFuture> {
     step_of(what, Waker::from(Arc::new(Task)))
 }
 
-/// The same, as part of that task.
+/// Like `step`, but polls with the waker `task`.
 pub(crate) fn step_of<I: IntoFuture>(what: I, task: Waker) -> Step<I::IntoFuture> {
     Step {
         future: Box::pin(what.into_future()),
@@ -193,11 +193,11 @@ impl<F: Future> Step<F> {
         self.poll().is_pending()
     }
 
-    /// Returns what comes of it, which must be there.
+    /// Polls the future and returns its output. Panics if it is still pending.
     pub(crate) fn ready(&mut self) -> F::Output {
         match self.poll() {
             Poll::Ready(output) => output,
-            Poll::Pending => panic!("it waits"),
+            Poll::Pending => panic!("the future is still pending"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the lock's face for threads.
+//! Tests of the lock's blocking API.
 
 use std::cell::RefCell;
 use std::sync::mpsc;
@@ -10,7 +10,7 @@ use rm_rwlock::{AcquireError, RwLock};
 
 use crate::common::World;
 
-/// Waits until somebody waits for the lock of `guard`.
+/// Spins until a request is waiting for the lock that `guard` holds.
 fn until_wanted(guard: &rm_rwlock::OwnedWriteGuard) {
     while !guard.is_wanted() {
         thread::yield_now();
@@ -18,7 +18,7 @@ fn until_wanted(guard: &rm_rwlock::OwnedWriteGuard) {
 }
 
 #[test]
-fn a_thread_that_waits_is_woken_by_a_release_on_another() {
+fn blocked_thread_is_woken_by_a_release_on_another_thread() {
     let world = World::root();
     let lock = world.lock("x");
     let writer = lock.try_write_cached_owned().expect("free");
@@ -33,7 +33,7 @@ fn a_thread_that_waits_is_woken_by_a_release_on_another() {
 }
 
 #[test]
-fn a_thread_whose_time_is_up_is_woken_by_the_timer_of_the_node() {
+fn blocked_thread_is_woken_by_its_timeout() {
     let world = World::root();
     let lock = world.lock("x");
     let writer = lock.try_write_cached_owned().expect("free");
@@ -50,7 +50,7 @@ fn a_thread_whose_time_is_up_is_woken_by_the_timer_of_the_node() {
 }
 
 #[test]
-fn a_thread_that_upgrades_is_woken_by_the_last_reader() {
+fn upgrading_thread_is_woken_by_the_last_reader() {
     let world = World::root();
     let lock = world.lock("x");
     let reader = lock.try_read_cached_owned().expect("free");
@@ -59,10 +59,10 @@ fn a_thread_that_upgrades_is_woken_by_the_last_reader() {
         let lock = &lock;
         let upgrading = scope.spawn(move || {
             let upgradable = lock.upgradable_read().blocking().expect("shared");
-            tx.send(()).expect("somebody listens");
+            tx.send(()).expect("the receiver exists");
             upgradable.upgrade().blocking().map(drop).is_ok()
         });
-        rx.recv().expect("the other holds it");
+        rx.recv().expect("the other thread holds the lock");
         while !reader.is_wanted() {
             thread::yield_now();
         }
@@ -72,7 +72,7 @@ fn a_thread_that_upgrades_is_woken_by_the_last_reader() {
 }
 
 #[test]
-fn a_thread_takes_several_locks() {
+fn lock_all_can_block() {
     let world = World::root();
     let names = ["a", "b"].map(Named::write);
     let guards = lock_all(&world.domain, names.clone()).blocking();
@@ -82,7 +82,7 @@ fn a_thread_takes_several_locks() {
 }
 
 #[test]
-fn a_thread_that_is_being_torn_down_may_still_block() {
+fn thread_local_destructor_can_block() {
     struct Last(RwLock);
     impl Drop for Last {
         fn drop(&mut self) {
@@ -96,9 +96,9 @@ fn a_thread_that_is_being_torn_down_may_still_block() {
     let last = lock.clone();
     let ending = thread::spawn(move || {
         LAST.with(|own| *own.borrow_mut() = Some(Last(last.clone())));
-        // From here on there is something to tear down before that.
+        // This creates thread-local state that is destroyed before `LAST`.
         drop(last.read().blocking());
     });
-    ending.join().expect("it ended in peace");
+    ending.join().expect("the thread did not panic");
     assert!(lock.try_write_cached().is_some());
 }

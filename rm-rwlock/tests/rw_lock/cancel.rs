@@ -1,4 +1,5 @@
-//! Tests of futures that are dropped: before their first poll, while they wait, and after a grant that they did not see.
+//! Tests of dropping a future before its first poll, while it waits, and after a grant that it has
+//! not observed.
 
 use core::future::IntoFuture;
 
@@ -12,8 +13,8 @@ use rm_rwlock::{
 
 use crate::common::{World, step};
 
-/// Drops what `ask` makes at each of the three moments; the lock must be free after each, but for one reader while
-/// there is one.
+/// Drops the request that `ask` creates at each of these three points, and checks that the lock is
+/// free afterward.
 fn nothing_stays<I: IntoFuture>(world: &World, ask: impl Fn(&RwLock) -> I) {
     let lock = world.lock("x");
     drop(ask(&lock).into_future());
@@ -36,22 +37,22 @@ fn nothing_stays<I: IntoFuture>(world: &World, ask: impl Fn(&RwLock) -> I) {
 }
 
 #[test]
-fn a_request_to_read_that_is_dropped_leaves_nothing() {
+fn dropped_read_request_leaves_no_state() {
     nothing_stays(&World::root(), RwLock::read_owned);
 }
 
 #[test]
-fn a_request_to_read_upgradably_that_is_dropped_leaves_nothing() {
+fn dropped_upgradable_read_request_leaves_no_state() {
     nothing_stays(&World::root(), RwLock::upgradable_read_owned);
 }
 
 #[test]
-fn a_request_to_write_that_is_dropped_leaves_nothing() {
+fn dropped_write_request_leaves_no_state() {
     nothing_stays(&World::root(), RwLock::write_owned);
 }
 
 #[test]
-fn a_request_for_all_locks_that_is_dropped_leaves_nothing() {
+fn dropped_lock_all_request_leaves_no_state() {
     let world = World::root();
     let names = || [Named::read("a"), Named::write("x"), Named::write("z")];
     nothing_stays(&world, |_| lock_all(&world.domain, names()));
@@ -60,7 +61,7 @@ fn a_request_for_all_locks_that_is_dropped_leaves_nothing() {
 }
 
 #[test]
-fn a_request_to_open_data_that_is_dropped_leaves_nothing() {
+fn dropped_guarded_data_request_leaves_no_state() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), 0);
     let open = |data: Guarded<i32>| async move { data.write().await.map(drop) };
@@ -68,7 +69,7 @@ fn a_request_to_open_data_that_is_dropped_leaves_nothing() {
 }
 
 #[test]
-fn a_future_of_a_loss_that_is_dropped_changes_nothing() {
+fn dropping_a_lost_future_has_no_effect() {
     let mut world = World::debtor();
     world.begin_session();
     world.grant_all("x");
@@ -86,7 +87,7 @@ fn a_future_of_a_loss_that_is_dropped_changes_nothing() {
 }
 
 #[test]
-fn a_future_of_a_loss_among_many_that_is_dropped_changes_nothing() {
+fn dropping_the_lost_future_of_several_guards_has_no_effect() {
     let mut world = World::debtor();
     world.begin_session();
     world.grant_all("x");
@@ -105,7 +106,7 @@ fn a_future_of_a_loss_among_many_that_is_dropped_changes_nothing() {
 }
 
 #[test]
-fn a_waiting_upgrade_that_is_dropped_lets_readers_in() {
+fn dropping_a_waiting_upgrade_admits_readers() {
     let lock = World::root().lock("x");
     let _reader = lock.try_read_cached().expect("free");
     let mut upgrading = step(lock.try_upgradable_read_cached().expect("shared").upgrade());
@@ -116,7 +117,7 @@ fn a_waiting_upgrade_that_is_dropped_lets_readers_in() {
 }
 
 #[test]
-fn handles_requests_futures_and_guards_may_go_to_other_threads() {
+fn handles_requests_and_guards_are_send_sync_and_unpin() {
     fn bounds<T: Send + Sync + Unpin>() {}
     type Borrowed<'a> = &'a Resource<RwLockType>;
     type Owned = Handle<RwLockType>;
@@ -131,7 +132,7 @@ fn handles_requests_futures_and_guards_may_go_to_other_threads() {
 }
 
 #[test]
-fn futures_of_methods_may_go_to_other_threads() {
+fn method_futures_are_send() {
     fn sendable<T: Send>(_: T) {}
     let world = World::root();
     let lock = world.lock("x");
@@ -150,7 +151,7 @@ fn futures_of_methods_may_go_to_other_threads() {
 
 #[cfg(not(debug_assertions))]
 #[test]
-fn a_plain_request_is_a_few_words() {
+fn plain_request_and_guard_are_small() {
     type Borrowed<'a> = &'a Resource<RwLockType>;
     assert!(size_of::<Request<Read, Borrowed<'_>>>() <= 48);
     assert!(size_of::<ReadGuard<'_>>() <= 32);

@@ -1,4 +1,4 @@
-//! Tests of data beside the lock.
+//! Tests of data protected by a lock.
 
 use rm_core::id::GroupId;
 use rm_rwlock::AcquireError;
@@ -7,7 +7,7 @@ use rm_rwlock::guarded::{Guarded, OpenRefused, Opened};
 use crate::common::{World, step};
 
 #[test]
-fn readers_look_at_the_data_together_and_a_writer_changes_it() {
+fn readers_share_the_data_and_a_writer_modifies_it() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), vec![1]);
     let first = step(data.read()).ready().expect("free");
@@ -23,7 +23,7 @@ fn readers_look_at_the_data_together_and_a_writer_changes_it() {
 }
 
 #[test]
-fn a_lost_guard_that_still_has_the_data_open_keeps_its_successor_out() {
+fn lost_guard_with_open_data_excludes_the_next_holder() {
     let mut world = World::debtor();
     let data = Guarded::new(world.lock("x"), 1);
     world.begin_session();
@@ -34,17 +34,19 @@ fn a_lost_guard_that_still_has_the_data_open_keeps_its_successor_out() {
     world.begin_session();
     world.grant_all("x");
 
-    let guard = data.lock().try_write_cached_owned().expect("granted anew");
-    let refused = data.open(guard).expect_err("the former is in use");
+    let guard = data.lock().try_write_cached_owned().expect("granted again");
+    let refused = data
+        .open(guard)
+        .expect_err("the lost guard is still in use");
     assert_eq!(refused.why, OpenRefused::InUse);
     *former = 2;
     drop(former);
-    let opened = data.open(refused.guard).expect("nobody has it open");
+    let opened = data.open(refused.guard).expect("the data is not open");
     assert_eq!(*opened, 2);
 }
 
 #[test]
-fn a_request_that_meets_a_lost_guard_in_use_is_told_that_it_is_busy() {
+fn request_fails_as_busy_while_a_lost_guard_has_the_data_open() {
     let mut world = World::debtor();
     let data = Guarded::new(world.lock("x"), 1);
     world.begin_session();
@@ -56,16 +58,16 @@ fn a_request_that_meets_a_lost_guard_in_use_is_told_that_it_is_busy() {
     let error = step(data.read()).ready().expect_err("in use");
     assert_eq!(
         error.to_string(),
-        "busy: held by this process \"a guard that was lost, and is still in use\""
+        "busy: held by this process \"a lost guard that is still in use\""
     );
     assert!(
         data.lock().try_write_cached().is_some(),
-        "its guard is gone"
+        "the failed request released its guard"
     );
 }
 
 #[test]
-fn a_guard_that_was_lost_opens_nothing() {
+fn lost_guard_cannot_open_the_data() {
     let mut world = World::debtor();
     let data = Guarded::new(world.lock("x"), 1);
     world.begin_session();
@@ -77,12 +79,14 @@ fn a_guard_that_was_lost_opens_nothing() {
 }
 
 #[test]
-fn a_guard_of_another_lock_opens_nothing() {
+fn guard_of_another_lock_cannot_open_the_data() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), 1);
     let other = world.lock("y");
     let guard = other.try_write_cached().expect("free");
-    let refused = data.open(guard).expect_err("of another lock");
+    let refused = data
+        .open(guard)
+        .expect_err("the guard belongs to another lock");
     assert_eq!(refused.why, OpenRefused::OtherLock);
     assert!(matches!(
         AcquireError::from(refused),
@@ -91,22 +95,24 @@ fn a_guard_of_another_lock_opens_nothing() {
 }
 
 #[test]
-fn members_of_one_group_do_not_open_the_data_side_by_side() {
+fn group_members_cannot_open_the_data_in_conflicting_modes() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), 1);
     let group = GroupId(1);
     let reader = step(data.lock().read().group(group)).ready().expect("free");
     let writer = step(data.lock().write().group(group)).ready();
-    let writer = writer.expect("of the group");
-    let reading = data.open(reader).expect("nobody has it open");
-    let refused = data.open(writer).expect_err("a member looks at it");
+    let writer = writer.expect("same group");
+    let reading = data.open(reader).expect("the data is not open");
+    let refused = data
+        .open(writer)
+        .expect_err("another member is reading the data");
     assert_eq!(refused.why, OpenRefused::InUse);
     drop(reading);
     assert!(data.open(refused.guard).is_ok());
 }
 
 #[test]
-fn data_is_current_until_somebody_else_may_have_written() {
+fn data_is_current_until_another_writer_holds_the_lock() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), 1);
     let open = || step(data.read()).ready().expect("free");
@@ -120,7 +126,7 @@ fn data_is_current_until_somebody_else_may_have_written() {
 }
 
 #[test]
-fn data_that_its_writer_marked_is_current_for_the_next_reader_and_writer() {
+fn data_marked_by_a_writer_is_current_for_the_next_holder() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), 1);
     for _ in 0..2 {
@@ -131,14 +137,20 @@ fn data_that_its_writer_marked_is_current_for_the_next_reader_and_writer() {
         &step(data.read()).ready().expect("free")
     ));
     let writer = step(data.write()).ready().expect("free");
-    assert!(Opened::is_current(&writer), "it has not written yet");
+    assert!(
+        Opened::is_current(&writer),
+        "this writer has not written yet"
+    );
     drop(writer);
     let reader = step(data.read()).ready().expect("free");
-    assert!(!Opened::is_current(&reader), "it did not say what it wrote");
+    assert!(
+        !Opened::is_current(&reader),
+        "the last writer did not mark the data"
+    );
 }
 
 #[test]
-fn data_that_a_reader_marked_beside_an_upgradable_guard_is_not_current_after_its_upgrade() {
+fn data_marked_by_a_reader_is_stale_after_a_concurrent_upgrade() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), 1);
     let lock = world.lock("x");
@@ -156,8 +168,8 @@ fn closing_the_data_keeps_the_guard() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), 1);
     let guard = data.lock().try_upgradable_read_cached().expect("free");
-    let seen = data.open(guard).expect("nobody has it open");
+    let seen = data.open(guard).expect("the data is not open");
     let writer = step(Opened::close(seen).upgrade()).ready().expect("alone");
-    *data.open(writer).expect("nobody has it open") += 1;
+    *data.open(writer).expect("the data is not open") += 1;
     assert_eq!(*step(data.read()).ready().expect("free"), 2);
 }

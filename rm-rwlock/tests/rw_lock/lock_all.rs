@@ -1,4 +1,4 @@
-//! Tests of several locks that are taken at once.
+//! Tests of acquiring several locks together.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use rm_rwlock::{AcquireError, LockMode};
 use crate::common::{World, step};
 
 #[test]
-fn names_are_taken_in_their_order_and_each_once_in_the_stronger_mode() {
+fn locks_are_sorted_and_deduplicated_to_the_strongest_mode() {
     let world = World::root();
     let names = [
         Named::write("b"),
@@ -41,7 +41,7 @@ fn names_are_taken_in_their_order_and_each_once_in_the_stronger_mode() {
 }
 
 #[test]
-fn a_lock_that_is_not_had_is_named_and_none_is_held() {
+fn failure_names_the_lock_and_releases_the_others() {
     let world = World::root();
     let (held, names) = (world.lock("b"), || ["a", "b", "c"].map(Named::write));
     let _writer = held.try_write_cached().expect("free");
@@ -57,19 +57,22 @@ fn a_lock_that_is_not_had_is_named_and_none_is_held() {
 }
 
 #[test]
-fn a_later_lock_is_not_asked_for_before_the_earlier_is_held() {
+fn later_lock_is_not_requested_until_the_earlier_one_is_held() {
     let world = World::root();
     let (first, second) = (world.lock("a"), world.lock("b"));
     let writer = first.try_write_cached().expect("free");
     let mut locking = step(lock_all(&world.domain, ["b", "a"].map(Named::write)));
     assert!(locking.is_pending());
-    assert!(second.try_write_cached().is_some(), "nobody asked for it");
+    assert!(
+        second.try_write_cached().is_some(),
+        "it has not been requested yet"
+    );
     drop(writer);
     assert_eq!(locking.ready().expect("free").len(), 2);
 }
 
 #[test]
-fn a_timeout_is_for_all_locks_together_and_says_which_took_too_long() {
+fn timeout_covers_all_locks_and_names_the_blocked_one() {
     let world = World::root();
     let (first, second) = (world.lock("a"), world.lock("b"));
     let writer = first.try_write_cached().expect("free");
@@ -89,14 +92,14 @@ fn a_timeout_is_for_all_locks_together_and_says_which_took_too_long() {
 }
 
 #[test]
-fn a_timeout_longer_than_any_clock_is_none() {
+fn overflowing_timeout_means_no_timeout() {
     let world = World::root();
     let locking = lock_all(&world.domain, [Named::write("a")]).timeout(Duration::MAX);
     assert!(step(locking).ready().is_ok());
 }
 
 #[test]
-fn a_bad_name_is_named_and_none_is_held() {
+fn invalid_name_is_reported_and_no_lock_is_held() {
     let world = World::root();
     let names = [
         Named::write("a"),
@@ -113,7 +116,7 @@ fn a_bad_name_is_named_and_none_is_held() {
 }
 
 #[test]
-fn more_locks_than_the_limit_are_refused_and_names_count_once() {
+fn limit_applies_to_distinct_names() {
     let world = World::root();
     let names = |count: usize| (0..count).map(|one| Named::read(one.to_string()));
     let error = step(lock_all(&world.domain, names(LOCKS_MAX + 1))).ready();
@@ -128,7 +131,7 @@ fn more_locks_than_the_limit_are_refused_and_names_count_once() {
 }
 
 #[test]
-fn no_names_are_no_locks() {
+fn empty_request_succeeds_without_locks() {
     let world = World::root();
     let guards = step(lock_all(&world.domain, [])).ready().expect("nothing");
     assert!(guards.is_empty() && guards.is_valid());
@@ -150,7 +153,7 @@ fn the_label_is_shown_for_each_lock() {
 }
 
 #[test]
-fn the_first_that_is_lost_is_told_and_all_are_invalid_together() {
+fn first_lost_lock_is_reported_and_invalidates_the_set() {
     let mut world = World::debtor();
     world.begin_session();
     world.grant_all("a");
@@ -173,7 +176,7 @@ fn the_first_that_is_lost_is_told_and_all_are_invalid_together() {
 }
 
 #[test]
-fn guards_that_are_taken_apart_are_released_one_by_one() {
+fn separated_guards_are_released_individually() {
     let world = World::root();
     let names = ["a", "b"].map(Named::write);
     let guards = step(lock_all(&world.domain, names)).ready().expect("free");
@@ -184,20 +187,22 @@ fn guards_that_are_taken_apart_are_released_one_by_one() {
 }
 
 #[test]
-fn a_lock_that_was_lost_while_the_others_were_waited_for_is_no_lock() {
+fn request_fails_if_an_earlier_lock_is_lost_while_waiting() {
     let mut world = World::debtor();
     world.begin_session();
     world.grant_all("a");
     let names = ["a", "b"].map(Named::write);
     let mut locking = step(lock_all(&world.domain, names));
-    assert!(locking.is_pending(), "`b` is not here");
+    assert!(locking.is_pending(), "`b` has not been granted");
     world.end_session();
     world.begin_session();
     world.grant_all("b");
     let why = AcquireError::SessionLost(LostReason::LeaseExpired);
     let name = b"a".to_vec();
     assert_eq!(
-        locking.ready().expect_err("`a` is another's by now"),
+        locking
+            .ready()
+            .expect_err("another node may hold `a` by now"),
         LockAllError::Lock { name, why }
     );
     assert!(world.lock("b").try_write_cached().is_some(), "all or none");
@@ -205,7 +210,7 @@ fn a_lock_that_was_lost_while_the_others_were_waited_for_is_no_lock() {
 
 #[test]
 #[should_panic(expected = "not polled again")]
-fn a_request_that_failed_is_no_success_when_it_is_polled_again() {
+fn polling_a_failed_request_again_panics() {
     let world = World::root();
     let _writer = world.lock("a").try_write_cached_owned().expect("free");
     let mut locking = step(try_lock_all(&world.domain, [Named::read("a")]));

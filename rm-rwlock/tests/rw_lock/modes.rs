@@ -1,4 +1,4 @@
-//! Tests of the modes: who may be beside whom, and guards that change from one to another.
+//! Tests of mode compatibility and of guard conversions.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use rm_rwlock::{AcquireError, RwLock, UpgradeError};
 use crate::common::{World, step};
 
 #[test]
-fn an_upgradable_reader_is_beside_readers_and_alone_of_its_kind() {
+fn upgradable_reader_coexists_with_readers_but_not_with_another() {
     let lock = RwLock::new(&domain(), "x");
     block_on(async {
         let upgradable = lock.upgradable_read().await.expect("free");
@@ -24,7 +24,7 @@ fn an_upgradable_reader_is_beside_readers_and_alone_of_its_kind() {
 }
 
 #[test]
-fn owned_guards_of_each_mode_outlive_the_lock_that_made_them() {
+fn owned_guards_outlive_their_lock_handle() {
     let domain = domain();
     let name = || RwLock::new(&domain, "x");
     block_on(async {
@@ -44,22 +44,24 @@ fn owned_guards_of_each_mode_outlive_the_lock_that_made_them() {
 }
 
 #[test]
-fn an_upgrade_waits_for_the_readers_that_are_there_and_none_come_after_it() {
+fn upgrade_waits_for_current_readers_and_blocks_new_ones() {
     let lock = RwLock::new(&domain(), "x");
     let reader = lock.try_read_cached().expect("free");
     let upgradable = lock.try_upgradable_read_cached().expect("shared");
     let mut upgrading = step(upgradable.upgrade());
     assert!(upgrading.is_pending());
-    assert!(lock.try_read_cached().is_none(), "none comes after it");
+    assert!(lock.try_read_cached().is_none(), "new readers are blocked");
     drop(reader);
-    let writer = upgrading.ready().expect("the last reader has let go");
-    assert!(lock.try_read_cached().is_none(), "it is alone");
+    let writer = upgrading
+        .ready()
+        .expect("the last reader has released the lock");
+    assert!(lock.try_read_cached().is_none(), "the writer is exclusive");
     drop(writer);
     assert!(lock.try_write_cached().is_some());
 }
 
 #[test]
-fn an_upgrade_goes_before_a_writer_that_waited_longer() {
+fn upgrade_takes_priority_over_an_older_writer() {
     let lock = RwLock::new(&domain(), "x");
     let upgradable = lock.try_upgradable_read_cached().expect("free");
     let mut writing = step(lock.write());
@@ -71,7 +73,7 @@ fn an_upgrade_goes_before_a_writer_that_waited_longer() {
 }
 
 #[test]
-fn a_writer_that_was_upgraded_has_a_larger_token_than_every_reader_before() {
+fn upgraded_writer_has_a_higher_token_than_earlier_readers() {
     let lock = RwLock::new(&domain(), "x");
     let upgradable = lock.try_upgradable_read_cached().expect("free");
     let before = upgradable.fence();
@@ -86,7 +88,7 @@ fn a_writer_that_was_upgraded_has_a_larger_token_than_every_reader_before() {
 }
 
 #[test]
-fn a_try_to_upgrade_that_meets_a_reader_gives_the_guard_back() {
+fn failed_try_upgrade_returns_the_guard() {
     let lock = RwLock::new(&domain(), "x");
     let reader = lock.try_read_cached().expect("free");
     let upgradable = lock.try_upgradable_read_cached().expect("shared");
@@ -94,7 +96,10 @@ fn a_try_to_upgrade_that_meets_a_reader_gives_the_guard_back() {
         .ready()
         .expect_err("a reader");
     assert!(matches!(error.why, AcquireError::Busy { .. }));
-    assert_eq!(error.to_string(), "not upgraded: busy: held by a node");
+    assert_eq!(
+        error.to_string(),
+        "cannot upgrade the lock: busy: held by a node"
+    );
     let upgradable = error.into_guard();
     assert!(upgradable.is_valid());
     assert!(lock.try_upgradable_read_cached().is_none(), "still held");
@@ -103,7 +108,7 @@ fn a_try_to_upgrade_that_meets_a_reader_gives_the_guard_back() {
 }
 
 #[test]
-fn an_upgrade_that_takes_too_long_gives_the_guard_back() {
+fn timed_out_upgrade_returns_the_guard() {
     let world = World::root();
     let lock = world.lock("x");
     let _reader = lock.try_read_cached().expect("free");
@@ -112,15 +117,18 @@ fn an_upgrade_that_takes_too_long_gives_the_guard_back() {
     assert!(upgrading.is_pending());
     world.sleep(5);
     let Err(UpgradeError { guard, why }) = upgrading.ready() else {
-        panic!("a reader is there");
+        panic!("a reader holds the lock");
     };
     assert!(matches!(why, AcquireError::Timeout { .. }));
     assert!(guard.is_valid());
-    assert!(lock.try_read_cached().is_some(), "readers come in again");
+    assert!(
+        lock.try_read_cached().is_some(),
+        "readers are admitted again"
+    );
 }
 
 #[test]
-fn an_upgrade_with_a_deadline_that_has_passed_still_gets_what_is_free() {
+fn uncontended_upgrade_succeeds_despite_an_expired_deadline() {
     let world = World::root();
     let lock = world.lock("x");
     let deadline = Instant::now();
@@ -130,7 +138,7 @@ fn an_upgrade_with_a_deadline_that_has_passed_still_gets_what_is_free() {
 }
 
 #[test]
-fn an_upgrade_that_is_dropped_releases_the_guard() {
+fn dropping_an_upgrade_releases_the_guard() {
     let lock = RwLock::new(&domain(), "x");
     let reader = lock.try_read_cached().expect("free");
     drop(lock.try_upgradable_read_cached().expect("shared").upgrade());
@@ -155,7 +163,7 @@ fn an_upgrade_that_is_dropped_releases_the_guard() {
 }
 
 #[test]
-fn an_upgrade_of_a_lost_guard_says_so() {
+fn upgrading_a_lost_guard_fails() {
     let mut world = World::debtor();
     let lock = world.lock("x");
     world.begin_session();
@@ -168,19 +176,19 @@ fn an_upgrade_of_a_lost_guard_says_so() {
 }
 
 #[test]
-fn an_upgradable_guard_has_an_odd_token_and_readers_beside_it_even_ones() {
+fn upgradable_token_is_odd_and_reader_tokens_are_even() {
     let lock = RwLock::new(&domain(), "x");
     let before = lock.try_read_cached().expect("free").fence();
     let upgradable = lock.try_upgradable_read_cached().expect("shared");
     let beside = lock.try_read_cached().expect("shared").fence();
     assert_eq!((before % 2, beside % 2), (0, 0));
     assert_eq!(upgradable.fence() % 2, 1);
-    // So a store that took it for a writer's would refuse who reads since before.
+    // A store that treated this token as a writer's would therefore reject the earlier reader.
     assert!(before < upgradable.fence() && upgradable.fence() < beside);
 }
 
 #[test]
-fn a_writer_becomes_a_reader_without_a_gap_and_lets_readers_in() {
+fn downgrade_is_atomic() {
     let lock = RwLock::new(&domain(), "x");
     let writer = lock.try_write_cached().expect("free");
     let written = writer.fence();
@@ -189,21 +197,21 @@ fn a_writer_becomes_a_reader_without_a_gap_and_lets_readers_in() {
     assert!(writing.is_pending() && reading.is_pending());
     let reader = writer.downgrade();
     assert!(reader.fence() > written);
-    assert!(writing.is_pending(), "nobody writes in between");
+    assert!(writing.is_pending(), "no writer can intervene");
     drop(reader);
     drop(writing.ready().expect("its turn"));
     assert!(reading.ready().is_ok());
 }
 
 #[test]
-fn a_writer_becomes_upgradable_and_a_writer_again() {
+fn writer_downgrades_to_upgradable_and_upgrades_again() {
     let lock = RwLock::new(&domain(), "x");
     let writer = lock.try_write_cached().expect("free");
     let upgradable = writer.downgrade_to_upgradable();
     let reader = lock.try_read_cached().expect("shared");
     assert!(
         lock.try_upgradable_read_cached().is_none(),
-        "one of its kind"
+        "only one upgradable reader is allowed"
     );
     let mut upgrading = step(upgradable.upgrade());
     assert!(upgrading.is_pending());
@@ -212,12 +220,12 @@ fn a_writer_becomes_upgradable_and_a_writer_again() {
 }
 
 #[test]
-fn an_upgradable_reader_becomes_a_plain_one_and_another_may_be_upgradable() {
+fn downgrading_an_upgradable_reader_admits_another() {
     let lock = RwLock::new(&domain(), "x");
     let reader = lock.try_upgradable_read_cached().expect("free").downgrade();
     let other = lock
         .try_upgradable_read_cached()
-        .expect("its place is free");
+        .expect("the intent is free");
     assert!(lock.try_write_cached().is_none());
     drop((reader, other));
     assert!(lock.try_write_cached().is_some());
@@ -237,7 +245,7 @@ fn a_lost_guard_that_is_downgraded_stays_lost() {
 }
 
 #[test]
-fn a_release_says_whether_the_guard_was_valid_to_the_end() {
+fn release_reports_whether_the_guard_was_still_valid() {
     let mut world = World::debtor();
     let lock = world.lock("x");
     world.begin_session();
@@ -250,14 +258,14 @@ fn a_release_says_whether_the_guard_was_valid_to_the_end() {
 }
 
 #[test]
-fn a_release_that_is_never_polled_releases() {
+fn unpolled_release_still_releases() {
     let lock = RwLock::new(&domain(), "x");
     drop(lock.try_write_cached().expect("free").release());
     assert!(lock.try_write_cached().is_some());
 }
 
 #[test]
-fn of_several_limits_of_time_the_last_counts_and_a_try_stays_one() {
+fn last_time_limit_wins_and_a_try_never_waits() {
     let world = World::root();
     let lock = world.lock("x");
     let _writer = lock.try_write_cached().expect("free");
@@ -276,7 +284,7 @@ fn of_several_limits_of_time_the_last_counts_and_a_try_stays_one() {
 }
 
 #[test]
-fn a_deadline_that_has_passed_ends_a_wait_at_once_and_grants_what_is_free() {
+fn expired_deadline_grants_a_free_lock_but_does_not_wait() {
     let world = World::root();
     let lock = world.lock("x");
     let passed = Instant::now();
@@ -289,7 +297,7 @@ fn a_deadline_that_has_passed_ends_a_wait_at_once_and_grants_what_is_free() {
 }
 
 #[test]
-fn a_recursive_read_passes_a_waiting_writer_who_waits_for_the_last_of_them() {
+fn recursive_read_bypasses_a_waiting_writer() {
     let lock = RwLock::new(&domain(), "x");
     let first = step(lock.read()).ready().expect("free");
     let mut writing = step(lock.write());
@@ -338,7 +346,7 @@ fn an_upgradable_guard_that_shares_its_hold_may_become_a_plain_reader() {
     let reader = upgradable.downgrade();
     drop(
         lock.try_upgradable_read_cached()
-            .expect("its place is free"),
+            .expect("the intent is free"),
     );
     drop(reader);
     assert!(recursive.is_valid() && lock.try_write_cached().is_none());

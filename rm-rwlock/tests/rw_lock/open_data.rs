@@ -1,4 +1,4 @@
-//! Tests of open data: what its user may do with it, and data that only one uses at a time.
+//! Tests of the operations on open data, and of `Exclusive`.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -36,7 +36,7 @@ fn a_writer_that_downgrades_lets_readers_see_what_it_wrote() {
 }
 
 #[test]
-fn data_that_a_writer_marked_is_current_for_the_reader_that_it_becomes() {
+fn data_marked_by_a_writer_stays_current_after_a_downgrade() {
     let world = World::root();
     let data = pair(&world);
     let writer = write(&data);
@@ -45,7 +45,7 @@ fn data_that_a_writer_marked_is_current_for_the_reader_that_it_becomes() {
 }
 
 #[test]
-fn a_reader_that_is_upgraded_changes_the_data_when_the_others_have_left() {
+fn upgraded_reader_modifies_the_data_after_other_readers_leave() {
     let world = World::root();
     let data = pair(&world);
     let seen = step(data.upgradable_read()).ready().expect("free");
@@ -58,7 +58,7 @@ fn a_reader_that_is_upgraded_changes_the_data_when_the_others_have_left() {
 }
 
 #[test]
-fn an_upgrade_that_fails_gives_back_a_guard_that_opens_the_data_again() {
+fn guard_from_a_failed_upgrade_reopens_the_data() {
     let world = World::root();
     let data = pair(&world);
     let seen = data.try_upgradable_read_cached().expect("free");
@@ -69,7 +69,7 @@ fn an_upgrade_that_fails_gives_back_a_guard_that_opens_the_data_again() {
 }
 
 #[test]
-fn an_upgrade_beside_a_lost_reader_in_use_is_refused_and_keeps_its_guard() {
+fn upgrade_fails_and_keeps_its_guard_while_a_lost_reader_is_in_use() {
     let mut world = World::debtor();
     let data = pair(&world);
     world.begin_session();
@@ -78,14 +78,14 @@ fn an_upgrade_beside_a_lost_reader_in_use_is_refused_and_keeps_its_guard() {
     world.end_session();
     world.begin_session();
     world.grant_all("x");
-    let seen = data.try_upgradable_read_cached().expect("granted anew");
+    let seen = data.try_upgradable_read_cached().expect("granted again");
     let failed = step(Opened::upgrade(seen)).ready().expect_err("in use");
     assert!(matches!(failed.why, AcquireError::Busy { .. }));
     assert!(failed.guard.is_valid());
 }
 
 #[test]
-fn a_part_of_the_data_keeps_the_lock() {
+fn mapped_data_keeps_the_lock() {
     let world = World::root();
     let data = pair(&world);
     let name: OpenRead<'_, str, PartOf<Pair, str>> =
@@ -97,7 +97,7 @@ fn a_part_of_the_data_keeps_the_lock() {
 }
 
 #[test]
-fn a_part_of_a_part_is_changed_where_it_lies() {
+fn nested_map_modifies_the_data_in_place() {
     let world = World::root();
     let data = pair(&world);
     let name = Opened::map_mut(write(&data), |pair| &mut pair.0);
@@ -109,10 +109,11 @@ fn a_part_of_a_part_is_changed_where_it_lies() {
 }
 
 #[test]
-fn where_there_is_no_such_part_all_stays_open() {
+fn failed_filter_map_returns_the_whole_data() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), vec![1]);
-    let all = Opened::filter_map(read(&data), |all| all.get(1)).expect_err("there is one");
+    let all =
+        Opened::filter_map(read(&data), |all| all.get(1)).expect_err("there is only one element");
     assert_eq!(*all, [1]);
     drop(all);
     let mut all = Opened::filter_map_mut(write(&data), |all| all.get_mut(1)).expect_err("one");
@@ -122,7 +123,7 @@ fn where_there_is_no_such_part_all_stays_open() {
 }
 
 #[test]
-fn a_reader_of_what_lives_for_ever_may_say_that_it_lives_less_long() {
+fn mapped_read_can_shorten_a_static_lifetime() {
     fn shorter<'a, 'b>(
         open: OpenRead<'b, &'static str>,
     ) -> impl std::ops::Deref<Target = &'a str> + 'b
@@ -137,7 +138,7 @@ fn a_reader_of_what_lives_for_ever_may_say_that_it_lives_less_long() {
 }
 
 #[test]
-fn open_data_that_keeps_its_handle_outlives_all_others() {
+fn owned_open_data_outlives_all_other_handles() {
     let world = World::root();
     let data = pair(&world);
     let mut open: OwnedOpenWrite<Pair> = step(data.write_owned()).ready().expect("free");
@@ -147,19 +148,19 @@ fn open_data_that_keeps_its_handle_outlives_all_others() {
 }
 
 #[test]
-fn a_request_for_data_gives_up_in_time() {
+fn guarded_request_times_out() {
     let world = World::root();
     let data = pair(&world);
     let _writer = write(&data);
     let mut reading = step(data.read().timeout(Duration::from_nanos(5)));
     assert!(reading.is_pending());
     world.sleep(5);
-    let error = reading.ready().expect_err("it is written");
+    let error = reading.ready().expect_err("a writer holds the lock");
     assert!(matches!(error, AcquireError::Timeout { .. }));
 }
 
 #[test]
-fn the_last_handle_gives_the_data_back() {
+fn only_the_last_handle_can_unwrap_the_data() {
     let world = World::root();
     let mut data = pair(&world);
     let open = step(data.read_owned()).ready().expect("free");
@@ -174,7 +175,7 @@ fn the_last_handle_gives_the_data_back() {
 }
 
 #[test]
-fn data_is_known_by_what_it_implements() {
+fn guarded_data_can_be_unsized() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), [1, 2]);
     let slice: Guarded<[u8]> = data.clone().unsize(|data| data);
@@ -186,7 +187,7 @@ fn data_is_known_by_what_it_implements() {
 }
 
 #[test]
-fn data_for_one_at_a_time_need_not_bear_several_threads() {
+fn exclusive_data_need_not_be_sync() {
     const fn goes_to_threads<T: Send + Sync + Clone>(_: &T) {}
     const fn is_sent<T: Send>(_: &T) {}
     let world = World::root();
@@ -203,7 +204,7 @@ fn data_for_one_at_a_time_need_not_bear_several_threads() {
 }
 
 #[test]
-fn a_part_of_data_for_one_at_a_time_is_changed_where_it_lies() {
+fn mapped_exclusive_data_is_modified_in_place() {
     let world = World::root();
     let data = Exclusive::new(world.lock("x"), (Cell::new(1), 1));
     let open = step(data.write()).ready().expect("free");
@@ -212,7 +213,7 @@ fn a_part_of_data_for_one_at_a_time_is_changed_where_it_lies() {
 }
 
 #[test]
-fn a_part_of_data_for_one_at_a_time_has_a_name() {
+fn mapped_exclusive_data_has_a_nameable_type() {
     type Name<'a> = OpenWrite<'a, str, PartOfAlone<(String, Cell<u8>), str>>;
     let world = World::root();
     let data = Exclusive::new(world.lock("x"), (String::from("a"), Cell::new(1)));
@@ -224,7 +225,7 @@ fn a_part_of_data_for_one_at_a_time_has_a_name() {
 }
 
 #[test]
-fn data_for_one_at_a_time_is_known_by_what_it_implements() {
+fn exclusive_data_can_be_unsized() {
     let world = World::root();
     let data = Exclusive::new(world.lock("x"), [1, 2]);
     let slice: Exclusive<[u8]> = data.clone().unsize(|data| data);
@@ -237,7 +238,7 @@ fn data_for_one_at_a_time_is_known_by_what_it_implements() {
 }
 
 #[test]
-fn locks_that_no_node_knows_are_apart_from_each_other() {
+fn default_locks_are_independent() {
     let (one, other) = (RwLock::default(), RwLock::default());
     let _held = one.try_write_cached().expect("free");
     assert!(one.clone().try_read_cached().is_none());
@@ -245,7 +246,7 @@ fn locks_that_no_node_knows_are_apart_from_each_other() {
 }
 
 #[test]
-fn a_request_for_a_lock_that_no_node_knows_gives_up_in_time() {
+fn request_for_a_default_lock_times_out() {
     let lock = RwLock::default();
     let _held = lock.try_write_cached().expect("free");
     let outcome = lock.read().timeout(Duration::from_millis(1)).blocking();
@@ -253,7 +254,7 @@ fn a_request_for_a_lock_that_no_node_knows_gives_up_in_time() {
 }
 
 #[test]
-fn who_holds_a_lock_that_no_node_knows_is_named() {
+fn holder_of_a_default_lock_is_named() {
     let lock = RwLock::default();
     let _held = lock.try_write_cached().expect("free");
     let error = lock.try_read().blocking().expect_err("held");

@@ -1,4 +1,5 @@
-//! Tests of a request's options beside its mode: priority, group, a promise to give way; and of what holders are told.
+//! Tests of request options (priority, group and promise to yield), and of the notifications that
+//! holders receive.
 
 use core::future::{Future, IntoFuture};
 use core::task::{Context, Poll, Waker};
@@ -13,7 +14,7 @@ use rm_rwlock::doc::{block_on, domain};
 const LONG: Duration = Duration::from_secs(3600);
 
 #[test]
-fn a_request_of_priority_goes_before_one_that_was_made_just_before_it() {
+fn priority_request_overtakes_an_earlier_one() {
     let lock = RwLock::new(&domain(), "x");
     let held = block_on(lock.write().into_future()).expect("free");
     let mut first = pin!(lock.write().into_future());
@@ -27,22 +28,22 @@ fn a_request_of_priority_goes_before_one_that_was_made_just_before_it() {
 }
 
 #[test]
-fn members_of_a_group_read_and_write_side_by_side() {
+fn group_members_read_and_write_concurrently() {
     let lock = RwLock::new(&domain(), "x");
     let group = GroupId(1);
     block_on(async {
         let reader = lock.read().group(group).await.expect("free");
-        let writer = lock.write().group(group).await.expect("of the group");
-        assert!(lock.try_read().await.is_err(), "not of the group");
+        let writer = lock.write().group(group).await.expect("same group");
+        assert!(lock.try_read().await.is_err(), "not a group member");
         drop(writer);
-        let other = lock.try_read().await.expect("only read now");
+        let other = lock.try_read().await.expect("the group only reads now");
         drop((reader, other));
     });
-    assert!(lock.try_write_cached().is_some(), "all is back");
+    assert!(lock.try_write_cached().is_some(), "all credit was released");
 }
 
 #[test]
-fn a_writer_is_told_who_waits_and_a_second_reader_is_no_news() {
+fn writer_is_notified_of_the_first_waiting_reader_only() {
     let lock = RwLock::new(&domain(), "x");
     let writer = block_on(lock.write().into_future()).expect("free");
     assert!(!writer.is_wanted());
@@ -53,7 +54,7 @@ fn a_writer_is_told_who_waits_and_a_second_reader_is_no_news() {
     assert!(reading.as_mut().poll(&mut cx).is_pending());
     assert!(writer.is_wanted());
     let Poll::Ready(Ok(waiter)) = wanted.as_mut().poll(&mut cx) else {
-        panic!("somebody waits");
+        panic!("a reader is waiting");
     };
     drop(wanted);
     assert_eq!(
@@ -67,11 +68,14 @@ fn a_writer_is_told_who_waits_and_a_second_reader_is_no_news() {
     let mut wanted = pin!(writer.wanted());
     let mut second = pin!(lock.read().into_future());
     assert!(second.as_mut().poll(&mut cx).is_pending());
-    assert!(wanted.as_mut().poll(&mut cx).is_pending(), "no news");
+    assert!(
+        wanted.as_mut().poll(&mut cx).is_pending(),
+        "no second notification"
+    );
 }
 
 #[test]
-fn a_notice_that_came_before_anybody_asked_is_kept() {
+fn notification_is_kept_until_the_holder_asks() {
     let lock = RwLock::new(&domain(), "x");
     let writer = block_on(lock.write().into_future()).expect("free");
     let mut reading = pin!(lock.read().into_future());

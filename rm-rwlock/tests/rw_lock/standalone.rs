@@ -9,13 +9,13 @@ use rm_rwlock::doc::{block_on, domain};
 use rm_rwlock::{AcquireError, RwLock};
 
 #[test]
-fn readers_share_and_a_writer_is_alone() {
+fn readers_share_and_a_writer_is_exclusive() {
     let lock = RwLock::new(&domain(), "x");
     block_on(async {
         let first = lock.read().await.expect("free");
         let second = lock.read().label("second").await.expect("shared");
         let Err(AcquireError::Busy { holders }) = lock.try_write().await else {
-            panic!("a writer met readers");
+            panic!("the writer conflicts with the readers");
         };
         assert_eq!(holders.len(), 2);
         drop((first, second));
@@ -29,7 +29,7 @@ fn readers_share_and_a_writer_is_alone() {
 }
 
 #[test]
-fn a_busy_error_names_the_holder_s_node_mode_and_label() {
+fn busy_error_names_the_holders_node_mode_and_label() {
     let lock = RwLock::new(&domain(), "x");
     block_on(async {
         let _writer = lock.write().label("nightly backup").await.expect("free");
@@ -73,7 +73,7 @@ fn dropping_a_waiting_writer_lets_readers_through() {
 }
 
 #[test]
-fn a_grant_that_its_caller_never_saw_is_released() {
+fn unobserved_grant_is_released_on_drop() {
     let lock = RwLock::new(&domain(), "x");
     let reader = block_on(lock.read().into_future()).expect("free");
     let mut cx = Context::from_waker(Waker::noop());
@@ -99,7 +99,7 @@ fn tokens_rise_from_writer_to_reader_to_writer() {
 }
 
 #[test]
-fn a_name_that_is_none_shows_at_the_first_request() {
+fn invalid_name_is_reported_by_the_first_request() {
     let domain = domain();
     block_on(async {
         let empty = RwLock::new(&domain, "").read().await.expect_err("no name");
@@ -114,7 +114,7 @@ fn a_name_that_is_none_shows_at_the_first_request() {
 }
 
 #[test]
-fn all_handles_of_one_name_are_one_lock() {
+fn handles_with_the_same_name_share_one_lock() {
     let domain = domain();
     let (one, other) = (RwLock::new(&domain, "x"), RwLock::new(&domain, "x"));
     let _writer = block_on(one.write().into_future()).expect("free");

@@ -1,7 +1,8 @@
-//! Tests of the lock among real threads, with data behind it that a wrong order of memory would tear.
+//! Multi-threaded tests of the lock. They protect data that incorrect memory ordering would tear.
 //!
-//! Natively these are a smoke test. Under Miri (`cargo xtask miri`) they are a sharp one: it tries several schedules, lets
-//! loads see old values where the orderings allow that, and reports every data race on what the lock guards.
+//! Run natively, these are only smoke tests. Miri (`cargo xtask miri`) makes them rigorous. It
+//! tries several schedules, lets loads return stale values where the orderings allow it, and
+//! reports any data race on the protected data.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -11,12 +12,12 @@ use rm_rwlock::RwLock;
 use rm_rwlock::doc::domain;
 use rm_rwlock::guarded::Guarded;
 
-/// Turns of each thread. Miri is a thousand times slower.
+/// Iterations per thread. Miri is about a thousand times slower.
 const TURNS: u64 = if cfg!(miri) { 3 } else { 3_000 };
 
-/// Two numbers that are equal whenever nobody writes.
+/// Two numbers that are equal whenever no write is in progress.
 ///
-/// All accesses are relaxed, and none is an exchange: what a thread sees of them rests on the lock alone.
+/// All accesses are relaxed loads and stores, so only the lock provides ordering.
 struct Pair {
     lock: RwLock,
     first: AtomicU64,
@@ -31,7 +32,7 @@ impl Pair {
 
     fn upgrade(&self) {
         let reader = self.lock.upgradable_read().blocking().expect("granted");
-        let _writer = reader.upgrade().blocking().expect("the readers end");
+        let _writer = reader.upgrade().blocking().expect("the readers finish");
         self.increment();
     }
 
@@ -50,7 +51,7 @@ impl Pair {
 }
 
 #[test]
-fn threads_that_read_write_and_upgrade_never_see_half_of_a_write() {
+fn concurrent_threads_never_see_a_torn_write() {
     let pair = Pair {
         lock: RwLock::new(&domain(), "pair"),
         first: AtomicU64::new(0),
@@ -63,7 +64,7 @@ fn threads_that_read_write_and_upgrade_never_see_half_of_a_write() {
             let mut last = 0;
             for _ in 0..TURNS {
                 let now = pair.read();
-                assert!(now >= last, "what was written is there");
+                assert!(now >= last, "the value never decreases");
                 last = now;
             }
         };
@@ -74,7 +75,7 @@ fn threads_that_read_write_and_upgrade_never_see_half_of_a_write() {
 }
 
 #[test]
-fn what_was_written_is_seen_though_the_guard_was_dropped_on_another_thread() {
+fn write_is_visible_after_the_guard_is_dropped_on_another_thread() {
     let data = Guarded::new(RwLock::new(&domain(), "data"), 0);
     thread::scope(|scope| {
         let (guards, to_drop) = mpsc::channel();
@@ -83,7 +84,7 @@ fn what_was_written_is_seen_though_the_guard_was_dropped_on_another_thread() {
             let guard = data.lock().write().blocking().expect("granted");
             let mut opened = data.open(guard).expect("held");
             *opened += 1;
-            guards.send(opened).expect("somebody drops it");
+            guards.send(opened).expect("the receiver exists");
             let guard = data.lock().read().blocking().expect("granted");
             assert_eq!(*data.open(guard).expect("held"), turn);
         }

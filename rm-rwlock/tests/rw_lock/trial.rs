@@ -1,4 +1,5 @@
-//! Tests of the trial of a program that uses locks (`rm_core::testing::trial`): what it finds, and what it lets pass.
+//! Tests of the fault-injection harness for lock users (`rm_core::testing::trial`): which bugs it
+//! finds and which code it accepts.
 
 #[path = "../../examples/critical_section.rs"]
 mod critical_section;
@@ -11,7 +12,7 @@ use rm_core::testing::trial::{Failure, Fault, Node, Passed, Stage, Trial};
 use rm_rwlock::fencing::Mark;
 use rm_rwlock::{AcquireError, LostReason, RwLock, RwLockType};
 
-/// A number in a store, the highest token that wrote it, and how many additions were confirmed.
+/// A stored number, its fencing high-water mark, and the number of acknowledged additions.
 #[derive(Default)]
 struct Store {
     number: Cell<u32>,
@@ -19,23 +20,24 @@ struct Store {
     confirmed: Cell<u32>,
 }
 
-/// The degree of care that the code under test takes.
+/// The precautions that the code under test takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Care {
-    /// It takes no lock.
+    /// Takes no lock.
     None,
-    /// It takes the lock, and writes.
+    /// Takes the lock and writes.
     Lock,
-    /// It asks its guard right before it writes.
+    /// Also checks its guard just before writing.
     Look,
-    /// It hands the token to the store with the write: whoever comes late is refused, once a later holder has written.
+    /// Passes the fencing token with the write, so the store rejects it once a later holder has
+    /// written.
     FenceOfWrite,
-    /// It raises the store's mark before it reads, and hands over the token again with the write.
+    /// Raises the store's mark before reading, and passes the token again with the write.
     Fence,
 }
 
 impl Store {
-    /// Returns whether a holder with that token is admitted, which then raises the mark.
+    /// Returns `true` and raises the mark if the store accepts `token`.
     fn admits(&self, token: u64) -> bool {
         let raised = self.mark.get().admit_write(token);
         raised.is_ok_and(|mark| {
@@ -63,7 +65,7 @@ async fn add_one(node: &Node, lock: &RwLock, store: &Store, care: Care) {
     if care == Care::Look && writer.is_some_and(|writer| !writer.is_valid()) {
         return;
     }
-    node.step().await; // the write is under way
+    node.step().await; // the write is in flight
     if matches!(care, Care::Fence | Care::FenceOfWrite) && !store.admits(token) {
         return;
     }
@@ -71,7 +73,7 @@ async fn add_one(node: &Node, lock: &RwLock, store: &Store, care: Care) {
     store.confirmed.set(store.confirmed.get() + 1);
 }
 
-/// Two nodes that each add one, with that care.
+/// Returns a scenario in which two nodes each add one, with the given precautions.
 fn additions(care: Care) -> impl Fn(&Stage) {
     move |stage| {
         let store = Rc::new(Store::default());
@@ -99,7 +101,7 @@ fn failure(result: Result<Passed, Failure>) -> Failure {
 }
 
 #[test]
-fn a_section_that_hands_its_token_to_the_store_stands_every_loss() -> Result<(), Failure> {
+fn fenced_section_survives_every_loss() -> Result<(), Failure> {
     let passed = trial().run(additions(Care::Fence))?;
     println!("{passed}");
     assert!(passed.losses > 100, "{passed}");
@@ -114,7 +116,7 @@ fn a_section_without_a_lock_fails_without_a_fault() {
 }
 
 #[test]
-fn a_section_that_trusts_its_lock_passes_while_nothing_fails_and_fails_after_a_pause() {
+fn unfenced_section_passes_without_faults_and_fails_after_a_pause() {
     let calm = trial().faults([]).run(additions(Care::Lock));
     assert!(calm.is_ok(), "{calm:?}");
     let failure = failure(trial().run(additions(Care::Lock)));
@@ -123,19 +125,19 @@ fn a_section_that_trusts_its_lock_passes_while_nothing_fails_and_fails_after_a_p
 }
 
 #[test]
-fn to_ask_the_guard_before_a_write_that_takes_time_is_not_enough() {
+fn checking_the_guard_before_a_slow_write_is_not_enough() {
     let failure = failure(trial().faults([Fault::Pause]).run(additions(Care::Look)));
     assert!(failure.what.contains("an update was lost"), "{failure}");
 }
 
 #[test]
-fn to_fence_the_write_alone_is_not_enough_for_who_reads_first() {
+fn fencing_only_the_write_is_not_enough_after_a_read() {
     let failure = failure(trial().run(additions(Care::FenceOfWrite)));
     assert!(failure.what.contains("an update was lost"), "{failure}");
 }
 
 #[test]
-fn two_locks_in_two_orders_wait_for_ever() {
+fn opposite_lock_orders_deadlock() {
     let failure = failure(trial().faults([]).run(|stage| {
         for (name, [first, second]) in [("one", ["a", "b"]), ("other", ["b", "a"])] {
             let node = stage.node(name);
@@ -154,7 +156,7 @@ fn two_locks_in_two_orders_wait_for_ever() {
 }
 
 #[test]
-fn a_failure_tells_what_happened_and_is_the_same_each_time() {
+fn failure_has_a_trace_and_is_deterministic() {
     let once = || failure(trial().run(additions(Care::Lock)));
     let failure = once();
     assert_eq!(failure, once());
@@ -168,7 +170,7 @@ fn a_failure_tells_what_happened_and_is_the_same_each_time() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_hears_of_its_loss_and_can_ask_again() -> Result<(), Failure> {
+fn partitioned_node_learns_of_its_loss_and_can_retry() -> Result<(), Failure> {
     let losses = Rc::new(Cell::new(0));
     let seen = Rc::clone(&losses);
     trial().faults([Fault::Loss]).run(move |stage| {
@@ -196,7 +198,7 @@ fn a_node_that_is_cut_off_hears_of_its_loss_and_can_ask_again() -> Result<(), Fa
     Ok(())
 }
 
-/// A witness that counts how often it is dropped.
+/// A value that counts how often it is dropped.
 struct Witness(Rc<Cell<u32>>);
 
 impl Drop for Witness {
@@ -206,7 +208,7 @@ impl Drop for Witness {
 }
 
 #[test]
-fn what_is_left_to_a_destructor_does_not_happen_on_a_node_that_dies() {
+fn destructors_do_not_run_on_a_crashed_node() {
     let failure = failure(trial().faults([Fault::Crash]).run(|stage| {
         let node = stage.node("web-1");
         let cleaned = Rc::new(Cell::new(0));
@@ -215,14 +217,17 @@ fn what_is_left_to_a_destructor_does_not_happen_on_a_node_that_dies() {
             place.step().await;
             drop(witness);
         });
-        stage.finally(move || assert_eq!(cleaned.get(), 1, "nobody cleaned up"));
+        stage.finally(move || assert_eq!(cleaned.get(), 1, "the destructor did not run"));
     }));
-    assert!(failure.what.contains("nobody cleaned up"), "{failure}");
+    assert!(
+        failure.what.contains("the destructor did not run"),
+        "{failure}"
+    );
     assert!(failure.fault.contains("dies"), "{failure}");
 }
 
 #[test]
-fn the_lock_of_a_node_that_dies_goes_to_who_waits_for_it() -> Result<(), Failure> {
+fn lock_of_a_crashed_node_passes_to_the_waiter() -> Result<(), Failure> {
     trial().faults([Fault::Crash]).run(|stage| {
         let done = Rc::new(Cell::new(0));
         for name in ["web-1", "web-2"] {
@@ -230,13 +235,13 @@ fn the_lock_of_a_node_that_dies_goes_to_who_waits_for_it() -> Result<(), Failure
             let lock = RwLock::new(node.domain(), "volumes/42");
             let place = node.clone();
             node.spawn(async move {
-                let writer = lock.write().await.expect("the server goes on");
+                let writer = lock.write().await.expect("the server keeps running");
                 place.step().await;
                 drop(writer);
                 done.set(done.get() + 1);
             });
         }
-        stage.finally(move || assert!(done.get() >= 1, "one of them lives"));
+        stage.finally(move || assert!(done.get() >= 1, "one node survives"));
     })?;
     Ok(())
 }
@@ -248,7 +253,7 @@ fn simulated_time_passes_while_tasks_sleep_and_requests_wait() -> Result<(), Fai
         let lock = RwLock::new(holder.domain(), "x");
         let place = holder.clone();
         holder.spawn(async move {
-            let writer = lock.write().await.expect("the server goes on");
+            let writer = lock.write().await.expect("the server keeps running");
             place.sleep(Duration::from_secs(60)).await;
             assert!(writer.is_valid(), "the lease is renewed meanwhile");
         });
@@ -279,7 +284,7 @@ fn tasks_that_never_end_are_an_error() {
 }
 
 #[test]
-fn a_scenario_that_is_too_long_to_fail_at_each_point_is_an_error() {
+fn scenario_with_too_many_fault_points_is_an_error() {
     let long = |stage: &Stage| {
         let node = stage.node("web-1");
         let place = node.clone();
@@ -295,6 +300,6 @@ fn a_scenario_that_is_too_long_to_fail_at_each_point_is_an_error() {
 }
 
 #[test]
-fn the_example_shows_code_that_stands_and_code_that_does_not() {
+fn example_shows_a_correct_and_an_incorrect_version() {
     critical_section::main().expect("it shows both");
 }

@@ -1,10 +1,11 @@
-//! The credit of a range lock: shares of each byte.
+//! The credit of a byte-range lock, which is a number of shares for each byte.
 //!
-//! A credit is a map from bytes to counts, kept as a sorted list of [`Piece`]s. **Invariants:** pieces do not overlap,
-//! none is empty, and neighbours with the same count are one piece. So equal maps are equal lists.
+//! A credit maps bytes to share counts, and is stored as a sorted list of [`Piece`]s.
+//! **Invariants:** pieces do not overlap, no piece is empty, and adjacent pieces with the same
+//! count are merged. Equal maps therefore have equal lists.
 //!
-//! **Cost.** Every operation is one pass over the pieces of its operands, and the result has at most as many pieces as
-//! both together. The bytes of a range do not count.
+//! **Cost.** Every operation makes one pass over the pieces of its operands, and the size of the
+//! result is linear in their number. The length of a range does not affect the cost.
 
 use core::fmt;
 use core::ops::{Bound, RangeBounds, RangeInclusive};
@@ -19,20 +20,24 @@ use smallvec::SmallVec;
 
 use crate::request::{Kind, sealed};
 
-/// The number of shares of a byte, unless the type says otherwise: the most readers of it at once.
+/// The default number of shares per byte, which is the maximum number of concurrent readers of a
+/// byte.
 pub const SHARES: u64 = 1 << 32;
 
-/// The most pieces of a credit that comes from a peer; more are malformed. In the longest encoding they take 15 KiB,
-/// which is what the wire allows.
+/// Maximum number of pieces in a credit received from a peer. A credit with more pieces is
+/// malformed. In the longest encoding, this many pieces take 15 KiB, which is the wire protocol's
+/// limit.
 pub const PIECES_MAX: usize = 512;
 
-/// The most guards and waiting requests of one range lock at one node; more are refused.
+/// Maximum number of guards and waiting requests per byte-range lock on one node. Further requests
+/// fail.
 pub const GUARDS_MAX: usize = 128;
 
-/// A node that has more pieces than this on loan sends those home that nobody there uses, before it asks for another.
+/// Number of borrowed pieces above which a node returns its unused pieces before it requests
+/// another range.
 pub const CACHED_PIECES_MAX: usize = 64;
 
-/// A run of bytes with the same count.
+/// A run of bytes with the same share count.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Piece {
     first: u64,
@@ -40,34 +45,36 @@ struct Piece {
     shares: u64,
 }
 
-/// An amount of a range lock's credit: so many shares of each byte.
+/// An amount of a byte-range lock's credit, which is a number of shares for each byte.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct RangeCredit {
     pieces: SmallVec<[Piece; 1]>,
 }
 
 impl RangeCredit {
-    /// So many shares of each byte of a range; nothing, if it is empty.
+    /// Creates a credit with `shares` shares of each byte in `range`. An empty range yields the
+    /// empty credit.
     #[must_use]
     pub fn new(range: impl RangeBounds<u64>, shares: u64) -> Self {
         span(&range).map_or_else(Self::default, |span| Self::of(span, shares))
     }
 
-    /// So many shares of each byte of a span.
+    /// Creates a credit with `shares` shares of each byte in `span`.
     pub(super) fn of(span: ByteSpan, shares: u64) -> Self {
         let mut credit = Self::default();
         credit.push(span.first, span.last, shares);
         credit
     }
 
-    /// The runs of bytes that have the same count, and that count, in order.
+    /// Returns the runs of bytes with the same share count, and that count, in ascending order.
     pub fn pieces(&self) -> impl ExactSizeIterator<Item = (RangeInclusive<u64>, u64)> {
         self.pieces
             .iter()
             .map(|piece| (piece.first..=piece.last, piece.shares))
     }
 
-    /// From the first byte it has anything of to the last.
+    /// Returns the range from the first to the last byte with any shares, or `None` if the credit
+    /// is empty.
     pub(super) fn span(&self) -> Option<ByteSpan> {
         Some(ByteSpan {
             first: self.pieces.first()?.first,
@@ -75,7 +82,7 @@ impl RangeCredit {
         })
     }
 
-    /// Appends a run behind the others.
+    /// Appends a run after the existing ones, merging it with the last piece if possible.
     fn push(&mut self, first: u64, last: u64, shares: u64) {
         if shares == 0 {
             return;
@@ -94,7 +101,7 @@ impl RangeCredit {
         }
     }
 
-    /// The credit that has `count` of both counts at each byte. Nothing of nothing must be nothing.
+    /// Combines two credits byte by byte with `count`, which must map `(0, 0)` to 0.
     fn combine(&self, other: &Self, count: impl Fn(u64, u64) -> u64) -> Self {
         let mut credit = Self::default();
         for run in runs(self, other) {
@@ -105,7 +112,8 @@ impl RangeCredit {
 }
 
 impl fmt::Debug for RangeCredit {
-    /// `[0..=9: 1, 20..=29: 4]`: traces are full of them.
+    /// Formats the credit as `[0..=9: 1, 20..=29: 4]`. The format is short because traces contain
+    /// many credits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
         for (index, piece) in self.pieces.iter().enumerate() {
@@ -154,12 +162,13 @@ impl Credit for RangeCredit {
         self.combine(other, u64::saturating_add).meet(capital)
     }
 
-    /// A byte is a component: who asks for one part of a file asks nobody for another.
+    /// Each byte is an independent component, so a request for one range never recalls another.
     fn restrict(&self, to: &Self) -> Self {
         self.combine(to, |shares, wanted| if wanted > 0 { shares } else { 0 })
     }
 
-    /// Returns whether both have a byte of which they want more together than there is.
+    /// Returns `true` if both credits include a byte for which they need more shares together than
+    /// the capital has.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
         let contended = |a: u64, b: u64| {
             if a > 0 && b > 0 {
@@ -171,23 +180,24 @@ impl Credit for RangeCredit {
         !capital.covers(&self.combine(other, contended))
     }
 
-    /// Nothing. Nobody knows which bytes a debtor will want next, and what it has of others beyond its request
-    /// must be recalled by each who writes there. Parts of a file that different nodes write stay theirs so,
-    /// without a message between them. Under the policy `Adaptive` a node that is alone on a file gets the
-    /// rest of it at once all the same.
+    /// Returns the empty credit. The creditor cannot predict which bytes a debtor will need next,
+    /// and any extra bytes would have to be recalled by every node that writes them. Without extra
+    /// credit, nodes that write different parts of a file keep their parts and exchange no
+    /// messages. Under the `Adaptive` policy, a node that is the only user of a file still receives
+    /// the rest of it immediately.
     fn slice(&self, _: u32) -> Self {
         Self::default()
     }
 
-    /// Three numbers for each piece: how many bytes lie between it and the one before, how many it has less one, and
-    /// its count.
+    /// Encodes three numbers per piece: the gap since the previous piece, the length minus one, and
+    /// the share count.
     fn encode(&self, out: &mut Vec<u8>) {
         let mut next = 0;
         for piece in &self.pieces {
             number::encode(piece.first - next, out);
             number::encode(piece.last - piece.first, out);
             number::encode(piece.shares, out);
-            // Behind the last byte there is no piece.
+            // This wraps only at the last possible byte, after which no piece can follow.
             next = piece.last.wrapping_add(1);
         }
     }
@@ -205,7 +215,8 @@ impl Credit for RangeCredit {
             let last = first.checked_add(more).ok_or(Malformed)?;
             let pieces = credit.pieces.len();
             credit.push(first, last, shares);
-            // No shares, or a part of the piece before: there is a shorter way to write it.
+            // Reject a piece that has no shares or merges with the previous one, because that
+            // encoding is not canonical. Also reject too many pieces.
             if credit.pieces.len() == pieces || pieces == PIECES_MAX {
                 return Err(Malformed);
             }
@@ -216,7 +227,7 @@ impl Credit for RangeCredit {
     }
 }
 
-/// The bytes from `first` to `last`, both included.
+/// The bytes from `first` to `last`, inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ByteSpan {
     pub(super) first: u64,
@@ -229,7 +240,7 @@ impl ByteSpan {
     }
 }
 
-/// The bytes of a range; `None` if there are none.
+/// Converts a range to inclusive bounds. Returns `None` if the range is empty.
 pub(super) fn span(range: &impl RangeBounds<u64>) -> Option<ByteSpan> {
     let first = match range.start_bound() {
         Bound::Included(&first) => first,
@@ -244,7 +255,7 @@ pub(super) fn span(range: &impl RangeBounds<u64>) -> Option<ByteSpan> {
     (first <= last).then_some(ByteSpan { first, last })
 }
 
-/// Bytes of which one credit has the count `a` each and another one `b`.
+/// A run of bytes in which one credit has the constant count `a` and the other has `b`.
 struct Overlap {
     first: u64,
     last: u64,
@@ -252,8 +263,8 @@ struct Overlap {
     b: u64,
 }
 
-/// All bytes there are, as runs in which both credits have one count: at most one more than twice their pieces
-/// together.
+/// Partitions the whole byte space into runs in which both credits are constant. For `n` pieces in
+/// total, there are at most `2n + 1` runs.
 fn runs(a: &RangeCredit, b: &RangeCredit) -> impl Iterator<Item = Overlap> {
     let (mut a, mut b) = (Cursor(&a.pieces), Cursor(&b.pieces));
     let mut next = Some(0);
@@ -266,11 +277,11 @@ fn runs(a: &RangeCredit, b: &RangeCredit) -> impl Iterator<Item = Overlap> {
     })
 }
 
-/// A place in a credit, which only goes forward.
+/// A forward-only position in a credit.
 struct Cursor<'a>(&'a [Piece]);
 
 impl Cursor<'_> {
-    /// The count of the byte `at`, and the last byte up to which it is the same.
+    /// Returns the share count of the byte `at`, and the last byte of the run with that count.
     fn at(&mut self, at: u64) -> (u64, u64) {
         while let [piece, rest @ ..] = self.0
             && piece.last < at
@@ -285,14 +296,15 @@ impl Cursor<'_> {
     }
 }
 
-/// The type of range locks.
+/// The resource type of byte-range locks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ByteRangeType {
     shares: u64,
 }
 
 impl ByteRangeType {
-    /// Range locks with so many shares of each byte; less than 2 counts as 2. Every node must say the same.
+    /// Creates a type whose locks have `shares` shares per byte. Values below 2 are treated as 2.
+    /// All nodes must use the same number.
     #[must_use]
     pub const fn with_shares(shares: u64) -> Self {
         Self {
@@ -300,13 +312,13 @@ impl ByteRangeType {
         }
     }
 
-    /// The credit that a reader of a range asks for: one share of each byte.
+    /// Returns the credit that a reader of `range` requests, which is one share of each byte.
     #[must_use]
     pub fn read(range: impl RangeBounds<u64>) -> RangeCredit {
         RangeCredit::new(range, 1)
     }
 
-    /// The credit that a writer of a range asks for: all shares of each byte.
+    /// Returns the credit that a writer of `range` requests, which is all shares of each byte.
     #[must_use]
     pub fn write(&self, range: impl RangeBounds<u64>) -> RangeCredit {
         RangeCredit::new(range, self.shares)
@@ -314,17 +326,17 @@ impl ByteRangeType {
 }
 
 impl Default for ByteRangeType {
-    /// Range locks with [`SHARES`] shares of each byte.
+    /// Returns the type whose locks have [`SHARES`] shares per byte.
     fn default() -> Self {
         Self::with_shares(SHARES)
     }
 }
 
 impl ByteRangeType {
-    /// Registers the default of this type with a domain.
+    /// Registers the default configuration of this resource type with a domain.
     ///
-    /// Not generic, so that the whole engine for this type is compiled once, here, and not again by each crate that
-    /// registers it.
+    /// This function is not generic, so the engine for this type is compiled once in this crate
+    /// instead of in every crate that registers it.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -343,7 +355,7 @@ impl ResourceType for ByteRangeType {
         self.write(..)
     }
 
-    /// Only who has more than half the shares of some byte can have served a writer.
+    /// A debtor can have served a writer only if it has more than half the shares of some byte.
     fn may_tick(loan: &RangeCredit, capital: &RangeCredit) -> bool {
         loan.conflicts(loan, capital)
     }
@@ -368,10 +380,12 @@ impl ResourceType for ByteRangeType {
 impl sealed::Sealed for ByteRangeType {}
 
 impl Kind for ByteRangeType {
-    /// Bounds what this node has on loan, so that each message about it can be told.
+    /// Limits the size of this node's loan, so that every message about the loan fits the wire
+    /// format.
     ///
-    /// Each hold adds at most two boundaries, and what is cached beyond [`CACHED_PIECES_MAX`] pieces goes home first.
-    /// With the steps of a recall, which add two each, a loan stays below [`PIECES_MAX`] pieces.
+    /// Each hold adds at most two boundaries, and unused credit is returned first once the loan
+    /// exceeds [`CACHED_PIECES_MAX`] pieces. Even with the steps of a recall, which add two
+    /// boundaries each, a loan stays below [`PIECES_MAX`] pieces.
     fn admit(resource: &Resource<Self>) -> Result<(), AcquireError> {
         let (used, pieces) = resource.with_owner(|owner| {
             let used =
@@ -380,7 +394,8 @@ impl Kind for ByteRangeType {
         });
         if used >= GUARDS_MAX {
             return Err(AcquireError::BadRequest {
-                why: "this node has too many guards and requests of this range lock: end some, or merge neighbours",
+                why: "this node has too many guards and requests for this range lock; release \
+                 some, or merge adjacent guards",
             });
         }
         if pieces > CACHED_PIECES_MAX {

@@ -1,6 +1,7 @@
-//! Guards: the right to read or write each byte of a range, until dropped or lost.
+//! Guards, which represent a held byte range until they are dropped or the lock is lost.
 //!
-//! **Invariant.** A guard's bytes are one range without gaps, and it has each of them to read or to write.
+//! **Invariant.** A guard covers one contiguous range, and holds each byte in it for either reading
+//! or writing.
 
 use core::ops::{RangeBounds, RangeInclusive};
 
@@ -13,16 +14,16 @@ use crate::request::{Outcome, sealed};
 
 /// The mode in which a byte is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "there are two")]
+#[expect(clippy::exhaustive_enums, reason = "there are exactly two modes")]
 pub enum Mode {
-    /// Shared: any number at once, while nobody writes it.
+    /// Shared access. Any number of readers can hold a byte while there is no writer.
     Read,
-    /// Exclusive.
+    /// Exclusive access.
     Write,
 }
 
 impl Mode {
-    /// The number of shares of a byte that it takes, of as many as the capital has.
+    /// Returns the number of shares per byte that this mode needs from `capital`.
     pub(super) fn shares(self, capital: &RangeCredit) -> u64 {
         match self {
             Self::Read => 1,
@@ -31,10 +32,11 @@ impl Mode {
     }
 }
 
-/// A range that a guard cannot do this with. It is as it was.
+/// The error returned when a range or offset is not valid for a guard. The guard is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "not in the guard's range, which is {first} to {last} inclusive; and a part has one byte at least"
+    "invalid range: each part must be non-empty and within the guard's range, {first} to \
+     {last} inclusive"
 )]
 #[non_exhaustive]
 pub struct BadRange {
@@ -44,9 +46,11 @@ pub struct BadRange {
     pub last: u64,
 }
 
-/// The right to a range of bytes; `R` is how it refers to the lock.
+/// An RAII guard for a range of bytes. `R` determines whether the guard borrows the lock's handle
+/// or owns one.
 ///
-/// Dropping it gives the right back: synchronously, without fail, without a runtime. The credit stays cached.
+/// Dropping the guard releases the lock. This is synchronous, cannot fail and needs no runtime. The
+/// credit stays cached on this node.
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the range"]
 pub struct Guard<R: ResourceRef<ByteRangeType>> {
@@ -56,7 +60,7 @@ pub struct Guard<R: ResourceRef<ByteRangeType>> {
 
 /// A guard that borrows the lock's handle.
 pub type GuardRef<'a> = Guard<&'a Resource<ByteRangeType>>;
-/// A guard with a handle of its own.
+/// A guard that owns a handle to the lock.
 pub type OwnedGuard = Guard<Handle<ByteRangeType>>;
 
 impl<R: ResourceRef<ByteRangeType>> Guard<R> {
@@ -64,14 +68,14 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         Self { held, credit }
     }
 
-    /// The range of bytes that the guard holds.
+    /// Returns the range of bytes that the guard holds.
     #[must_use]
     pub fn range(&self) -> RangeInclusive<u64> {
         let ByteSpan { first, last } = self.span();
         first..=last
     }
 
-    /// The guard's bytes by how it holds them, in order.
+    /// Returns the guard's subranges and the mode of each, in ascending order.
     pub fn pieces(&self) -> impl Iterator<Item = (RangeInclusive<u64>, Mode)> {
         let write = self.shares(Mode::Write);
         self.credit.pieces().map(move |(range, shares)| {
@@ -84,7 +88,7 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         })
     }
 
-    /// The mode in which it holds its bytes; `None` where it holds some to read and others to write.
+    /// Returns the mode in which the guard holds all its bytes, or `None` if the modes are mixed.
     #[must_use]
     pub fn mode(&self) -> Option<Mode> {
         let mut pieces = self.pieces();
@@ -92,11 +96,13 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         pieces.next().is_none().then_some(mode)
     }
 
-    /// Splits it: the new guard has the bytes from `at`, this one those before. Both have the same fencing token,
-    /// and if this one was lost, so is the new one.
+    /// Splits the guard in two. The returned guard holds the bytes from `at` onward, and `self`
+    /// keeps the earlier ones. Both have the same fencing token. If this guard was lost, the new
+    /// one is lost too.
     ///
     /// # Errors
-    /// If `at` is not one of its bytes, or is the first.
+    ///
+    /// Returns [`BadRange`] if `at` is outside the guard's range or is its first byte.
     pub fn split_at(&mut self, at: u64) -> Result<Self, BadRange>
     where
         R: Clone,
@@ -110,11 +116,14 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         Ok(Self::new(self.held.split(&part), part))
     }
 
-    /// Takes in another guard of the same lock, whose bytes begin where this one's end, or the other way round.
+    /// Merges an adjacent guard of the same lock into this one. `other` may come directly before or
+    /// after this guard's range.
     ///
     /// # Errors
-    /// The other guard, where it is no neighbour or of another lock, where one of the two was lost, or where there
-    /// is no fencing number for both together at the moment. Then both are as they were.
+    ///
+    /// Returns `other` if it is not adjacent, if it belongs to another lock, if either guard was
+    /// lost, or if no fencing token is currently available for the merged guard. Both guards are
+    /// then unchanged.
     pub fn merge(&mut self, other: Self) -> Result<(), Self> {
         let (one, two) = (self.span(), other.span());
         let touch = |a: ByteSpan, b: ByteSpan| a.last.checked_add(1) == Some(b.first);
@@ -134,12 +143,15 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         }
     }
 
-    /// Goes on to read what it wrote of a part, and lets others read it. At once; it cannot fail for others.
+    /// Downgrades `part` from writing to reading, so that others can read it. This takes effect
+    /// immediately and never waits for other holders.
     ///
-    /// The token of a guard that writes nothing any more rises: it is a reader's then.
+    /// If the guard no longer holds any byte for writing, it gets a higher fencing token, which is
+    /// a reader's token.
     ///
     /// # Errors
-    /// If the part is not within its range.
+    ///
+    /// Returns [`BadRange`] if `part` is empty or not within the guard's range.
     pub fn downgrade(&mut self, part: impl RangeBounds<u64>) -> Result<(), BadRange> {
         let part = self.part(&part)?;
         let beyond = RangeCredit::of(part, self.shares(Mode::Write) - 1);
@@ -151,25 +163,34 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         Ok(())
     }
 
-    /// Asks to write a part that it reads, without letting go of anything meanwhile. The token rises.
+    /// Upgrades `part` from reading to writing, without releasing any bytes in the meantime. The
+    /// guard gets a higher fencing token.
     ///
-    /// It goes before new requests, and waits for other readers of the part. Cancel safe: dropping the future
-    /// leaves the guard as it was, so a timeout around it does no harm.
+    /// The upgrade takes priority over new requests, and waits for the other readers of `part`. It
+    /// is cancel safe. Dropping the future leaves the guard unchanged, so you can wrap it in a
+    /// timeout.
     ///
     /// # Errors
-    /// [`AcquireError::WouldDeadlock`], at once, where another guard upgrades too and each waits for the other: split
-    /// off and drop what the other waits for, or drop the guard, and ask again.
-    /// [`AcquireError::SessionLost`] where the guard was lost, [`AcquireError::BadRequest`] where the part is not
-    /// within its range. After each of these it is as it was.
+    ///
+    /// The guard is unchanged after any of these errors:
+    ///
+    /// - [`AcquireError::WouldDeadlock`] is returned immediately if another guard is also upgrading
+    ///   and the two would wait for each other. Drop this guard, or split off and drop the part
+    ///   that the other guard needs, and try again.
+    /// - [`AcquireError::SessionLost`] is returned if the guard was lost.
+    /// - [`AcquireError::BadRequest`] is returned if `part` is empty or not within the guard's
+    ///   range.
     pub async fn upgrade(&mut self, part: impl RangeBounds<u64>) -> Result<(), AcquireError> {
         let part = self.part(&part);
         self.convert(part, Patience::Forever).await
     }
 
-    /// Upgrades a part if that can be had without waiting for another reader of it. As [`upgrade`](Self::upgrade).
+    /// Like [`upgrade`](Self::upgrade), but fails instead of waiting for other readers of `part`.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and those of [`upgrade`](Self::upgrade).
+    ///
+    /// Returns [`AcquireError::Busy`] if another holder blocks the upgrade, or any error of
+    /// [`upgrade`](Self::upgrade).
     pub async fn try_upgrade(&mut self, part: impl RangeBounds<u64>) -> Result<(), AcquireError> {
         let part = self.part(&part);
         self.convert(part, Patience::Try).await
@@ -181,7 +202,7 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         patience: Patience,
     ) -> Result<(), AcquireError> {
         let part = part.map_err(|_| AcquireError::BadRequest {
-            why: "a guard upgrades parts of its own range only, of one byte at least",
+            why: "the part to upgrade must be non-empty and within the guard's range",
         })?;
         let more = RangeCredit::of(part, self.shares(Mode::Write));
         let to = self.credit.sup(&more);
@@ -190,11 +211,13 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         Ok(())
     }
 
-    /// The fencing token, never zero: larger than that of every conflicting hold that ended before this one
-    /// began. That of a guard that writes is odd.
+    /// Returns the fencing token of this hold.
     ///
-    /// Pass it to the store that the lock guards. The store keeps the highest *odd* token that it has seen
-    /// for each byte, and refuses a smaller one.
+    /// The token is never zero, and is higher than the token of every conflicting hold that ended
+    /// before this one began. It is odd if the guard holds any byte for writing.
+    ///
+    /// Pass the token to the store that the lock protects. For each byte, the store keeps the
+    /// highest *odd* token that it has seen, and rejects lower tokens.
     #[must_use]
     pub const fn fence(&self) -> u64 {
         self.held.fence()
@@ -207,7 +230,9 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     }
 
     fn span(&self) -> ByteSpan {
-        self.credit.span().expect("a guard has one byte at least")
+        self.credit
+            .span()
+            .expect("a guard covers at least one byte")
     }
 
     fn part(&self, range: &impl RangeBounds<u64>) -> Result<ByteSpan, BadRange> {

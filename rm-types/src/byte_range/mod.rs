@@ -1,24 +1,26 @@
-//! Read and write locks on ranges of bytes, as of a file.
+//! Byte-range read-write locks, for example on the regions of a file.
 //!
-//! A reader of a range has one share of each of its bytes, a writer has all shares of them. Ranges that do not overlap
-//! have nothing to do with each other: their requests neither wait for nor pass one another.
+//! A reader has one share of each byte in its range, and a writer has all shares of those bytes.
+//! Ranges that do not overlap are independent, so their requests never wait for each other.
 //!
-//! **Fairness.** Requests for the same bytes are served in one order over the whole cluster, readers and writers
-//! alike. A guard that upgrades goes before new requests.
+//! **Fairness.** Read and write requests for the same bytes are served in a single order across the
+//! whole cluster. An upgrade takes priority over new requests.
 //!
-//! **Guards** are ranges in which each byte is held to read or to write. They are split, merged with a neighbour,
-//! downgraded in part and upgraded in part. Ask for the ranges that you need together as one guard: of guards that
-//! upgrade and wait for each other one is told at once ([`AcquireError::WouldDeadlock`]), and that takes
-//! *all* that a guard holds into account; but what you hold by other guards is not seen.
+//! **Guards.** A guard covers a contiguous range and holds each byte for reading or writing. You
+//! can split a guard, merge it with an adjacent one, and downgrade or upgrade a part of it. Acquire
+//! ranges that you need together as one guard. If two upgrades would wait for each other, one of
+//! them fails immediately with [`AcquireError::WouldDeadlock`]. That check considers *all* bytes of
+//! the upgrading guards, but not the bytes that you hold through other guards.
 //!
-//! **Cancellation.** A request is its future: dropping it withdraws the request. A dropped upgrade leaves the guard as
-//! it was.
+//! **Cancellation.** A request is its own future, and dropping it withdraws the request. Dropping
+//! an upgrade leaves the guard unchanged.
 //!
-//! **Limits.** A node has at most [`GUARDS_MAX`] guards and waiting requests of one range lock. It keeps unused
-//! ranges cached, up to [`CACHED_PIECES_MAX`] pieces, and sends the others home. Under the policies `Exact` and
-//! `Max`, which keep what is not asked back, others can cut a cached range into more than [`PIECES_MAX`]
-//! pieces, and the next message about them ends the session: use `Adaptive` (the default) or `Slice`, under
-//! which a node keeps no unused range when it answers a recall.
+//! **Limits.** A node can have at most [`GUARDS_MAX`] guards and waiting requests per lock. It
+//! caches up to [`CACHED_PIECES_MAX`] pieces, and returns unused ranges beyond that. The `Exact`
+//! and `Max` policies keep all credit that is not recalled. Under those policies, other nodes can
+//! fragment a cached range into more than [`PIECES_MAX`] pieces, and the next message about that
+//! range ends the session. Use `Adaptive` (the default) or `Slice` instead, under which a node
+//! returns all unused ranges when it answers a recall.
 
 mod credit;
 mod guard;
@@ -34,7 +36,8 @@ pub use self::credit::{
 pub use self::guard::{BadRange, Guard, GuardRef, Mode, OwnedGuard};
 use crate::request::Request;
 
-/// A handle to a range lock, by its name. Cheap to clone; all handles of one name are the same lock.
+/// A handle to a named byte-range lock. Handles are cheap to clone, and all handles with the same
+/// name refer to the same lock.
 ///
 /// # Examples
 /// ```
@@ -59,19 +62,22 @@ use crate::request::Request;
 /// ```
 #[derive(Clone, Debug)]
 pub struct ByteRange {
-    // A name that is none shows at the first request: a handle itself cannot fail.
+    // Creating a handle cannot fail, so an error is stored and reported by each request.
     resource: Result<Handle<ByteRangeType>, AcquireError>,
 }
 
 type Borrowed<'a> = &'a Resource<ByteRangeType>;
 
 impl ByteRange {
-    /// The range lock called `name`: 1 to 255 bytes, any bytes.
+    /// Returns a handle to the byte-range lock called `name`. A name consists of 1 to 255 arbitrary
+    /// bytes.
     ///
-    /// A bad name shows at the first request, and so does a node that has as many resources as it may.
+    /// If the name is invalid, or the node has reached its resource limit, every request on this
+    /// handle fails with that error.
     ///
     /// # Panics
-    /// If the domain has no range locks registered.
+    ///
+    /// Panics if the byte-range lock type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
         let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
@@ -79,13 +85,16 @@ impl ByteRange {
         }
     }
 
-    /// Asks to read the bytes of a range, such as `0..4096`, `512..` or `..`.
+    /// Acquires a range of bytes for reading, such as `0..4096`, `512..` or `..`.
     ///
-    /// Await it for a [`GuardRef`], after setting [`timeout`](Request::timeout) or [`label`](Request::label) if
-    /// wanted. Cancel safe: dropping the future withdraws the request.
+    /// Awaiting the request yields a [`GuardRef`]. You can first set a
+    /// [`timeout`](Request::timeout) or a [`label`](Request::label). The request is cancel safe,
+    /// and dropping it withdraws it.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::BadRequest`] for an empty range.
+    ///
+    /// The request fails with an [`AcquireError`] if the range cannot be acquired. An empty range
+    /// yields [`AcquireError::BadRequest`].
     pub fn read(
         &self,
         range: impl RangeBounds<u64>,
@@ -93,10 +102,13 @@ impl ByteRange {
         Request::new(self.ask(&range, Mode::Read), Patience::Forever)
     }
 
-    /// Asks to write the bytes of a range. As [`read`](Self::read).
+    /// Acquires a range of bytes for writing. See [`read`](Self::read) for options and
+    /// cancellation.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     pub fn write(
         &self,
         range: impl RangeBounds<u64>,
@@ -104,13 +116,15 @@ impl ByteRange {
         Request::new(self.ask(&range, Mode::Write), Patience::Forever)
     }
 
-    /// Asks to read if that can be had without waiting for a holder or an older request.
+    /// Tries to acquire the lock for reading, without waiting for a holder or an older request.
     ///
-    /// It may ask the cluster: for that it waits about one round trip, and at most two seconds for nodes that do
-    /// not answer. Cancel safe.
+    /// The request may query the cluster. That takes about one round trip, or at most two seconds
+    /// if a node is unresponsive. The request is cancel safe.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     pub fn try_read(
         &self,
         range: impl RangeBounds<u64>,
@@ -118,10 +132,13 @@ impl ByteRange {
         Request::new(self.ask(&range, Mode::Read), Patience::Try)
     }
 
-    /// Asks to write if that can be had without waiting. As [`try_read`](Self::try_read).
+    /// Tries to acquire a range for writing, without waiting for a holder or an older request. See
+    /// [`try_read`](Self::try_read).
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     pub fn try_write(
         &self,
         range: impl RangeBounds<u64>,
@@ -129,22 +146,27 @@ impl ByteRange {
         Request::new(self.ask(&range, Mode::Write), Patience::Try)
     }
 
-    /// Reads if that needs no message and no wait.
+    /// Acquires a range for reading if it is available from this node's cache. It never sends a
+    /// message or waits.
     #[must_use]
     pub fn try_read_cached(&self, range: impl RangeBounds<u64>) -> Option<GuardRef<'_>> {
         self.cached(&range, Mode::Read)
     }
 
-    /// Writes if that needs no message and no wait.
+    /// Acquires a range for writing if it is available from this node's cache. It never sends a
+    /// message or waits.
     #[must_use]
     pub fn try_write_cached(&self, range: impl RangeBounds<u64>) -> Option<GuardRef<'_>> {
         self.cached(&range, Mode::Write)
     }
 
-    /// Asks to read; the guard keeps the lock's handle instead of borrowing it. As [`read`](Self::read).
+    /// Like [`read`](Self::read), but the guard owns a handle to the lock instead of borrowing
+    /// `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     pub fn read_owned(
         &self,
         range: impl RangeBounds<u64>,
@@ -152,10 +174,13 @@ impl ByteRange {
         self.owned(&range, Mode::Read, Patience::Forever)
     }
 
-    /// Asks to write; the guard keeps the lock's handle instead of borrowing it. As [`read`](Self::read).
+    /// Like [`write`](Self::write), but the guard owns a handle to the lock instead of borrowing
+    /// `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     pub fn write_owned(
         &self,
         range: impl RangeBounds<u64>,
@@ -163,10 +188,13 @@ impl ByteRange {
         self.owned(&range, Mode::Write, Patience::Forever)
     }
 
-    /// As [`try_read`](Self::try_read); the guard keeps the lock's handle.
+    /// Like [`try_read`](Self::try_read), but the guard owns a handle to the lock instead of
+    /// borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     pub fn try_read_owned(
         &self,
         range: impl RangeBounds<u64>,
@@ -174,10 +202,13 @@ impl ByteRange {
         self.owned(&range, Mode::Read, Patience::Try)
     }
 
-    /// As [`try_write`](Self::try_write); the guard keeps the lock's handle.
+    /// Like [`try_write`](Self::try_write), but the guard owns a handle to the lock instead of
+    /// borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     pub fn try_write_owned(
         &self,
         range: impl RangeBounds<u64>,
@@ -185,7 +216,7 @@ impl ByteRange {
         self.owned(&range, Mode::Write, Patience::Try)
     }
 
-    /// The lock's name, if it is one.
+    /// Returns the lock's name, or `None` if the handle is invalid (see [`new`](Self::new)).
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
         self.resource
@@ -194,7 +225,8 @@ impl ByteRange {
             .map(|resource| resource.key().as_bytes())
     }
 
-    /// The resource behind it, for those who look at books.
+    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
+    /// handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<ByteRangeType>> {
         self.resource.as_ref().ok()
@@ -206,7 +238,7 @@ impl ByteRange {
         mode: Mode,
     ) -> Result<(Borrowed<'_>, RangeCredit), AcquireError> {
         let span = credit::span(range).ok_or(AcquireError::BadRequest {
-            why: "the range is empty: it must end behind its start",
+            why: "the range is empty: its end must be after its start",
         })?;
         let resource = self.resource.as_deref().map_err(Clone::clone)?;
         let shares = mode.shares(resource.capital());

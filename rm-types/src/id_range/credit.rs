@@ -1,11 +1,12 @@
-//! The credit of an identifier range: identifiers, for good.
+//! The credit of an identifier range, which is a set of consumable identifiers.
 //!
-//! An identifier is `epoch << 32 | counter`. Each epoch of the root has the identifiers that begin with it, so two lives
-//! of a root never lend the same one, whatever was lost between them: there are holes, and never a repeat.
+//! An identifier is `epoch << 32 | counter`. Each epoch of the root has its own identifiers, so two
+//! incarnations of a root never lend the same one, even if state was lost between them. There can
+//! be gaps, but never duplicates.
 //!
-//! A request asks for *any* so many of them, which is no credit but a size ([`Count`]). What is lent is never
-//! recalled and never returned: identifiers that were handed out are used up, and those that a lost node had not
-//! handed out yet are a hole.
+//! A request specifies only how many identifiers it needs ([`Count`]), not which ones. Lent
+//! identifiers are never recalled or returned. Those that were handed out are consumed, and those
+//! that a lost node had not yet handed out become a gap.
 
 use core::fmt;
 
@@ -18,24 +19,24 @@ use smallvec::SmallVec;
 
 use crate::request::{Kind, sealed};
 
-/// The most ranges that a set from the wire may have.
+/// Maximum number of ranges in a set received from a peer.
 pub const RANGES_MAX: usize = 512;
 
-/// The most identifiers that a grant carries beyond what was asked.
+/// Maximum number of extra identifiers that a grant carries beyond the request.
 const SLICE_MAX: u64 = 4_096;
 
-/// The number of epochs of a type that has few identifiers in each.
+/// The number of epochs of a type created with `with_ids`.
 const SMALL_EPOCHS: u64 = 1 << 16;
 
 /// A set of identifiers.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Ids {
-    /// Half open, by start; between two of them something is missing.
+    /// Sorted, half-open ranges that neither overlap nor touch.
     ranges: SmallVec<[(u64, u64); 1]>,
 }
 
 impl Ids {
-    /// The identifiers from `start` up to, and without, `end`.
+    /// Creates the set of identifiers in `start..end`.
     #[must_use]
     pub fn range(start: u64, end: u64) -> Self {
         let mut ids = Self::default();
@@ -43,29 +44,29 @@ impl Ids {
         ids
     }
 
-    /// The number of identifiers.
+    /// Returns the number of identifiers.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.ranges.iter().map(|(start, end)| end - start).sum()
     }
 
-    /// Returns whether there are none.
+    /// Returns `true` if the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// The ranges, half open, in order.
+    /// Returns the set's half-open ranges in ascending order.
     pub fn ranges(&self) -> impl ExactSizeIterator<Item = core::ops::Range<u64>> + '_ {
         self.ranges.iter().map(|&(start, end)| start..end)
     }
 
-    /// Each of them, in order.
+    /// Returns the identifiers in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u64> + '_ {
         self.ranges().flatten()
     }
 
-    /// The `count` lowest, or all if there are fewer.
+    /// Returns the lowest `count` identifiers, or all of them if there are fewer.
     fn lowest(&self, count: u64) -> Self {
         let mut left = count;
         let mut lowest = Self::default();
@@ -80,7 +81,8 @@ impl Ids {
         lowest
     }
 
-    /// Adds a range behind all that are there.
+    /// Appends a range, which must not start before the last one. Merges the two if they touch or
+    /// overlap.
     fn push(&mut self, start: u64, end: u64) {
         if start >= end {
             return;
@@ -91,7 +93,7 @@ impl Ids {
         }
     }
 
-    /// Both together; what is in both counts once.
+    /// Returns the union of the two sets.
     fn union(&self, other: &Self) -> Self {
         let mut union = Self::default();
         let (mut ours, mut theirs) = (
@@ -111,7 +113,7 @@ impl Ids {
         }
     }
 
-    /// Returns what is in both.
+    /// Returns the intersection of the two sets.
     fn intersection(&self, other: &Self) -> Self {
         let mut common = Self::default();
         let (mut ours, mut theirs) = (
@@ -129,7 +131,7 @@ impl Ids {
         common
     }
 
-    /// Returns what is here and not in `other`.
+    /// Returns the identifiers that are in `self` but not in `other`.
     fn without(&self, other: &Self) -> Self {
         let mut rest = Self::default();
         let mut theirs = other.ranges.iter().peekable();
@@ -193,7 +195,7 @@ impl Credit for Ids {
         self.union(other).intersection(capital)
     }
 
-    /// Each identifier is a component of its own.
+    /// Each identifier is an independent component.
     fn restrict(&self, to: &Self) -> Self {
         self.intersection(to)
     }
@@ -202,7 +204,8 @@ impl Credit for Ids {
         !self.intersection(other).ranges.is_empty()
     }
 
-    /// The lowest ones, and no more than a few thousand: what goes along with a grant does not come back.
+    /// Returns the lowest identifiers, and at most a few thousand, because extra identifiers in a
+    /// grant are never returned.
     fn slice(&self, parts: u32) -> Self {
         self.lowest((self.len() / u64::from(parts.max(1))).min(SLICE_MAX))
     }
@@ -223,7 +226,7 @@ impl Credit for Ids {
             let (len, rest) = number::decode(rest)?;
             let start = last.checked_add(gap).ok_or(Malformed)?;
             let end = start.checked_add(len).ok_or(Malformed)?;
-            // A set has one encoding: ranges are not empty, and do not touch.
+            // The encoding is canonical, so ranges must be non-empty and must not touch.
             let touches = gap == 0 && !ids.ranges.is_empty();
             if len == 0 || touches || ids.ranges.len() == RANGES_MAX {
                 return Err(Malformed);
@@ -235,9 +238,9 @@ impl Credit for Ids {
     }
 }
 
-/// A number of identifiers: any of them will do.
+/// A request for a number of identifiers, regardless of which ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "a count, and nothing else")]
+#[expect(clippy::exhaustive_structs, reason = "this is a plain count")]
 pub struct Count(pub u64);
 
 impl Level<Ids> for Count {
@@ -269,7 +272,7 @@ impl Level<Ids> for Count {
         if to.is_zero() { Self(0) } else { *self }
     }
 
-    /// The lowest ones.
+    /// Selects the lowest identifiers.
     fn draw(&self, credit: &Ids) -> Ids {
         credit.lowest(self.0)
     }
@@ -286,17 +289,19 @@ impl Level<Ids> for Count {
     }
 }
 
-/// The type of identifier ranges.
+/// The resource type of identifier ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IdRangeType {
-    /// The largest number of identifiers.
+    /// The exclusive upper bound of the identifiers.
     capital: u64,
 }
 
 impl IdRangeType {
-    /// A type with so few identifiers in each of its 65,536 epochs: for exploration, where they keep the states few.
+    /// Creates a type with only `each_epoch` identifiers in each of its 65,536 epochs. This is for
+    /// model checking, where it reduces the state space.
     ///
-    /// No request may ask for more than half of them: a root goes on to its next epoch when it has less than that.
+    /// A request must not ask for more than half of an epoch's identifiers, because a root advances
+    /// to its next epoch only when fewer than half remain.
     #[must_use]
     pub const fn with_ids(each_epoch: u16) -> Self {
         Self {
@@ -315,10 +320,10 @@ impl sealed::Sealed for IdRangeType {}
 impl Kind for IdRangeType {}
 
 impl IdRangeType {
-    /// Registers the default of this type with a domain.
+    /// Registers the default configuration of this resource type with a domain.
     ///
-    /// Not generic, so that the whole engine for this type is compiled once, here, and not again by each crate that
-    /// registers it.
+    /// This function is not generic, so the engine for this type is compiled once in this crate
+    /// instead of in every crate that registers it.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -332,7 +337,7 @@ impl ResourceType for IdRangeType {
     const ID: TypeId = TypeId(4);
     const NAME: &'static str = "id-range";
 
-    /// 0 is no identifier.
+    /// Excludes 0, which is not a valid identifier.
     fn capital(&self, _key: &ResourceKey) -> Ids {
         Ids::range(1, self.capital)
     }
@@ -350,7 +355,7 @@ impl ResourceType for IdRangeType {
         left.len() < opening.len() / 2
     }
 
-    /// No two hold the same identifier.
+    /// No fencing is needed, because two holders never have the same identifier.
     fn ticks(_held: &Ids, _capital: &Ids) -> bool {
         false
     }
@@ -374,10 +379,10 @@ mod tests {
     const SMALL: IdRangeType = IdRangeType { capital: 12 };
 
     fn key() -> ResourceKey {
-        ResourceKey::new(b"x").expect("a name")
+        ResourceKey::new(b"x").expect("valid name")
     }
 
-    /// Sets of small identifiers, also of some above the capital.
+    /// Generates sets of small identifiers, including some above the capital.
     fn sets() -> impl Strategy<Value = Ids> {
         prop::collection::vec(any::<bool>(), 0..16).prop_map(|bits| {
             let mut ids = Ids::default();
@@ -389,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn the_laws_hold() {
+    fn credit_level_and_type_obey_the_laws() {
         let settings = LawSettings::default().with_cases(1_000);
         check_credit(sets(), &SMALL.capital(&key()), settings).unwrap();
         check_level(&SMALL, sets(), settings).unwrap();
@@ -397,12 +402,12 @@ mod tests {
     }
 
     #[test]
-    fn each_epoch_has_identifiers_of_its_own() {
+    fn each_epoch_has_its_own_identifiers() {
         let capital = IdRangeType::default().capital(&key());
         let of = |epoch| IdRangeType::opening(&capital, epoch);
         assert_eq!(of(7).ranges().next(), Some(7 << 32..8 << 32));
         assert!(of(0).meet(&of(1)).is_empty());
-        assert_eq!(of(0).iter().next(), Some(1), "0 is no identifier");
+        assert_eq!(of(0).iter().next(), Some(1), "0 is not an identifier");
         assert_eq!(of(u32::MAX).len(), (1 << 32) - 1);
     }
 
@@ -410,14 +415,14 @@ mod tests {
     fn a_small_type_has_a_few_identifiers_in_each_epoch() {
         let capital = IdRangeType::with_ids(8).capital(&key());
         let of = |epoch| IdRangeType::opening(&capital, epoch);
-        assert_eq!(of(0).ranges().next(), Some(1..8), "0 is no identifier");
+        assert_eq!(of(0).ranges().next(), Some(1..8), "0 is not an identifier");
         assert_eq!(of(1).ranges().next(), Some(8..16));
         assert_eq!(of(0xffff).len(), 8);
         assert!(of(0x1_0000).is_empty());
     }
 
     #[test]
-    fn bytes_that_are_no_set_are_refused() {
+    fn malformed_encodings_are_rejected() {
         let two_that_touch = [1, 1, 0, 1];
         let an_empty_one = [1, 0];
         let many: Vec<u8> = [1, 1].repeat(RANGES_MAX + 1);
@@ -429,7 +434,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_set_has_one_encoding(bytes in prop::collection::vec(any::<u8>(), 0..24)) {
+        fn encoding_is_canonical(bytes in prop::collection::vec(any::<u8>(), 0..24)) {
             if let Ok(ids) = Ids::decode(&bytes) {
                 let mut again = Vec::new();
                 ids.encode(&mut again);

@@ -1,18 +1,20 @@
-//! Identifiers that are unique over the whole cluster, for ever.
+//! Identifiers that are unique across the whole cluster and are never reused.
 //!
-//! A node borrows some, and hands them out without asking anybody: a new identifier costs nanoseconds, and a message
-//! now and then. They are used up as they are handed out. **They are unique, not ordered**: two nodes have
-//! different ones in stock. Where the order matters, see [`Sequence`](crate::Sequence).
+//! A node borrows a batch of identifiers and hands them out locally, so a new identifier costs
+//! nanoseconds and only occasionally a message. **Identifiers are unique but not ordered,** because
+//! each node has a different batch. If order matters, use a [`Sequence`](crate::Sequence).
 //!
-//! **Uniqueness** rests on no lease. Each epoch of the root has identifiers of its own, and what was lent to a node that
-//! is lost is not lent again: after a crash or a restart there are holes, and never a repeat. A node that is cut off
-//! goes on handing out what it has in stock. It rests on the root's epoch, so it is as good as the root's data
-//! directory: a node without one ([`Node::standalone`]) is unique within its process only.
+//! **Uniqueness** does not depend on leases. Each epoch of the root has its own identifiers, and
+//! identifiers lent to a lost node are never lent again. A crash or restart can leave gaps, but
+//! never duplicates. A disconnected node keeps handing out its cached identifiers. Uniqueness does
+//! depend on the root's epoch, which is stored in its data directory. On a node without one
+//! ([`Node::standalone`]), identifiers are unique only within the process.
 //!
-//! **Fairness.** As for every type: requests are served in one order over the whole cluster.
+//! **Fairness.** As with every type, requests are served in a single order across the whole
+//! cluster.
 //!
-//! **Cancellation.** A request is its future: dropping it withdraws the request. Identifiers that were granted and not
-//! seen are a hole.
+//! **Cancellation.** A request is its own future, and dropping it withdraws the request.
+//! Identifiers that were already granted to it become a gap.
 //!
 //! [`Node::standalone`]: https://docs.rs/rm-net
 
@@ -24,10 +26,11 @@ use rm_core::runtime::{AcquireError, Domain, Handle, Held, Patience, Resource, R
 pub use self::credit::{Count, IdRangeType, Ids, RANGES_MAX};
 use crate::request::{Outcome, Request, sealed};
 
-/// The most identifiers of one request: 16,777,216.
+/// Maximum number of identifiers per request (16,777,216).
 pub const TAKE_MAX: u64 = 1 << 24;
 
-/// A handle to an identifier range, by its name. Cheap to clone; all handles of one name are the same range.
+/// A handle to a named source of unique identifiers. Handles are cheap to clone, and all handles
+/// with the same name draw from the same range.
 ///
 /// # Examples
 /// ```
@@ -46,17 +49,20 @@ pub const TAKE_MAX: u64 = 1 << 24;
 /// ```
 #[derive(Clone, Debug)]
 pub struct IdRange {
-    // A name that is none shows at the first request: a handle itself cannot fail.
+    // Creating a handle cannot fail, so an error is stored and reported by each request.
     resource: Result<Handle<IdRangeType>, AcquireError>,
 }
 
 impl IdRange {
-    /// The range called `name`: 1 to 255 bytes, any bytes.
+    /// Returns a handle to the identifier range called `name`. A name consists of 1 to 255
+    /// arbitrary bytes.
     ///
-    /// A bad name shows at the first request, and so does a node that has as many resources as it may.
+    /// If the name is invalid, or the node has reached its resource limit, every request on this
+    /// handle fails with that error.
     ///
     /// # Panics
-    /// If the domain has no identifier ranges registered.
+    ///
+    /// Panics if the identifier range type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>) -> Self {
         let key = ResourceKey::new(name.as_ref()).map_err(AcquireError::from);
         Self {
@@ -64,27 +70,32 @@ impl IdRange {
         }
     }
 
-    /// Takes any so many identifiers, at least one and at most [`TAKE_MAX`]. They are used up then.
+    /// Takes `count` unused identifiers, which are never handed out again. `count` must be between
+    /// 1 and [`TAKE_MAX`].
     ///
-    /// Await it for [`Ids`], after setting [`timeout`](Request::timeout) or [`label`](Request::label) if wanted. Cancel
-    /// safe: dropping the future withdraws the request.
+    /// Awaiting the request yields [`Ids`]. You can first set a [`timeout`](Request::timeout) or a
+    /// [`label`](Request::label). The request is cancel safe, and dropping it withdraws it.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     pub fn take(&self, count: u64) -> Request<IdRangeType, &Resource<IdRangeType>, Ids> {
         Request::new(self.ask(count), Patience::Forever)
     }
 
-    /// Takes one identifier. As [`take`](Self::take).
+    /// Takes one identifier. See [`take`](Self::take).
     ///
     /// # Errors
-    /// [`AcquireError`].
+    ///
+    /// Returns an [`AcquireError`] if no identifier can be acquired.
     pub async fn next(&self) -> Result<u64, AcquireError> {
         let ids = self.take(1).await?;
-        Ok(ids.iter().next().expect("one was asked for"))
+        Ok(ids.iter().next().expect("one identifier was requested"))
     }
 
-    /// Takes identifiers if this node has so many in stock. Sends nothing, and never waits.
+    /// Takes `count` identifiers if this node has enough of them cached. It never sends a message
+    /// or waits.
     #[must_use]
     pub fn try_take_cached(&self, count: u64) -> Option<Ids> {
         let (resource, ask) = self.ask(count).ok()?;
@@ -92,7 +103,7 @@ impl IdRange {
         Some(held.credit())
     }
 
-    /// The number of identifiers that this node has in stock, none of which was handed out.
+    /// Returns the number of unused identifiers cached on this node.
     #[must_use]
     pub fn in_stock(&self) -> u64 {
         let resource = self.resource.as_ref();
@@ -101,14 +112,15 @@ impl IdRange {
         })
     }
 
-    /// The range's name, if it is one.
+    /// Returns the range's name, or `None` if the handle is invalid (see [`new`](Self::new)).
     #[must_use]
     pub fn name(&self) -> Option<&[u8]> {
         let resource = self.resource.as_ref().ok();
         resource.map(|resource| resource.key().as_bytes())
     }
 
-    /// The resource behind it, for those who look at books.
+    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
+    /// handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<IdRangeType>> {
         self.resource.as_ref().ok()
@@ -117,7 +129,7 @@ impl IdRange {
     fn ask(&self, count: u64) -> Result<(&Resource<IdRangeType>, Count), AcquireError> {
         if !(1..=TAKE_MAX).contains(&count) {
             return Err(AcquireError::BadRequest {
-                why: "take 1 to 16,777,216 identifiers at once",
+                why: "the number of identifiers must be between 1 and 16,777,216",
             });
         }
         let resource = self.resource.as_deref().map_err(Clone::clone)?;
@@ -128,7 +140,7 @@ impl IdRange {
 impl sealed::Sealed for Ids {}
 
 impl<R: ResourceRef<IdRangeType>> Outcome<IdRangeType, R> for Ids {
-    /// The hold ends here: what it has is used up.
+    /// Drops the hold, which consumes its identifiers.
     fn granted(held: Held<IdRangeType, R>, _: Count) -> Result<Self, AcquireError> {
         let ids = held.credit();
         if ids.is_empty() {

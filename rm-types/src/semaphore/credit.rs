@@ -7,26 +7,28 @@ use rm_core::runtime::Domain;
 
 use crate::request::{Kind, sealed};
 
-/// The separator between a semaphore's name and the number of its units.
+/// The separator between a semaphore's name and its number of units.
 const MARK: u8 = b'#';
 
-/// The type of semaphores.
+/// The resource type of semaphores.
 ///
-/// **How many units.** The name says it: `slots/gpu#8` has 8. All nodes must agree on the capital of a resource, for
-/// ever: a node that thinks there is more asks for what nobody has, and one that thinks there is less takes its
-/// creditor for a liar. What all nodes that share a resource agree on is its name. So nodes that were configured
-/// with different numbers have different semaphores, which is a mistake that shows, and no unit is ever lent
-/// twice.
+/// **The number of units is part of the name.** For example, `slots/gpu#8` has 8 units. All nodes
+/// must always agree on a resource's capital. A node that assumed a larger capital would request
+/// credit that does not exist, and a node that assumed a smaller one would treat its creditor's
+/// grants as invalid. The name is the one thing that all users of a resource agree on. Nodes
+/// configured with different numbers therefore use different semaphores. That mistake is visible,
+/// and no unit is ever lent twice.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SemaphoreType {
     unnamed: u64,
 }
 
 impl SemaphoreType {
-    /// Semaphores whose names say no number have so many units; 0 counts as 1. Every node must say the same.
+    /// Creates a type whose semaphores have `units` units if their name contains no number. A value
+    /// of 0 is treated as 1. All nodes must use the same number.
     ///
-    /// [`Semaphore`](super::Semaphore) always puts the number into the name. This is for tests, in which a
-    /// small capital keeps the states few.
+    /// [`Semaphore`](super::Semaphore) always puts the number in the name. This constructor is for
+    /// tests, where a small capital reduces the state space.
     #[must_use]
     pub const fn with_units(units: u64) -> Self {
         Self {
@@ -36,7 +38,7 @@ impl SemaphoreType {
 }
 
 impl Default for SemaphoreType {
-    /// One unit, where the name says no number.
+    /// Returns the type whose semaphores have one unit if their name contains no number.
     fn default() -> Self {
         Self::with_units(1)
     }
@@ -47,10 +49,10 @@ impl sealed::Sealed for SemaphoreType {}
 impl Kind for SemaphoreType {}
 
 impl SemaphoreType {
-    /// Registers the default of this type with a domain.
+    /// Registers the default configuration of this resource type with a domain.
     ///
-    /// Not generic, so that the whole engine for this type is compiled once, here, and not again by each crate that
-    /// registers it.
+    /// This function is not generic, so the engine for this type is compiled once in this crate
+    /// instead of in every crate that registers it.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
         domain.with_type(Self::default())
@@ -74,7 +76,7 @@ impl ResourceType for SemaphoreType {
     }
 }
 
-/// The name of the resource that is the semaphore `name` of so many units.
+/// Returns the resource name `name#units` of a semaphore.
 pub(super) fn key(name: &[u8], units: u64) -> Result<ResourceKey, BadName> {
     if name.is_empty() {
         return Err(BadName::Empty);
@@ -86,7 +88,8 @@ pub(super) fn key(name: &[u8], units: u64) -> Result<ResourceKey, BadName> {
     ResourceKey::new(&bytes)
 }
 
-/// The number at the end of a semaphore's name: decimal, at least 1, no more than 64 bits, no leading zero.
+/// Parses the number at the end of a semaphore's name. It must be a positive decimal that fits in
+/// 64 bits and has no leading zero.
 fn units_of(key: &[u8]) -> Option<u64> {
     let mark = key.iter().rposition(|&byte| byte == MARK)?;
     let digits = core::str::from_utf8(&key[mark + 1..]).ok()?;
@@ -103,28 +106,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_credit_keeps_the_laws_within_a_small_capital() -> Result<(), BrokenLaw> {
+    fn credit_obeys_the_laws_with_a_small_capital() -> Result<(), BrokenLaw> {
         let units = (0..=5_u64).prop_map(Units);
         check_credit(units, &Units(4), LawSettings::default())
     }
 
     #[test]
-    fn the_credit_keeps_the_laws_for_any_counts_even_where_they_overflow() -> Result<(), BrokenLaw>
-    {
+    fn credit_obeys_the_laws_for_any_counts_including_overflow() -> Result<(), BrokenLaw> {
         let units = any::<u64>().prop_map(Units);
         check_credit(units, &Units(u64::MAX), LawSettings::default())
     }
 
     #[test]
-    fn the_type_keeps_the_laws() -> Result<(), BrokenLaw> {
+    fn type_obeys_the_laws() -> Result<(), BrokenLaw> {
         let units = (0..=5_u64).prop_map(Units);
         check_type(&SemaphoreType::with_units(4), units, LawSettings::default())
     }
 
     #[test]
-    fn the_name_says_how_many_units_there_are() {
+    fn name_determines_the_number_of_units() {
         let capital = |name: &str| {
-            let key = ResourceKey::new(name.as_bytes()).expect("a name");
+            let key = ResourceKey::new(name.as_bytes()).expect("valid name");
             SemaphoreType::default().capital(&key).0
         };
         assert_eq!(capital("slots/gpu#8"), 8);
@@ -141,19 +143,19 @@ mod tests {
             "x#18446744073709551616",
             "#",
         ] {
-            assert_eq!(capital(other), 1, "{other} says no number");
+            assert_eq!(capital(other), 1, "{other} contains no valid number");
         }
     }
 
     #[test]
-    fn a_name_and_a_number_make_a_key_that_says_the_number() {
-        let key = key(b"slots#9", 8).expect("a name");
+    fn key_combines_the_name_and_the_number_of_units() {
+        let key = key(b"slots#9", 8).expect("valid name");
         assert_eq!(key.as_bytes(), b"slots#9#8");
         assert_eq!(SemaphoreType::default().capital(&key), Units(8));
     }
 
     #[test]
-    fn bytes_that_are_no_number_or_more_are_no_credit() {
+    fn empty_input_and_trailing_bytes_are_rejected() {
         assert_eq!(Units::decode(&[]), Err(Malformed));
         assert_eq!(Units::decode(&[1, 0]), Err(Malformed));
         assert_eq!(Units::decode(&[3]), Ok(Units(3)));

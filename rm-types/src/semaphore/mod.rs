@@ -1,18 +1,19 @@
-//! A semaphore of the whole cluster: units that are held, or consumed until they are refilled.
+//! A cluster-wide counting semaphore. Units are either held through a permit, or consumed until
+//! they are refilled.
 //!
-//! **Fairness.** Requests are served in one order over the whole cluster, large and small alike: a small one does
-//! not pass an older large one.
+//! **Fairness.** Requests are served in a single order across the whole cluster, regardless of
+//! their size. A small request does not overtake an older large one.
 //!
-//! **Permits** are guards: dropping one gives its units back, synchronously.
+//! **Permits** are guards. Dropping one releases its units synchronously.
 //!
-//! **Quota.** [`consume`](Semaphore::consume) takes units without a guard: this *node* holds them until somebody here
-//! calls [`refill`](Semaphore::refill). All that the tasks of a node consume and refill adds up. It is meant for
-//! what is in use (slots, bytes in flight, licences), and is **no account**: nothing is written down, and if
-//! the node is lost (it stops, or its lease runs out) its units come back to the others as if they had
-//! never been consumed.
+//! **Quotas.** [`consume`](Semaphore::consume) acquires units without a guard. This *node* then
+//! holds them until any of its tasks calls [`refill`](Semaphore::refill). The node keeps one total
+//! for all its tasks. Use this for resources that are in use, such as slots, bytes in flight or
+//! licenses. It is **not durable accounting**. Nothing is persisted, and if the node stops or its
+//! lease expires, its units become available again as if they had never been consumed.
 //!
-//! **Cancellation.** A request is its future: dropping it withdraws the request. A dropped `consume` has consumed
-//! nothing.
+//! **Cancellation.** A request is its own future, and dropping it withdraws the request. A dropped
+//! `consume` consumes nothing.
 
 mod credit;
 mod permit;
@@ -24,19 +25,19 @@ pub use self::credit::{SemaphoreType, Units};
 pub use self::permit::{OwnedPermit, Permit, PermitRef};
 use crate::request::{Outcome, Request, sealed};
 
-/// The error of more units than there are to give back.
+/// The error returned when you try to release or split off more units than are held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("there are only {there} units to give back, not {asked}: nothing was given back")]
+#[error("cannot release {asked} units: only {there} are held, so none were released")]
 #[non_exhaustive]
 pub struct TooFewUnits {
-    /// The number of units that were named.
+    /// The number of units that were specified.
     pub asked: u64,
-    /// The number of units that there are.
+    /// The number of units that are held.
     pub there: u64,
 }
 
-/// A handle to a semaphore, by its name and number of units. Cheap to clone; all handles of one name and number
-/// are the same semaphore.
+/// A handle to a cluster-wide counting semaphore. Handles are cheap to clone, and all handles with
+/// the same name and number of units refer to the same semaphore.
 ///
 /// # Examples
 /// ```
@@ -61,24 +62,27 @@ pub struct TooFewUnits {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Semaphore {
-    // A name that is none shows at the first request: a handle itself cannot fail.
+    // Creating a handle cannot fail, so an error is stored and reported by each request.
     resource: Result<Handle<SemaphoreType>, AcquireError>,
 }
 
 impl Semaphore {
-    /// The semaphore called `name` with so many units.
+    /// Returns a handle to the semaphore called `name` that has `units` units.
     ///
-    /// The resource behind it is called `name#units`, so a semaphore with another number is another semaphore: see
-    /// [`SemaphoreType`]. That name has 1 to 255 bytes.
+    /// The underlying resource is called `name#units`, so a different number of units yields a
+    /// different semaphore (see [`SemaphoreType`]). The combined name must be at most 255 bytes
+    /// long, and `name` must not be empty.
     ///
-    /// A bad name or no units show at the first request, and so does a node that has as many resources as it may.
+    /// If the name is invalid, `units` is zero, or the node has reached its resource limit, every
+    /// request on this handle fails with that error.
     ///
     /// # Panics
-    /// If the domain has no semaphores registered.
+    ///
+    /// Panics if the semaphore type is not registered with the domain.
     pub fn new(domain: &Domain, name: impl AsRef<[u8]>, units: u64) -> Self {
         let key = if units == 0 {
             Err(AcquireError::BadRequest {
-                why: "a semaphore has one unit at least",
+                why: "a semaphore must have at least one unit",
             })
         } else {
             credit::key(name.as_ref(), units).map_err(AcquireError::from)
@@ -88,13 +92,17 @@ impl Semaphore {
         }
     }
 
-    /// Asks for so many units. None are had at once, also where others wait.
+    /// Acquires `units` units. A request for zero units succeeds immediately, even if other
+    /// requests are waiting.
     ///
-    /// Await it for a [`PermitRef`], after setting [`timeout`](Request::timeout) or [`label`](Request::label) if
-    /// wanted. Cancel safe: dropping the future withdraws the request.
+    /// Awaiting the request yields a [`PermitRef`]. You can first set a
+    /// [`timeout`](Request::timeout) or a [`label`](Request::label). The request is cancel safe,
+    /// and dropping it withdraws it.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request; [`AcquireError::Refused`] for more units than there are.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted. Requesting more units
+    /// than the semaphore has yields [`AcquireError::Refused`].
     pub fn acquire(
         &self,
         units: u64,
@@ -102,13 +110,15 @@ impl Semaphore {
         Request::new(self.ask(units), Patience::Forever)
     }
 
-    /// Asks for units if they can be had without waiting for a holder or an older request.
+    /// Tries to acquire `units` units without waiting for a holder or an older request.
     ///
-    /// It may ask the cluster: for that it waits about one round trip, and at most two seconds for nodes that do
-    /// not answer. Cancel safe.
+    /// The request may query the cluster. That takes about one round trip, or at most two seconds
+    /// if a node is unresponsive. The request is cancel safe.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     pub fn try_acquire(
         &self,
         units: u64,
@@ -116,7 +126,8 @@ impl Semaphore {
         Request::new(self.ask(units), Patience::Try)
     }
 
-    /// Takes units if that needs no message and no wait.
+    /// Acquires `units` units if they are available from this node's cache. It never sends a
+    /// message or waits.
     #[must_use]
     pub fn try_acquire_cached(&self, units: u64) -> Option<PermitRef<'_>> {
         let (resource, ask) = self.ask(units).ok()?;
@@ -124,11 +135,13 @@ impl Semaphore {
         Some(Permit::new(held, units))
     }
 
-    /// Asks for units; the permit keeps the semaphore's handle instead of borrowing it. As
-    /// [`acquire`](Self::acquire).
+    /// Like [`acquire`](Self::acquire), but the permit owns a handle to the semaphore instead of
+    /// borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     pub fn acquire_owned(
         &self,
         units: u64,
@@ -136,11 +149,13 @@ impl Semaphore {
         Request::new(self.ask_owned(units), Patience::Forever)
     }
 
-    /// Asks for units if they can be had without waiting; the permit keeps the semaphore's handle. As
-    /// [`try_acquire`](Self::try_acquire).
+    /// Like [`try_acquire`](Self::try_acquire), but the permit owns a handle to the semaphore
+    /// instead of borrowing `self`.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     pub fn try_acquire_owned(
         &self,
         units: u64,
@@ -148,12 +163,15 @@ impl Semaphore {
         Request::new(self.ask_owned(units), Patience::Try)
     }
 
-    /// Asks for units and consumes them: this node holds them until [`refill`](Self::refill), or until it is lost.
+    /// Acquires `units` units without a permit. This node holds them until you call
+    /// [`refill`](Self::refill) or the node is lost.
     ///
-    /// Cancel safe: if the future is dropped, nothing was consumed.
+    /// The request is cancel safe. If it is dropped, no units are consumed.
     ///
     /// # Errors
-    /// [`AcquireError`], from the awaited request.
+    ///
+    /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
+    /// timeout.
     pub fn consume(
         &self,
         units: u64,
@@ -161,10 +179,13 @@ impl Semaphore {
         Request::new(self.ask(units), Patience::Forever)
     }
 
-    /// Consumes units if they can be had without waiting. As [`try_acquire`](Self::try_acquire).
+    /// Like [`consume`](Self::consume), but fails instead of waiting. See
+    /// [`try_acquire`](Self::try_acquire).
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] where somebody is in the way, and others, from the awaited request.
+    ///
+    /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
+    /// Other [`AcquireError`]s are also possible.
     pub fn try_consume(
         &self,
         units: u64,
@@ -172,11 +193,13 @@ impl Semaphore {
         Request::new(self.ask(units), Patience::Try)
     }
 
-    /// Gives back units that this node consumed, whichever task did, or [forgot](Permit::forget).
+    /// Releases units that any task on this node has consumed or [forgotten](Permit::forget).
     ///
     /// # Errors
-    /// If this node has consumed fewer: it refilled twice, or was cut off in between, and its units came back by
-    /// themselves. Then nothing was given back.
+    ///
+    /// Returns [`TooFewUnits`], and releases nothing, if this node has fewer than `units` consumed
+    /// units. This happens if you refill twice, or if the node was cut off and its units were
+    /// reclaimed.
     pub fn refill(&self, units: u64) -> Result<(), TooFewUnits> {
         let too_few = |there| TooFewUnits {
             asked: units,
@@ -190,28 +213,30 @@ impl Semaphore {
         }
     }
 
-    /// The number of units that lie here unused: to take them needs no message and, while nobody waits, no wait. Others may be
-    /// free at other nodes. On a node that is alone it is all that is free.
+    /// Returns the number of unused units cached on this node. Acquiring them needs no message, and
+    /// no wait unless other requests are waiting. More units may be free on other nodes. If this is
+    /// the only node, the result is the total number of free units.
     ///
-    /// Others may take them at any moment, so it is for people and metrics.
+    /// The number can change at any moment, so use it only for diagnostics and metrics.
     #[must_use]
     pub fn available(&self) -> u64 {
         let free = |resource: &Handle<SemaphoreType>| resource.with_owner(|owner| owner.cached().0);
         self.resource.as_ref().map_or(0, free)
     }
 
-    /// Closes it at this node: requests that wait fail with [`AcquireError::ShuttingDown`], and so do all new ones. Permits stay
-    /// good. On the server it closes it for the whole cluster.
+    /// Closes the semaphore on this node. Waiting and future requests fail with
+    /// [`AcquireError::ShuttingDown`], but existing permits stay valid. If called on the server,
+    /// this closes the semaphore for the whole cluster.
     ///
-    /// It is open again soon after nobody here has a handle or a permit of it any more, which may take 16 s at a client that is
-    /// idle.
+    /// The semaphore reopens soon after this node's last handle and permit for it are dropped. On
+    /// an idle client, this can take 16 seconds.
     pub fn close(&self) {
         if let Ok(resource) = &self.resource {
             resource.close();
         }
     }
 
-    /// Returns whether this node has [closed](Self::close) it.
+    /// Returns `true` if this node has [closed](Self::close) the semaphore.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.resource
@@ -219,7 +244,7 @@ impl Semaphore {
             .is_ok_and(|resource| resource.is_closed())
     }
 
-    /// The number of units that this node has consumed and not refilled.
+    /// Returns the number of units that this node has consumed and not yet refilled.
     #[must_use]
     pub fn consumed(&self) -> u64 {
         self.resource
@@ -227,7 +252,7 @@ impl Semaphore {
             .map_or(0, |resource| resource.kept().0)
     }
 
-    /// The number of units in the whole cluster; none where the name is none.
+    /// Returns the semaphore's total number of units, or 0 if the handle is invalid.
     #[must_use]
     pub fn units(&self) -> u64 {
         self.resource
@@ -235,7 +260,7 @@ impl Semaphore {
             .map_or(0, |resource| resource.capital().0)
     }
 
-    /// The name of the resource behind it, with the number of units, if it is one.
+    /// Returns the underlying resource's name, `name#units`, or `None` if the handle is invalid.
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {
         self.resource
@@ -244,7 +269,8 @@ impl Semaphore {
             .map(|resource| resource.key().as_bytes())
     }
 
-    /// The resource behind it, for those who look at books.
+    /// Returns the underlying resource, for example to inspect its ledger. Returns `None` if the
+    /// handle is invalid.
     #[must_use]
     pub fn resource(&self) -> Option<&Handle<SemaphoreType>> {
         self.resource.as_ref().ok()
@@ -261,11 +287,12 @@ impl Semaphore {
     }
 }
 
-/// The result of [`Semaphore::consume`]: there is no guard, the node has the units.
+/// The result of [`Semaphore::consume`]. It is not a guard, and the node keeps the units when it is
+/// dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Consumed {
-    /// The number of units.
+    /// The number of units consumed.
     pub units: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Permits: the right to so many units, until dropped or lost.
+//! Permits, which represent held semaphore units until they are dropped or lost.
 
 use rm_core::error::LostReason;
 use rm_core::runtime::{AcquireError, Handle, Held, Resource, ResourceRef};
@@ -6,11 +6,13 @@ use rm_core::runtime::{AcquireError, Handle, Held, Resource, ResourceRef};
 use super::{SemaphoreType, TooFewUnits, Units};
 use crate::request::{Outcome, sealed};
 
-/// The right to so many units; `R` is how it refers to the semaphore.
+/// An RAII guard for a number of semaphore units. `R` determines whether the permit borrows the
+/// semaphore's handle or owns one.
 ///
-/// Dropping it gives them back: synchronously, without fail, without a runtime. They stay cached here.
+/// Dropping the permit releases its units. This is synchronous, cannot fail and needs no runtime.
+/// The units stay cached on this node.
 #[derive(Debug)]
-#[must_use = "dropping the permit gives its units back"]
+#[must_use = "dropping the permit releases its units"]
 pub struct Permit<R: ResourceRef<SemaphoreType>> {
     held: Held<SemaphoreType, R>,
     units: u64,
@@ -18,7 +20,7 @@ pub struct Permit<R: ResourceRef<SemaphoreType>> {
 
 /// A permit that borrows the semaphore's handle.
 pub type PermitRef<'a> = Permit<&'a Resource<SemaphoreType>>;
-/// A permit with a handle of its own.
+/// A permit that owns a handle to the semaphore.
 pub type OwnedPermit = Permit<Handle<SemaphoreType>>;
 
 impl<R: ResourceRef<SemaphoreType>> Permit<R> {
@@ -26,17 +28,19 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
         Self { held, units }
     }
 
-    /// The number of units.
+    /// Returns the number of units that the permit holds.
     #[must_use]
     pub const fn units(&self) -> u64 {
         self.units
     }
 
-    /// Makes a permit of its own of some of the units; this one has the rest. Both have the same fencing token,
-    /// and if this one was lost, so is the new one.
+    /// Splits off `units` units into a new permit, leaving the rest in this one. Both have the same
+    /// fencing token. If this permit was lost, the new one is lost too.
     ///
     /// # Errors
-    /// If it has fewer. Then it is as it was.
+    ///
+    /// Returns [`TooFewUnits`] if the permit has fewer than `units` units. The permit is then
+    /// unchanged.
     pub fn split(&mut self, units: u64) -> Result<Self, TooFewUnits>
     where
         R: Clone,
@@ -47,11 +51,12 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
         Ok(Self::new(held, units))
     }
 
-    /// Takes in another permit of the same semaphore.
+    /// Merges another permit of the same semaphore into this one.
     ///
     /// # Errors
-    /// The other permit, where it is of another semaphore, where one of the two was lost, or where there is no
-    /// fencing number for both together at the moment. Then both are as they were.
+    ///
+    /// Returns `other` if it belongs to another semaphore, if either permit was lost, or if no
+    /// fencing token is currently available for the merged permit. Both permits are then unchanged.
     pub fn merge(&mut self, other: Self) -> Result<(), Self> {
         let units = other.units;
         match self.held.merge(other.held) {
@@ -63,10 +68,12 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
         }
     }
 
-    /// Gives some of the units back and keeps the rest.
+    /// Releases `units` units and keeps the rest.
     ///
     /// # Errors
-    /// If it has fewer. Then it is as it was.
+    ///
+    /// Returns [`TooFewUnits`] if the permit has fewer than `units` units. The permit is then
+    /// unchanged.
     pub fn release(&mut self, units: u64) -> Result<(), TooFewUnits> {
         let left = self.left(units)?;
         self.held.reduce(&Units(left));
@@ -74,8 +81,11 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
         Ok(())
     }
 
-    /// Ends the permit without giving its units back: they count as [consumed](super::Semaphore::consume) by this node, until
-    /// [`refill`](super::Semaphore::refill) adds them again.
+    /// Drops the permit without releasing its units. They count as
+    /// [consumed](super::Semaphore::consume) by this node until you call
+    /// [`refill`](super::Semaphore::refill).
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use rm_types::doc::{block_on, domain};
@@ -92,7 +102,8 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
     /// ```
     ///
     /// # Errors
-    /// Why it was lost, if it was: others may have its units.
+    ///
+    /// Returns the reason if the permit has been lost. Its units may then be held by other nodes.
     pub fn forget(self) -> Result<(), LostReason> {
         if self.units == 0 {
             return Ok(());
@@ -100,8 +111,10 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
         self.held.keep()
     }
 
-    /// The fencing token, never zero: larger than that of every conflicting hold that ended before this one
-    /// began. Permits that fit beside each other may share one.
+    /// Returns the fencing token of this permit.
+    ///
+    /// The token is never zero, and is higher than the token of every conflicting hold that ended
+    /// before this one began. Permits that can be held concurrently may have the same token.
     #[must_use]
     pub const fn fence(&self) -> u64 {
         self.held.fence()

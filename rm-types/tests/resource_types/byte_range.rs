@@ -13,42 +13,49 @@ fn file() -> ByteRange {
 }
 
 fn read(file: &ByteRange, range: core::ops::Range<u64>) -> GuardRef<'_> {
-    file.try_read_cached(range).expect("nobody writes it")
+    file.try_read_cached(range)
+        .expect("the range has no writer")
 }
 
 fn write(file: &ByteRange, range: core::ops::Range<u64>) -> GuardRef<'_> {
-    file.try_write_cached(range).expect("nobody has it")
+    file.try_write_cached(range).expect("the range is free")
 }
 
 #[test]
-fn ranges_that_do_not_overlap_have_nothing_to_do_with_each_other() {
+fn disjoint_ranges_are_independent() {
     let file = file();
     let _one = write(&file, 0..100);
     let mut cx = Context::from_waker(Waker::noop());
     let mut waiting = pin!(file.write(50..150).into_future());
     assert!(waiting.as_mut().poll(&mut cx).is_pending());
     block_on(async {
-        assert!(file.write(150..).await.is_ok(), "a wait elsewhere");
+        assert!(
+            file.write(150..).await.is_ok(),
+            "the waiter is on another range"
+        );
         let busy = file.try_read(99..100).await.expect_err("written");
         assert!(matches!(busy, AcquireError::Busy { .. }));
     });
 }
 
 #[test]
-fn readers_share_bytes_and_a_writer_of_one_byte_of_theirs_waits() {
+fn writer_waits_for_all_readers_of_its_byte() {
     let file = file();
     let (one, other) = (read(&file, 0..100), read(&file, 50..150));
     let mut cx = Context::from_waker(Waker::noop());
     let mut writing = pin!(file.write(99..=99).into_future());
     assert!(writing.as_mut().poll(&mut cx).is_pending());
     drop(one);
-    assert!(writing.as_mut().poll(&mut cx).is_pending(), "two had it");
+    assert!(
+        writing.as_mut().poll(&mut cx).is_pending(),
+        "the second reader still holds the byte"
+    );
     drop(other);
     assert!(writing.as_mut().poll(&mut cx).is_ready());
 }
 
 #[test]
-fn a_reader_that_comes_after_a_waiting_writer_waits_only_where_they_meet() {
+fn later_reader_waits_only_if_it_overlaps_a_waiting_writer() {
     let file = file();
     let _reader = read(&file, 0..100);
     let mut cx = Context::from_waker(Waker::noop());
@@ -61,7 +68,7 @@ fn a_reader_that_comes_after_a_waiting_writer_waits_only_where_they_meet() {
 }
 
 #[test]
-fn who_waits_elsewhere_is_in_nobodys_way() {
+fn waiter_on_another_range_is_not_a_blocker() {
     let file = file();
     let (_one, _other) = (write(&file, 0..100), write(&file, 200..300));
     let mut cx = Context::from_waker(Waker::noop());
@@ -75,11 +82,11 @@ fn who_waits_elsewhere_is_in_nobodys_way() {
         holders.len()
     };
     assert_eq!(named(200..201), 1, "the holder");
-    assert_eq!(named(50..51), 2, "the holder, and who waits for it");
+    assert_eq!(named(50..51), 2, "the holder and the waiter");
 }
 
 #[test]
-fn a_part_that_was_split_off_ends_by_itself() {
+fn split_guards_are_released_independently() {
     let file = file();
     let mut front = write(&file, 0..100);
     let back = front.split_at(40).expect("one of its bytes");
@@ -93,23 +100,29 @@ fn a_part_that_was_split_off_ends_by_itself() {
 }
 
 #[test]
-fn neighbours_merge_and_others_come_back() {
+fn adjacent_guards_merge_and_others_are_returned() {
     let file = file();
     let mut guard = write(&file, 0..10);
     let fence = guard.fence();
     let apart = guard
         .merge(write(&file, 20..30))
-        .expect_err("a gap between");
+        .expect_err("the ranges are not adjacent");
     let gap = write(&file, 10..20);
-    guard.merge(gap).expect("its end");
-    guard.merge(apart).expect("its end now");
+    guard.merge(gap).expect("adjacent");
+    guard.merge(apart).expect("adjacent now");
     assert_eq!(guard.range(), 0..=29);
     assert_eq!(guard.mode(), Some(Mode::Write));
-    assert!(guard.fence() > fence, "the latest of its parts");
+    assert!(
+        guard.fence() > fence,
+        "the merged guard has the latest token"
+    );
     drop(guard);
     assert!(file.try_write_cached(..).is_some());
     let mut end = write(&file, u64::MAX - 1..u64::MAX);
-    assert!(end.merge(write(&file, 0..1)).is_err(), "bytes are no ring");
+    assert!(
+        end.merge(write(&file, 0..1)).is_err(),
+        "ranges do not wrap around"
+    );
 }
 
 #[test]
@@ -125,7 +138,7 @@ fn a_guard_downgrades_and_upgrades_in_part() {
     let reader = read(&file, 10..20);
     assert!(file.try_read_cached(9..20).is_none());
     drop(reader);
-    block_on(guard.upgrade(15..20)).expect("nobody else reads it");
+    block_on(guard.upgrade(15..20)).expect("there is no other reader");
     let pieces = guard.pieces().collect::<Vec<_>>();
     assert_eq!(pieces, [(0..=9, w), (10..=14, r), (15..=29, w)]);
     assert!(guard.fence() > fence);
@@ -136,7 +149,7 @@ fn a_guard_downgrades_and_upgrades_in_part() {
 }
 
 #[test]
-fn an_upgrade_waits_for_readers_of_its_part_and_goes_before_new_writers() {
+fn upgrade_waits_for_readers_of_its_part_and_precedes_new_writers() {
     let file = file();
     let mut guard = read(&file, 0..30);
     let other = read(&file, 10..12);
@@ -148,7 +161,7 @@ fn an_upgrade_waits_for_readers_of_its_part_and_goes_before_new_writers() {
         assert!(upgrading.as_mut().poll(&mut cx).is_pending());
         drop(other);
         let Poll::Ready(Ok(())) = upgrading.as_mut().poll(&mut cx) else {
-            panic!("it has it to itself");
+            panic!("there is no other reader left");
         };
     }
     assert!(writing.as_mut().poll(&mut cx).is_pending());
@@ -157,7 +170,7 @@ fn an_upgrade_waits_for_readers_of_its_part_and_goes_before_new_writers() {
 }
 
 #[test]
-fn a_dropped_upgrade_leaves_the_guard_as_it_was() {
+fn dropped_upgrade_leaves_the_guard_unchanged() {
     let file = file();
     let mut guard = read(&file, 0..30);
     let mut cx = Context::from_waker(Waker::noop());
@@ -165,24 +178,36 @@ fn a_dropped_upgrade_leaves_the_guard_as_it_was() {
     {
         let mut upgrading = pin!(guard.upgrade(0..30));
         assert!(upgrading.as_mut().poll(&mut cx).is_pending());
-        assert!(file.try_read_cached(5..6).is_none(), "it goes first");
+        assert!(
+            file.try_read_cached(5..6).is_none(),
+            "the upgrade has priority"
+        );
     }
     assert!(file.try_read_cached(5..6).is_some(), "it is withdrawn");
     {
         let mut upgrading = pin!(guard.upgrade(0..30));
         assert!(upgrading.as_mut().poll(&mut cx).is_pending());
         drop(other);
-        assert!(file.try_read_cached(5..6).is_none(), "granted, not seen");
+        assert!(
+            file.try_read_cached(5..6).is_none(),
+            "granted but not yet observed"
+        );
     }
-    assert!(file.try_read_cached(5..6).is_some(), "it goes back");
-    assert!(file.try_write_cached(5..6).is_none(), "it still reads");
+    assert!(
+        file.try_read_cached(5..6).is_some(),
+        "the upgrade is reverted"
+    );
+    assert!(
+        file.try_write_cached(5..6).is_none(),
+        "the task is still a reader"
+    );
     assert_eq!(guard.mode(), Some(Mode::Read));
 }
 
 #[test]
-fn of_two_guards_that_wait_for_each_other_the_younger_is_told_at_once() {
+fn younger_of_two_deadlocked_upgrades_fails_immediately() {
     let file = file();
-    // Each reads what the other wants to write; neither wants the same bytes.
+    // Each guard reads what the other wants to write, although the two want different bytes.
     let (mut one, mut two) = (read(&file, 0..20), read(&file, 0..20));
     let mut cx = Context::from_waker(Waker::noop());
     let mut first = pin!(one.upgrade(0..10));
@@ -191,7 +216,7 @@ fn of_two_guards_that_wait_for_each_other_the_younger_is_told_at_once() {
     assert!(matches!(denied, Err(AcquireError::WouldDeadlock { .. })));
     assert_eq!(two.mode(), Some(Mode::Read));
     assert!(first.as_mut().poll(&mut cx).is_pending());
-    // It gives way in the part that the other waits for, and keeps the rest.
+    // The first upgrade stays blocked until the part that it needs is released.
     drop(two.split_at(10).expect("one of its bytes"));
     assert!(first.as_mut().poll(&mut cx).is_pending());
     drop(two);
@@ -239,18 +264,18 @@ fn a_node_has_a_limited_number_of_guards_of_one_lock() {
 }
 
 #[test]
-fn a_try_of_an_upgrade_that_meets_a_reader_is_busy_and_changes_nothing() {
+fn try_upgrade_blocked_by_a_reader_is_busy_and_changes_nothing() {
     let file = file();
     let mut guard = read(&file, 0..20);
     let _other = read(&file, 5..6);
     let busy = block_on(guard.try_upgrade(0..10));
     assert!(matches!(busy, Err(AcquireError::Busy { .. })));
     assert_eq!(guard.mode(), Some(Mode::Read));
-    block_on(guard.try_upgrade(10..20)).expect("nobody else reads it");
+    block_on(guard.try_upgrade(10..20)).expect("there is no other reader");
 }
 
 #[test]
-fn a_holder_is_told_of_who_waits_for_its_bytes_and_not_for_others() {
+fn holder_is_notified_only_of_waiters_for_its_own_bytes() {
     let file = file();
     let (one, other) = (write(&file, 0..10), write(&file, 10..20));
     let mut cx = Context::from_waker(Waker::noop());

@@ -1,4 +1,5 @@
-//! Modes that share with their own kind and not with each other: a journal that many append to, or many read.
+//! Tests of modes that are compatible with themselves but not with each other, using the journal
+//! example.
 
 #[path = "../../../rm-net/examples/journal/mod.rs"]
 mod journal;
@@ -12,7 +13,7 @@ use rm_core::testing::simulate::{Clients, Failure, Simulation, Span, Tree};
 const MS: Duration = Duration::from_millis(1);
 
 #[test]
-fn many_nodes_append_read_and_cut_in_turns() -> Result<(), Failure> {
+fn many_nodes_append_read_and_truncate() -> Result<(), Failure> {
     let journal = Journal { users: 8 };
     for tree in [Tree::star(6), Tree::chain(4), Tree::uniform(15, 2)] {
         for policy in [

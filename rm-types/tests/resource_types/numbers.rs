@@ -15,18 +15,18 @@ fn take(domain: &Domain, count: u64) -> Vec<u64> {
 }
 
 #[test]
-fn no_identifier_comes_twice_whoever_takes_it() {
+fn identifiers_are_unique_across_handles() {
     let domain = domain();
     let mut seen = BTreeSet::new();
     for count in [1, 5, 1_000, 1, 70_000] {
         for id in take(&domain, count) {
-            assert!(id > 0 && seen.insert(id), "{id} came before");
+            assert!(id > 0 && seen.insert(id), "{id} is zero or a duplicate");
         }
     }
 }
 
 #[test]
-fn no_identifier_comes_twice_over_epochs_and_the_resource_outlives_its_handles() {
+fn identifiers_are_unique_across_epochs_and_sweeps() {
     let domain = domain();
     let before = take(&domain, 10);
     domain.sweep();
@@ -39,20 +39,20 @@ fn no_identifier_comes_twice_over_epochs_and_the_resource_outlives_its_handles()
 }
 
 #[test]
-fn different_names_have_identifiers_of_their_own() {
+fn different_names_have_independent_identifiers() {
     let domain = domain();
     let one = block_on(async { IdRange::new(&domain, "one").next().await });
     let other = block_on(async { IdRange::new(&domain, "other").next().await });
-    assert_eq!(one, other, "each name counts by itself");
+    assert_eq!(one, other, "each name has its own counter");
 }
 
 #[test]
-fn too_few_or_too_many_at_once_are_refused_with_a_word_on_how_many_may_be_taken() {
+fn invalid_count_is_rejected_with_the_allowed_range() {
     let ids = IdRange::new(&domain(), "x");
     for count in [0, TAKE_MAX + 1, u64::MAX] {
         let refused = block_on(async { ids.take(count).await });
         let Err(AcquireError::BadRequest { why }) = refused else {
-            panic!("{count} at once: {refused:?}");
+            panic!("count {count}: {refused:?}");
         };
         assert!(why.contains("16,777,216"));
         assert!(ids.try_take_cached(count).is_none());
@@ -60,7 +60,7 @@ fn too_few_or_too_many_at_once_are_refused_with_a_word_on_how_many_may_be_taken(
 }
 
 #[test]
-fn a_bad_name_shows_at_the_first_request() {
+fn invalid_name_is_reported_by_the_first_request() {
     let domain = domain();
     let nameless = block_on(async { IdRange::new(&domain, "").next().await });
     assert!(matches!(nameless, Err(AcquireError::BadName(_))));
@@ -69,7 +69,7 @@ fn a_bad_name_shows_at_the_first_request() {
 }
 
 #[test]
-fn what_is_in_stock_is_taken_without_asking() {
+fn cached_identifiers_are_taken_without_a_request() {
     let ids = IdRange::new(&domain(), "x");
     let stock = ids.in_stock();
     let taken = ids.try_take_cached(3).expect("the root has them");
@@ -77,7 +77,7 @@ fn what_is_in_stock_is_taken_without_asking() {
 }
 
 #[test]
-fn a_sequence_rises_over_handles_and_epochs() {
+fn sequence_increases_across_handles_and_epochs() {
     let domain = domain();
     let one = Sequence::new(&domain, "x");
     let other = Sequence::new(&domain, "x");

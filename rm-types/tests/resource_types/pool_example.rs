@@ -1,4 +1,5 @@
-//! Any so many of a set of things with names, given back after use: what is idle serves, whatever is in use beside it.
+//! Tests of the pool example, in which a request takes any idle items from a numbered set and
+//! returns them after use.
 
 #[path = "../../../rm-net/examples/pool/mod.rs"]
 mod pool;
@@ -8,9 +9,10 @@ use rm_core::policy::Policy;
 use rm_core::testing::explore::{Client, Explorer, Tree, Violation};
 use rm_types::Ids;
 
-/// The first uses the lowest, which is what the creditor thinks of first when it asks for any.
+/// The first client keeps using the lowest item, which is the one that the creditor would pick
+/// first to recall.
 #[test]
-fn one_that_is_idle_is_given_up_though_another_is_in_use() -> Result<(), Violation> {
+fn idle_item_is_returned_while_another_is_in_use() -> Result<(), Violation> {
     for policy in [Policy::Exact, Policy::Max] {
         let had_four_and_uses_one = Client::at(1)
             .acquire(Ids::range(0, 4))

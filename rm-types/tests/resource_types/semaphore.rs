@@ -16,7 +16,7 @@ fn of_four() -> Semaphore {
 }
 
 #[test]
-fn no_more_units_are_held_than_there_are() {
+fn held_units_never_exceed_the_capacity() {
     let slots = of_four();
     block_on(async {
         let three = slots.acquire(3).await.expect("free");
@@ -45,12 +45,15 @@ fn a_small_request_waits_behind_an_older_large_one() {
     let Poll::Ready(Ok(large)) = large.as_mut().poll(&mut cx) else {
         panic!("granted");
     };
-    assert!(small.as_mut().poll(&mut cx).is_ready(), "beside the three");
+    assert!(
+        small.as_mut().poll(&mut cx).is_ready(),
+        "it fits alongside the three"
+    );
     assert_eq!(large.units(), 3);
 }
 
 #[test]
-fn a_permit_gives_back_some_splits_and_merges() {
+fn permit_supports_partial_release_split_and_merge() {
     let slots = of_four();
     block_on(async {
         let mut permit = slots.acquire(4).await.expect("free");
@@ -60,9 +63,9 @@ fn a_permit_gives_back_some_splits_and_merges() {
         assert_eq!(other.fence(), permit.fence());
         assert_eq!(
             permit.split(2).expect_err("it has one").to_string(),
-            "there are only 1 units to give back, not 2: nothing was given back"
+            "cannot release 2 units: only 1 are held, so none were released"
         );
-        permit.merge(other).expect("of one semaphore");
+        permit.merge(other).expect("same semaphore");
         assert!(slots.try_acquire_cached(2).is_none());
         assert!(slots.try_acquire_cached(1).is_some());
         drop(permit);
@@ -84,7 +87,7 @@ fn permits_of_two_semaphores_do_not_merge() {
 }
 
 #[test]
-fn what_tasks_of_a_node_consume_and_refill_adds_up_over_all_handles() {
+fn consumed_units_are_shared_by_all_handles_of_a_node() {
     let domain = domain();
     let (one, other) = (
         Semaphore::new(&domain, "bytes", 10),
@@ -116,7 +119,7 @@ fn refilling_more_than_was_consumed_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn a_refill_wakes_who_waits_for_units() {
+fn refill_wakes_a_waiter() {
     let slots = of_four();
     block_on(slots.consume(4).into_future()).expect("free");
     let mut waiting = pin!(slots.acquire(2).into_future());
@@ -143,7 +146,7 @@ fn a_dropped_consume_has_consumed_nothing() {
 }
 
 #[test]
-fn a_semaphore_of_another_number_is_another_semaphore() {
+fn different_unit_count_means_a_different_semaphore() {
     let domain = domain();
     let (four, five) = (
         Semaphore::new(&domain, "x", 4),
@@ -156,7 +159,7 @@ fn a_semaphore_of_another_number_is_another_semaphore() {
 }
 
 #[test]
-fn no_units_are_had_at_once_also_where_others_wait() {
+fn zero_units_are_granted_immediately_despite_waiters() {
     let slots = of_four();
     let all = slots.try_acquire_cached(4).expect("free");
     let mut waiting = pin!(slots.acquire(1));
@@ -174,7 +177,7 @@ fn no_units_are_had_at_once_also_where_others_wait() {
 }
 
 #[test]
-fn a_closed_semaphore_refuses_who_waits_and_who_comes_and_leaves_permits_alone() {
+fn closed_semaphore_rejects_requests_but_keeps_permits_valid() {
     let slots = of_four();
     let all = slots.try_acquire_cached(4).expect("free");
     let mut waiting = pin!(slots.acquire(1));
@@ -193,7 +196,7 @@ fn a_closed_semaphore_refuses_who_waits_and_who_comes_and_leaves_permits_alone()
 }
 
 #[test]
-fn units_that_are_forgotten_are_gone_until_they_are_added_again() {
+fn forgotten_units_stay_consumed_until_refilled() {
     let slots = of_four();
     let permit = slots.try_acquire_cached(3).expect("free");
     assert_eq!(slots.available(), 1);
@@ -205,7 +208,7 @@ fn units_that_are_forgotten_are_gone_until_they_are_added_again() {
 }
 
 #[test]
-fn what_cannot_be_asked_for_is_said_at_the_first_request() {
+fn invalid_arguments_are_reported_by_the_first_request() {
     let domain = domain();
     block_on(async {
         let slots = Semaphore::new(&domain, "x", 4);
@@ -245,15 +248,14 @@ fn an_owned_permit_outlives_the_handle_it_came_from() {
 }
 
 #[test]
-fn a_request_whose_deadline_has_passed_takes_what_is_free_and_waits_for_nobody()
--> Result<(), Failure> {
+fn expired_deadline_grants_free_units_but_does_not_wait() -> Result<(), Failure> {
     let trial = Trial::new(SemaphoreType::default()).faults([]);
     trial.run(|stage| {
         let node = stage.node("one");
         let slots = Semaphore::new(node.domain(), "slots", 4);
         node.spawn(async move {
             let past = Instant::now();
-            let three = slots.acquire(3).await.expect("the server goes on");
+            let three = slots.acquire(3).await.expect("the server keeps running");
             let one = slots.acquire(1).deadline(past).await;
             assert!(one.is_ok(), "it is free, and cached here: {one:?}");
             let refused = slots.acquire(2).deadline(past).await;
@@ -266,7 +268,7 @@ fn a_request_whose_deadline_has_passed_takes_what_is_free_and_waits_for_nobody()
 }
 
 #[test]
-fn a_try_has_no_deadline() {
+fn try_acquire_ignores_its_deadline() {
     let slots = of_four();
     block_on(async {
         let three = slots.try_acquire_owned(3).await.expect("free");
@@ -280,7 +282,7 @@ fn a_try_has_no_deadline() {
 }
 
 #[test]
-fn a_thread_that_blocks_on_a_request_is_woken_by_who_lets_go() {
+fn blocked_thread_is_woken_by_a_release() {
     let slots = of_four();
     let permit = slots.acquire(4).blocking().expect("free");
     std::thread::scope(|scope| {

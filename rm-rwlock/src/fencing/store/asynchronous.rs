@@ -1,33 +1,38 @@
-//! The loop of [`store`](super) for stores that are called with `await`. It needs no runtime of its own.
+//! The async version of [`store`](super). It works with any runtime.
 //!
-//! Cancel safe in this sense: dropping a future leaves the object as it was, or with what was to be written and its
-//! mark, depending on how far the store's own call got. Writing again under the same token is right in both cases.
+//! If a future is dropped, the object is either unchanged or has the new value and its mark,
+//! depending on how far the store's call got. In both cases, it is safe to write again under the
+//! same token.
 
 use core::future::Future;
 
 use super::{ATTEMPTS_MAX, FencedError, Mark, Stored, Swap, mark};
 
-/// One object of a store, which replaces it only if it is as it was found: [`CompareAndSet`](super::CompareAndSet) with
-/// futures. It may be implemented by `async fn`.
+/// The async version of [`CompareAndSet`](super::CompareAndSet). You can implement its methods with
+/// `async fn`.
 pub trait CompareAndSet {
-    /// The content.
+    /// The object's content.
     type Value;
-    /// The version of an object, which tells two contents of it apart: no two writes have the same, even if they write the same.
+    /// The object's version. Every write must produce a new version, even if it writes the same
+    /// content.
     type Version;
-    /// The error of a store that cannot be used.
+    /// The error type of the store's operations.
     type Error;
 
-    /// The object as it is now; `None` if there is none. It must be the newest: no stale replica, no cache.
+    /// Loads the object, or returns `None` if it does not exist. The result must be the latest
+    /// version, so do not read from a cache or a stale replica.
     ///
     /// # Errors
-    /// The store's own.
+    ///
+    /// Returns the store's error.
     fn load(&mut self) -> impl Future<Output = Loaded<Self>> + Send;
 
-    /// Replaces value and mark in one step if the object still has the version that was found; with `None`, if there
-    /// still is no object.
+    /// Atomically replaces the value and the mark if the object still has the version `found`. If
+    /// `found` is `None`, creates the object only if it still does not exist.
     ///
     /// # Errors
-    /// The store's own. It need not be known then whether anything was written.
+    ///
+    /// Returns the store's error. In that case, the write may or may not have been applied.
     fn replace(
         &mut self,
         found: Option<&Self::Version>,
@@ -35,12 +40,14 @@ pub trait CompareAndSet {
         value: &Self::Value,
     ) -> impl Future<Output = Result<Swap, Self::Error>> + Send;
 
-    /// Returns whether what is stored is what [`replace`](Self::replace) wrote, though it was told that somebody else came first.
-    /// Asked where both were written under one token.
+    /// Returns `true` if `stored` is the value that [`replace`](Self::replace) wrote, even though
+    /// `replace` reported a conflict. This is called only if the stored mark equals the writer's
+    /// token.
     ///
-    /// A client that repeats requests by itself does so when only the answer was lost, and then is refused because of its own
-    /// success. With such a client compare the values here (`stored == written`), and let no two tasks write the same under one
-    /// token; by default it is never so, and an update is made once more.
+    /// A client that retries automatically may resend a write whose response was lost, and the
+    /// retry then conflicts with the original write. With such a client, return
+    /// `stored == written`, and ensure that no two tasks write the same value under one token. The
+    /// default returns `false`, so the update is applied again.
     fn is_own_write(&self, stored: &Self::Value, written: &Self::Value) -> bool {
         let _ = (stored, written);
         false
@@ -53,10 +60,13 @@ pub type Loaded<S> = Result<
     <S as CompareAndSet>::Error,
 >;
 
-/// The value, unless a later hold has written; `None` if there is no object. The mark stays as it is.
+/// Reads the value, unless a later hold has written. Returns `None` if the object does not exist.
+/// The mark does not change.
 ///
 /// # Errors
-/// [`FencedError::Refused`], [`FencedError::Store`].
+///
+/// Returns [`FencedError::Refused`] if a later hold has written, and [`FencedError::Store`] if the
+/// store fails.
 pub async fn fenced_get<S: CompareAndSet>(
     store: &mut S,
     token: u64,
@@ -67,10 +77,11 @@ pub async fn fenced_get<S: CompareAndSet>(
     Ok(stored.map(|stored| stored.value))
 }
 
-/// Writes the value under a writer's token, whatever an older hold left there.
+/// Writes `value` under a writer's token, replacing any value that an older hold wrote.
 ///
 /// # Errors
-/// [`FencedError`] says for each whether something was written.
+///
+/// Returns a [`FencedError`]. Each variant documents whether the write may have been applied.
 pub async fn fenced_put<S: CompareAndSet<Value: Clone>>(
     store: &mut S,
     token: u64,
@@ -79,14 +90,15 @@ pub async fn fenced_put<S: CompareAndSet<Value: Clone>>(
     fenced_update(store, token, |_| value.clone()).await
 }
 
-/// Writes under a writer's token what `change` makes of the value that is there (`None`: no object). It is called once
-/// for each look at the store; of what it made, only the last is written.
+/// Updates the value under a writer's token. `change` receives the current value, or `None` if the
+/// object does not exist. It is called once per attempt, and only its last result is written.
 ///
-/// A holder that reads and then acts elsewhere on what it read first raises the mark, with a `change` that changes
-/// nothing: from then on no late write gets in.
+/// If you read the value and then act on it elsewhere, first raise the mark with a `change` that
+/// returns the value unchanged. After that, the store rejects stale writes.
 ///
 /// # Errors
-/// [`FencedError`] says for each whether something was written.
+///
+/// Returns a [`FencedError`]. Each variant documents whether the write may have been applied.
 pub async fn fenced_update<S: CompareAndSet>(
     store: &mut S,
     token: u64,

@@ -1,4 +1,5 @@
-//! Tests of the loop against a store in memory, in every interleaving of a few writers.
+//! Tests of the compare-and-set loop against an in-memory store, in every interleaving of a few
+//! writers.
 
 use core::convert::Infallible;
 use core::future::{self, Future};
@@ -9,14 +10,14 @@ use std::sync::{Arc, Mutex};
 
 use super::*;
 
-/// A key in memory. Clones are handles of the same one.
+/// An in-memory key. Clones refer to the same key.
 #[derive(Clone, Default)]
 struct Key(Arc<Mutex<Content>>);
 
 #[derive(Default)]
 struct Content {
     stored: Option<Stored<u64, u64>>,
-    /// All that was written, in order.
+    /// All written values, in order.
     written: Vec<u64>,
 }
 
@@ -64,7 +65,7 @@ impl CompareAndSet for Key {
     }
 }
 
-/// Each call is pending once before it takes place, so that others can come in between.
+/// Each call yields once before it takes effect, so that other writers can interleave.
 impl asynchronous::CompareAndSet for Key {
     type Value = u64;
     type Version = u64;
@@ -100,8 +101,9 @@ async fn turn() {
 
 type Outcome = Result<(), FencedError<Infallible>>;
 
-/// Lets writers with these tokens write their token, polled in the order that the digits of `schedule` say, then each
-/// to its end. Returns what each came to.
+/// Runs one writer per token, each writing its token as the value. The digits of `schedule` select
+/// which writer is polled at each step, and then all writers run to completion. Returns each
+/// writer's result.
 fn interleave(key: &Key, tokens: &[u64], mut schedule: usize, steps: u32) -> Vec<Outcome> {
     let writer = |&token: &u64| {
         let mut key = key.clone();
@@ -151,11 +153,11 @@ fn in_every_interleaving_tokens_rise_and_the_latest_hold_is_never_refused() {
         late += usize::from(written.len() == 1);
         all += usize::from(written.len() == TOKENS.len());
     }
-    assert!(late > 0 && all > 0, "both happen");
+    assert!(late > 0 && all > 0, "both outcomes occur");
 }
 
 #[test]
-fn two_writes_of_one_hold_both_take_place() {
+fn two_writes_of_one_hold_both_succeed() {
     let key = Key::default();
     for schedule in 0..1 << 8 {
         let outcomes = interleave(&key, &[11, 11], schedule, 8);
@@ -163,7 +165,7 @@ fn two_writes_of_one_hold_both_take_place() {
     }
 }
 
-/// A key whose client repeats the first write, as if its answer was lost.
+/// A key whose client retries the first write, as if the response had been lost.
 #[derive(Default)]
 struct Repeating {
     key: Key,
@@ -197,14 +199,14 @@ impl CompareAndSet for Repeating {
 }
 
 #[test]
-fn an_update_is_made_once_though_the_store_s_client_repeats_it() {
+fn update_is_applied_once_despite_a_client_retry() {
     let mut counter = Repeating::default();
     fenced_update(&mut counter, 11, |value| value.map_or(1, |value| value + 1)).expect("written");
     assert_eq!(counter.key.written(), [1]);
 }
 
 #[test]
-fn a_writer_that_slept_is_refused_and_changes_nothing() {
+fn stale_writer_is_rejected_and_changes_nothing() {
     let mut key = Key::default();
     fenced_put(&mut key, 13, &1).expect("first");
     let late = fenced_put(&mut key, 11, &2);
@@ -217,12 +219,12 @@ fn a_writer_that_slept_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn readers_raise_no_mark_and_late_ones_are_refused() {
+fn reads_do_not_raise_the_mark_and_stale_reads_are_rejected() {
     let mut key = Key::default();
     assert_eq!(fenced_get(&mut key, 12), Ok(None));
     fenced_put(&mut key, 13, &1).expect("first");
     assert_eq!(fenced_get(&mut key, 20), Ok(Some(1)));
-    assert_eq!(fenced_get(&mut key, 14), Ok(Some(1)), "beside the other");
+    assert_eq!(fenced_get(&mut key, 14), Ok(Some(1)), "a concurrent reader");
     assert!(matches!(
         fenced_get(&mut key, 12),
         Err(FencedError::Refused(Refused::Late { .. }))
@@ -230,7 +232,7 @@ fn readers_raise_no_mark_and_late_ones_are_refused() {
 }
 
 #[test]
-fn a_reader_s_token_does_not_write() {
+fn read_token_cannot_write() {
     let mut key = Key::default();
     let refused = fenced_put(&mut key, 12, &1);
     assert!(matches!(
@@ -241,7 +243,7 @@ fn a_reader_s_token_does_not_write() {
 }
 
 #[test]
-fn a_hold_that_raises_the_mark_shuts_late_writes_out_before_it_writes() {
+fn raising_the_mark_rejects_stale_writes() {
     let mut key = Key::default();
     fenced_put(&mut key, 11, &1).expect("first");
     fenced_update(&mut key, 13, |value| *value.expect("there")).expect("raised");
@@ -249,7 +251,8 @@ fn a_hold_that_raises_the_mark_shuts_late_writes_out_before_it_writes() {
     assert_eq!(fenced_get(&mut key, 13), Ok(Some(1)));
 }
 
-/// A key to which somebody writes under the same token just before each of our writes, `rivals` times.
+/// A key that receives a competing write under the same token just before each of our first
+/// `rivals` writes.
 struct Crowded {
     key: Key,
     rivals: Cell<u32>,
@@ -279,7 +282,7 @@ impl CompareAndSet for Crowded {
 }
 
 #[test]
-fn a_write_looks_again_until_its_attempts_are_used_up() {
+fn write_retries_until_attempts_are_exhausted() {
     for (rivals, expected) in [
         (ATTEMPTS_MAX - 1, Ok(())),
         (ATTEMPTS_MAX, Err(FencedError::Contended)),
@@ -289,13 +292,13 @@ fn a_write_looks_again_until_its_attempts_are_used_up() {
             rivals: Cell::new(rivals),
         };
         assert_eq!(fenced_put(&mut crowded, 11, &7), expected);
-        let left = crowded.key.now().expect("somebody wrote").value;
+        let left = crowded.key.now().expect("the key was written").value;
         assert_eq!(left == 7, expected.is_ok());
     }
 }
 
 #[test]
-fn a_change_sees_what_came_in_between() {
+fn retried_update_sees_the_intervening_write() {
     let mut crowded = Crowded {
         key: Key::default(),
         rivals: Cell::new(1),
@@ -310,14 +313,14 @@ fn a_change_sees_what_came_in_between() {
 }
 
 #[test]
-fn futures_may_go_to_other_threads() {
+fn futures_are_send() {
     fn is_send(_: &impl Send) {}
     is_send(&asynchronous::fenced_get(&mut Key::default(), 11));
     is_send(&asynchronous::fenced_put(&mut Key::default(), 11, &1));
 }
 
 #[test]
-fn a_sealed_value_is_found_again_and_other_content_is_refused() {
+fn sealed_value_round_trips_and_other_content_is_rejected() {
     let mark = Mark::stored(105).expect("odd");
     assert_eq!(unseal(&seal(mark, b"value")), Ok((mark, &b"value"[..])));
     assert_eq!(unseal(&seal(mark, b"")), Ok((mark, &b""[..])));

@@ -1,4 +1,4 @@
-//! Tests of a range lock's credit: its laws, its bytes and its limits.
+//! Tests of the laws, encoding and limits of byte-range credit.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -6,12 +6,12 @@ use rm_core::testing::laws::{BrokenLaw, LawSettings, check_credit, check_type};
 
 use super::*;
 
-/// Credits of a few bytes at the start, as a map from bytes to counts.
+/// Generates credits over the first few bytes, with an arbitrary count for each byte.
 fn few_bytes(shares: u64) -> impl Strategy<Value = RangeCredit> {
     vec(0..=shares, 0..8).prop_map(|counts| from_counts(&counts))
 }
 
-/// Credits anywhere, up to the last byte and the largest count.
+/// Generates credits anywhere in the byte space, including the last byte and the largest count.
 fn any_credits() -> impl Strategy<Value = RangeCredit> {
     let edges = prop_oneof![any::<u64>(), 0..9_u64, (u64::MAX - 9)..=u64::MAX];
     let shares = prop_oneof![any::<u64>(), 0..4_u64];
@@ -56,25 +56,25 @@ fn bytes_of(credit: &RangeCredit) -> Vec<u8> {
 }
 
 #[test]
-fn the_credit_keeps_the_laws_within_a_small_capital() -> Result<(), BrokenLaw> {
+fn credit_obeys_the_laws_with_a_small_capital() -> Result<(), BrokenLaw> {
     let capital = RangeCredit::new(0..6, 3);
     check_credit(few_bytes(4), &capital, LawSettings::default())
 }
 
 #[test]
-fn the_credit_keeps_the_laws_within_a_capital_of_several_pieces() -> Result<(), BrokenLaw> {
+fn credit_obeys_the_laws_with_a_multi_piece_capital() -> Result<(), BrokenLaw> {
     let capital = from_counts(&[3, 0, 1, 1, 4]);
     check_credit(few_bytes(4), &capital, LawSettings::default())
 }
 
 #[test]
-fn the_credit_keeps_the_laws_anywhere_even_where_counts_overflow() -> Result<(), BrokenLaw> {
+fn credit_obeys_the_laws_for_any_range_including_overflow() -> Result<(), BrokenLaw> {
     let capital = ByteRangeType::default().write(..);
     check_credit(any_credits(), &capital, LawSettings::default())
 }
 
 #[test]
-fn the_type_keeps_the_laws() -> Result<(), BrokenLaw> {
+fn type_obeys_the_laws() -> Result<(), BrokenLaw> {
     check_type(
         &ByteRangeType::with_shares(3),
         few_bytes(4),
@@ -91,7 +91,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_operation_is_that_of_each_byte_s_counts(a in few_bytes(4), b in few_bytes(4)) {
+    fn operations_apply_to_each_byte_independently(a in few_bytes(4), b in few_bytes(4)) {
         let results = [a.meet(&b), a.sup(&b), a.less(&b), a.join(&b).expect("small counts")];
         for byte in 0..9 {
             let (x, y) = (count(&a, byte), count(&b, byte));
@@ -104,7 +104,7 @@ proptest! {
     }
 
     #[test]
-    fn a_result_has_no_more_pieces_than_its_operands_and_the_gaps_between(
+    fn result_size_is_linear_in_the_number_of_pieces(
         a in any_credits(),
         b in any_credits(),
     ) {
@@ -114,7 +114,7 @@ proptest! {
     }
 
     #[test]
-    fn what_decodes_is_canonical_and_has_that_one_encoding(bytes in vec(0..6_u8, 0..24)) {
+    fn decoded_credit_is_canonical_and_has_one_encoding(bytes in vec(0..6_u8, 0..24)) {
         if let Ok(credit) = RangeCredit::decode(&bytes) {
             prop_assert!(is_canonical(&credit));
             prop_assert_eq!(bytes_of(&credit), bytes);
@@ -136,7 +136,7 @@ fn readers_share_bytes_and_writers_share_none() {
 }
 
 #[test]
-fn only_a_writer_moves_the_clock() {
+fn only_a_writer_advances_the_fencing_counter() {
     let kind = ByteRangeType::with_shares(4);
     let capital = kind.write(..);
     assert!(!ByteRangeType::ticks(&ByteRangeType::read(..), &capital));
@@ -155,7 +155,7 @@ fn only_a_writer_moves_the_clock() {
 }
 
 #[test]
-fn a_range_is_what_its_bounds_say() {
+fn range_bounds_convert_to_inclusive_spans() {
     let bytes = |range: (Bound<u64>, Bound<u64>)| span(&range).map(|s| (s.first, s.last));
     let (included, excluded) = (Bound::Included, Bound::Excluded);
     assert_eq!(bytes((included(3), excluded(7))), Some((3, 6)));
@@ -169,7 +169,7 @@ fn a_range_is_what_its_bounds_say() {
 }
 
 #[test]
-fn a_reader_of_one_block_takes_a_few_bytes() {
+fn credit_for_one_block_encodes_to_a_few_bytes() {
     let block = ByteRangeType::read(4096..8192);
     assert_eq!(bytes_of(&block), [0x80, 0x20, 0xff, 0x1f, 1]);
     let all = ByteRangeType::default().write(..);
@@ -177,26 +177,32 @@ fn a_reader_of_one_block_takes_a_few_bytes() {
 }
 
 #[test]
-fn bytes_that_encode_no_credit_are_refused() {
+fn malformed_encodings_are_rejected() {
     let refused = |bytes: &[u8]| RangeCredit::decode(bytes) == Err(Malformed);
-    assert!(!refused(&[]), "nothing is nothing");
+    assert!(!refused(&[]), "empty input is the empty credit");
     assert!(refused(&[0]) && refused(&[0, 0]), "half a piece");
     assert!(refused(&[0, 0, 0]), "no shares");
-    assert!(refused(&[0, 3, 1, 0, 3, 1]), "two pieces that are one");
-    assert!(!refused(&[0, 3, 1, 0, 3, 2]), "neighbours that differ");
+    assert!(
+        refused(&[0, 3, 1, 0, 3, 1]),
+        "adjacent pieces with the same count"
+    );
+    assert!(
+        !refused(&[0, 3, 1, 0, 3, 2]),
+        "adjacent pieces with different counts"
+    );
     let last = number_of(u64::MAX);
     assert!(
         refused(&[&last[..], &[1, 1]].concat()),
-        "behind the last byte"
+        "a piece that extends past the last byte"
     );
     let behind = [&last[..], &[0, 1, 0, 0, 2]].concat();
-    assert!(refused(&behind), "a piece behind the last byte");
+    assert!(refused(&behind), "a piece after the last byte");
     let gap = [&[0, 0, 1][..], &last, &[0, 1]].concat();
-    assert!(refused(&gap), "a gap that ends nowhere");
+    assert!(refused(&gap), "a gap that overflows");
 }
 
 #[test]
-fn more_pieces_than_the_limit_are_refused_and_so_many_fit_the_wire() {
+fn piece_limit_is_enforced_and_fits_the_wire_format() {
     let bytes = |pieces: usize| {
         [0, 0, 1]
             .iter()
@@ -207,7 +213,7 @@ fn more_pieces_than_the_limit_are_refused_and_so_many_fit_the_wire() {
     assert_eq!(decoded.map(|credit| credit.pieces.len()), Ok(PIECES_MAX));
     let more = bytes(PIECES_MAX + 1).collect::<Vec<_>>();
     assert_eq!(RangeCredit::decode(&more), Err(Malformed));
-    // Three numbers each.
+    // Each piece is encoded as three numbers.
     const { assert!(PIECES_MAX * 3 * number::BYTES_MAX <= 15 * 1024) };
 }
 
